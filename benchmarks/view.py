@@ -1,96 +1,130 @@
-"""Measures the page of `video-features view` on a large run: 1,000 videos with 1,000 rows of 512 numbers each.
+"""Measures `video-features view` and `load_features` on a run of 200 videos, and on one of ten times as many.
 
-    python benchmarks/view.py [--videos 1000] [--rows 1000]
+    python benchmarks/view.py [--videos 200] [--rows 250] [--format parquet]
 
-The rows are random. Prints a table: the time until the first page and its list of videos have arrived, the time of the
-first and of a later search (without embedding the text), and the peak memory of the process. Linux and macOS only.
+The rows are 512 random numbers. A browser opens the page and plays the first video; searches are by a part of a video,
+which needs no network. Needs Linux, playwright, and chromium on the PATH.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import resource
+import os
+import re
+import shutil
+import subprocess
 import sys
 import tempfile
-import threading
+import time
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
+from statistics import median
 
 import numpy as np
 from bookkeeping import timed
+from playwright.sync_api import Page, sync_playwright
+
+from video_features import convert, iter_features, load_features
+from video_features.cli.demo import packaged_video
 
 DIMENSIONS = 512
+PLAYING = "video => video.play()"
 
 
-def write_run(folder: Path, videos: int, rows: int) -> None:
-    """Write the outputs of a feature `clip`, as a run would."""
-    folder = folder / "clip" / "ViT-B_32"
-    folder.mkdir(parents=True)
+def write_run(folder: Path, videos: int, rows: int) -> Path:
+    """Write videos, and the outputs of a feature as a run would. Returns the output folder."""
+    outputs = folder / "out" / "resnet" / "resnet18"
+    outputs.mkdir(parents=True)
     rng = np.random.default_rng(0)
-    times = np.arange(rows) * 1000.0
-    made_by = {"feature": "clip", "settings": {"model_name": "ViT-B/32"}, "weights": {}, "versions": {}}
+    edges = np.linspace(0, 10_000, rows + 1)
+    made_by = {"feature": "resnet", "settings": {"model_name": "resnet18"}, "weights": {}, "versions": {}}
     for number in range(videos):
-        name = f"video{number:04d}"
+        video = folder / f"video{number:04d}.mp4"
+        video.symlink_to(packaged_video())
         arrays = {
-            "clip": rng.standard_normal((rows, DIMENSIONS), np.float32),
-            "timestamps_ms": times,
-            "end_timestamps_ms": times + 1000,
-            "fps": np.array(1.0),
+            "resnet": rng.standard_normal((rows, DIMENSIONS), np.float32),
+            "timestamps_ms": edges[:-1],
+            "end_timestamps_ms": edges[1:],
+            "fps": np.array(rows / 10),
         }
         for key, array in arrays.items():
-            np.save(folder / f"{name}_{key}.npy", array)
-        source = {"path": f"/videos/{name}.mp4", "duration_seconds": float(rows)}
-        record = {**made_by, "source": source, "shapes": {"clip": [rows, DIMENSIONS]}, "arrays": list(arrays)}
-        (folder / f"{name}_clip.json").write_text(json.dumps(record))
+            np.save(outputs / f"{video.stem}_{key}.npy", array)
+        source = {"path": str(video), "duration_seconds": 10.0}
+        record = {**made_by, "source": source, "shapes": {"resnet": [rows, DIMENSIONS]}, "arrays": list(arrays)}
+        (outputs / f"{video.stem}_resnet.json").write_text(json.dumps(record))
+    return folder / "out"
+
+
+def usual(work: Callable[[], object]) -> float:
+    return median(timed(work) for _ in range(41))
+
+
+def measure(outputs: Path, videos: int, page: Page) -> dict[str, float]:
+    """Return the lines of the table: milliseconds, and megabytes."""
+    names = (f"video{number:04d}" for number in np.random.default_rng(0).permutation(videos))
+    seconds = {
+        "`load_features` of one video": usual(lambda: load_features(outputs, video=next(names))),
+        "`iter_features`, for each video": timed(
+            lambda: [found.values["resnet"].sum() for found in iter_features(outputs)]
+        )
+        / videos,
+    }
+    environment = {**os.environ, "TORCH_HOME": str(outputs.parent / "cache")}
+    command, began = [sys.executable, "-m", "video_features", "view", str(outputs)], time.perf_counter()
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            address = server.stdout.readline().strip()
+
+            def search(more: str = "") -> bool:
+                with urllib.request.urlopen(f"{address}api/features/0/search?start=1&end=2{more}") as answer:
+                    return json.load(answer)["is_final"]
+
+            page.goto(address)
+            page.locator(".videos a").first.wait_for()
+            seconds["from the command to the list of videos"] = time.perf_counter() - began
+            page.locator(".videos a").first.click()
+            page.locator("video[src]").evaluate(PLAYING)
+            seconds["… until the first video plays"] = time.perf_counter() - began
+            page.go_back()
+            page.get_by_text("Similar moments lie together").wait_for(timeout=0)
+            while not search():
+                pass
+            seconds["… until all rows are read, once"] = time.perf_counter() - began
+            page.close()
+            seconds["a search, first answer"] = usual(lambda: search("&first"))
+            seconds["a search, all rows"] = usual(search)
+            (kilobytes,) = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{server.pid}/status").read_text())
+        finally:
+            server.terminate()
+    return {
+        **{f"{what}, ms": 1000 * value for what, value in seconds.items()},
+        "peak memory, MB": int(kilobytes) / 1024,
+    }
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--videos", type=int, default=1000)
-    parser.add_argument("--rows", type=int, default=1000, help="of each video")
+    parser.add_argument("--videos", type=int, default=200, help="of the smaller run")
+    parser.add_argument("--rows", type=int, default=250, help="of each video")
+    parser.add_argument("--format", default="npy")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="view") as folder:
-        write_run(Path(folder), arguments.videos, arguments.rows)
-        results = measure(Path(folder))
-    print(
-        f"{arguments.videos:,} videos, {arguments.videos * arguments.rows:,} rows of {DIMENSIONS}\n\n| | |\n|---|---|"
-    )
-    for what, value in results.items():
-        print(f"| {what} | {value} |")
-
-
-def measure(folder: Path) -> dict[str, str]:
-    """Return the lines of the table."""
-    from video_features.viewer import queries
-    from video_features.viewer.serve import serve
-
-    query = np.random.default_rng(1).standard_normal(DIMENSIONS).astype(np.float32)
-    queries.of_text = lambda saved, text: query  # no weights are needed
-    addresses: list[str] = []
-    has_address = threading.Event()
-
-    def announce(address: str) -> None:
-        addresses.append(address)
-        has_address.set()
-
-    def ask(path: str) -> bytes:
-        with urllib.request.urlopen(addresses[0] + path) as answer:
-            return answer.read()
-
-    def first_page() -> None:
-        threading.Thread(target=serve, args=[folder], kwargs={"announce": announce}, daemon=True).start()
-        has_address.wait()
-        ask("")
-        ask("api/run")
-
-    results = {"from the start until the list of videos is there": f"{timed(first_page):.2f} s"}
-    results["the first search"] = f"{timed(lambda: ask('api/features/0/search?text=a')):.2f} s"
-    times = [timed(lambda: ask("api/features/0/search?text=a")) for _ in range(5)]
-    results["a later search"] = f"{sorted(times)[2]:.2f} s"
-    unit = 1 << 20 if sys.platform == "darwin" else 1 << 10
-    results["peak memory"] = f"{resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / unit:,.0f} MB"
-    return results
+    counts, results = (arguments.videos, 10 * arguments.videos), []
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        for videos in counts:
+            with tempfile.TemporaryDirectory(prefix="view") as folder:
+                outputs = write_run(Path(folder), videos, arguments.rows)
+                if arguments.format != "npy":
+                    for outcome in convert(outputs, arguments.format, outputs := Path(folder, "converted")):
+                        assert outcome.status == "done", outcome.reason
+                os.sync()  # or the disk is still busy
+                results.append(measure(outputs, videos, browser.new_page()))
+    print(f"| {arguments.format} | {counts[0]:,} videos | {counts[1]:,} videos | ratio |\n|---|---|---|---|")
+    for what, few in results[0].items():
+        many, digits = results[1][what], int(few < 10)
+        print(f"| {what} | {few:,.{digits}f} | {many:,.{digits}f} | ×{many / few:.1f} |")
 
 
 if __name__ == "__main__":

@@ -484,9 +484,9 @@ FAULTS = [
     ),
     Fault(
         "a search finds long vectors and not similar ones",
-        "viewer/search.py",
-        "np.concatenate([np.zeros(0, np.float32), *products]) / self.lengths",
-        "np.concatenate([np.zeros(0, np.float32), *products])",
+        "viewer/index.py",
+        "1 / np.maximum(np.linalg.norm(levels, axis=1), 1)",
+        "1 / 127",
         "viewer/test_app.py",
     ),
     Fault(

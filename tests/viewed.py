@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Callable, Iterator
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -13,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from conftest import tones, write_sound, write_video
+from conftest import tones, wait_until, write_sound, write_video
 from video_features.features import Class, Prediction
 from video_features.outputs.layout import dump_predictions
 from video_features.viewer.serve import prepared
@@ -29,21 +31,31 @@ def write_features(
     values: npt.NDArray[Any],
     model: str = "",
     weights: dict[str, Any] | None = None,
+    classes: Sequence[Mapping[str, float]] = (),
+    seconds: float = SECONDS,
     **source: Any,
 ) -> None:
-    """Write the outputs of one feature of a video of 4 s. source: what the record tells of it"""
+    """Write the outputs of one feature of a video.
+
+    classes: {label: probability} of each row, the likeliest first
+    source: what the record tells of the video
+    """
     rows, target = len(values), folder / feature / model
     target.mkdir(parents=True, exist_ok=True)
-    edges = np.linspace(0, 1000 * SECONDS, rows + 1)
-    times = {"timestamps_ms": edges[:-1], "end_timestamps_ms": edges[1:], "fps": np.array(rows / SECONDS)}
+    edges = np.linspace(0, 1000 * seconds, rows + 1)
+    times = {"timestamps_ms": edges[:-1], "end_timestamps_ms": edges[1:], "fps": np.array(rows / seconds)}
     for key, array in {feature: values, **times}.items():
         np.save(target / f"{video.stem}_{key}.npy", array)
+    if classes:
+        found = [tuple(Class(label, 0, probability) for label, probability in row.items()) for row in classes]
+        with (target / f"{video.stem}_{feature}_pred.jsonl").open("wb") as file:
+            dump_predictions({feature: list(map(Prediction, edges / 1000, edges[1:] / 1000, found))}, file)
     record = {
         "feature": feature,
         "settings": {"model_name": model} if model else {},
         "weights": weights or {},
         "versions": {},
-        "source": {"path": str(video), "duration_seconds": SECONDS, **source},
+        "source": {"path": str(video), "duration_seconds": seconds, **source},
         "shapes": {feature: list(values.shape)},
         "arrays": [feature, *times],
     }
@@ -66,11 +78,8 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         clip[np.arange(8), number * 8 + np.arange(8)] = 1
         write_features(out, videos / name, "clip", clip + 0.01 * rng.random((8, 32), np.float32), "ViT-B_32")
     write_features(out, videos / "a.mp4", "raft", np.ones((3, 2, 48, 64), np.float32) * [[[[3.0]], [[4.0]]]])
-    timm = out / "timm" / "net"
-    write_features(out, videos / "a.mp4", "timm", rng.random((4, 16), np.float32), "net")
-    predictions = [Prediction(k, k + 1, (Class("dog", 1.0, k / 4),)) for k in range(4)]
-    with (timm / "a_timm_pred.jsonl").open("wb") as file:
-        dump_predictions({"timm": predictions}, file)
+    dogs = [{"dog": k / 4} for k in range(4)]
+    write_features(out, videos / "a.mp4", "timm", rng.random((4, 16), np.float32), "net", classes=dogs)
     return out
 
 
@@ -84,6 +93,23 @@ def served(folder: Path, **options: Any) -> Iterator[str]:
         server.should_exit = True
         thread.join(30)
         assert not thread.is_alive()
+
+
+def ask(address: str, path: str, body: bytes | None = None, **headers: str) -> tuple[int, Any, dict[str, str]]:
+    """Return the status, the answer (JSON values or bytes), and the headers."""
+    request = urllib.request.Request(address + path, body, headers)
+    try:
+        with urllib.request.urlopen(request, timeout=60) as answer:
+            status, content, found = answer.status, answer.read(), dict(answer.headers)
+    except urllib.error.HTTPError as error:
+        status, content, found = error.code, error.read(), dict(error.headers)
+    return status, json.loads(content) if found.get("content-type") == "application/json" else content, found
+
+
+def final(address: str, path: str) -> Any:
+    """Return the answer of a search, or the overview, once all rows have been read."""
+    wait_until(lambda: ask(address, path)[1]["indexed"] == 1)
+    return ask(address, path)[1]
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Makes view.png, the picture of `video-features view` in README: real videos and real weights, as in the demo.
+"""Makes overview.png and view.png, the pictures of `video-features view`: real videos and weights, as in the demo.
 
     python docs/images/make_view.py
 
@@ -22,8 +22,7 @@ from video_features.cli.demo.run import MODEL
 from video_features.cli.demo.videos import VIDEOS, packaged_video
 from video_features.viewer.serve import prepared
 
-PICTURE = Path(__file__).with_name("view.png")
-SIZE = {"width": 1120, "height": 760}
+SIZE = {"width": 1120, "height": 860}
 HEADER = 56  # pixels, left out
 SECONDS = 4.9  # of the video that is shown
 
@@ -31,19 +30,22 @@ SECONDS = 4.9  # of the video that is shown
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         paths = [shutil.copy(packaged_video(video.name), folder) for video in VIDEOS]
-        features = Path(folder, "features")
+        os.chdir(folder)
+        features = Path("features")
         for outcome in extract(paths, "timm", model_name=MODEL, show_pred=True, output_path=features):
             print(outcome.location, outcome.status)
         with prepared(features, port=0) as (address, server, listening):
             thread = threading.Thread(target=server.run, args=[[listening]])
             thread.start()
-            photograph(f"{address}#/videos/{Path(paths[1]).name}?t={SECONDS}")
+            photograph("overview.png", address)
+            photograph("view.png", f"{address}#/videos/{Path(paths[1]).name}?t={SECONDS}")
             server.should_exit = True
             thread.join()
 
 
-def photograph(address: str) -> None:
+def photograph(name: str, address: str) -> None:
     """Save a picture of a page of the browser."""
+    path = Path(__file__).with_name(name)
     is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
@@ -51,15 +53,17 @@ def photograph(address: str) -> None:
         )
         page = browser.new_page(viewport=SIZE, device_scale_factor=1.5)
         page.goto(address)
-        page.locator(".lane canvas").first.wait_for()
+        page.locator(".lane canvas, .classes td").first.wait_for()
         page.wait_for_timeout(3000)  # for the frames
-        page.locator("video").evaluate("(video, seconds) => { video.pause(); video.currentTime = seconds }", SECONDS)
+        page.locator("video").evaluate_all(
+            "(all, at) => all.map(video => { video.pause(); video.currentTime = at })", SECONDS
+        )
         page.wait_for_timeout(1000)
-        page.screenshot(path=PICTURE, clip={"x": 0, "y": HEADER, **SIZE, "height": SIZE["height"] - HEADER})
+        page.screenshot(path=path, clip={"x": 0, "y": HEADER, **SIZE, "height": SIZE["height"] - HEADER})
         browser.close()
-    with Image.open(PICTURE) as image:
+    with Image.open(path) as image:
         picture = in_256_colours(image.convert("RGB"))
-    picture.save(PICTURE, optimize=True)
+    picture.save(path, optimize=True)
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ from video_features.cli.demo.watch import watch
 from video_features.cli.main import cli
 from video_features.errors import WriteError
 from video_features.features import Class, Prediction
-from video_features.features.lanes import similarity
+from video_features.features.vectors import similarity
 
 
 def frames_of(path: Path, count: int) -> list[npt.NDArray[np.uint8]]:

@@ -18,6 +18,7 @@ import torch
 
 import earlier
 from conftest import grey_levels, write_video
+from packed import extracted
 from stores import delete, objects, put, s3
 from video_features import Features, OutputError, SettingsError, extract, iter_features, load_features, registry
 from video_features.features import Class, Prediction, Values
@@ -459,3 +460,22 @@ def test_a_run_is_read_back(tmp_path: Path, installed_families: None) -> None:
     np.testing.assert_array_equal(found.values["colour"], outcome.features.values["colour"])
     assert found.source == str(video)
     assert found.record == json.loads((tmp_path / "out" / "colour" / "grey_colour.json").read_text())
+
+
+@pytest.mark.parametrize("name", ["v3", "v3.mp4", "folder/v3"])
+def test_one_video_of_many_is_found_without_a_listing(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for other in ("v", "v3", "v3_a", "v33", "folder/v3"):
+        save(tmp_path, "save_numpy", features_of("resnet", f"/videos/{other}.mp4"), other)
+    entries, read, seen = LocalStorage.entries, LocalStorage.read, set[str]()
+    monkeypatch.setattr(LocalStorage, "entries", lambda *given: seen.update(found := entries(*given)) or found)
+    monkeypatch.setattr(LocalStorage, "read", lambda self, file: seen.add(file) or read(self, file))
+    assert load_features(tmp_path, video=name).source == f"/videos/{name.removesuffix('.mp4')}.mp4"
+    assert len([file for file in seen if file.endswith(".json")]) == 1
+
+
+def test_a_video_of_a_dataset_is_loaded_as_it_is_now(tmp_path: Path, installed_families: None) -> None:
+    for level in (1, 2):
+        extracted({name: np.full((1, 4, 6, 3), level, np.uint8) for name in "ab"}, tmp_path, "parquet", overwrite=True)
+        assert [load_features(tmp_path, video=name).values["colour"][0, 0] for name in "ab"] == [level] * 2

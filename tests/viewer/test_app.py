@@ -14,8 +14,6 @@ import signal
 import subprocess
 import sys
 import time
-import urllib.error
-import urllib.request
 import weakref
 from pathlib import Path
 from typing import Any
@@ -36,9 +34,8 @@ from video_features.viewer.export import export
 from video_features.viewer.library import Library
 from video_features.viewer.page import Page
 from video_features.viewer.preview import write_preview
-from video_features.viewer.search import Searcher
 from video_features.viewer.spans import Selected, as_edl
-from viewed import HOSTILE, address, run, served, text_encoder, write_features
+from viewed import HOSTILE, address, ask, final, run, served, text_encoder, write_features
 
 __all__ = ["address", "run", "text_encoder"]
 pytestmark = pytest.mark.processes
@@ -50,17 +47,6 @@ signal.signal(signal.SIGINT, signal.SIG_DFL)
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
 os.execv(sys.argv[1], sys.argv[1:])
 """
-
-
-def ask(address: str, path: str, body: bytes | None = None, **headers: str) -> tuple[int, Any, dict[str, str]]:
-    """Return the status, the answer (JSON values or bytes), and the headers."""
-    request = urllib.request.Request(address + path, body, headers)
-    try:
-        with urllib.request.urlopen(request, timeout=60) as answer:
-            status, content, found = answer.status, answer.read(), dict(answer.headers)
-    except urllib.error.HTTPError as error:
-        status, content, found = error.code, error.read(), dict(error.headers)
-    return status, json.loads(content) if found.get("content-type") == "application/json" else content, found
 
 
 def test_the_run_and_a_video(address: str, run: Path) -> None:
@@ -81,10 +67,10 @@ def test_the_run_and_a_video(address: str, run: Path) -> None:
 
 
 def test_a_search_finds_the_row(address: str) -> None:
-    _, searchable, _ = ask(address, "api/searchable")
+    searchable = ask(address, "api/run")[1]["searchable"]
     (clip,) = ask(address, "api/texts")[1]
     assert [feature["title"] for feature in searchable] == ["clip ViT-B_32", "timm net"]
-    _, found, _ = ask(address, f"api/features/{clip}/search?text=3")  # the fourth row of a.mp4
+    found = final(address, f"api/features/{clip}/search?text=3")  # the fourth row of a.mp4
     best = found["spans"][0]
     assert (best["name"], best["start"], best["end"]) == ("a.mp4", 1.5, 2) and best["score"] > 0.99
     assert max(found["curves"][0]["scores"]) == pytest.approx(best["score"], abs=1e-3)
@@ -93,24 +79,6 @@ def test_a_search_finds_the_row(address: str) -> None:
     assert (found["spans"][0]["name"], found["spans"][0]["start"]) == ("a.mp4", 1.5)
     status, answer, _ = ask(address, f"api/features/{clip}/search", b"no picture")
     assert status == 400 and answer["error"] == "not a picture that can be read: choose a JPEG, PNG or WebP file"
-
-
-def test_an_index_chooses_the_videos_of_a_large_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    rows = np.random.default_rng(0).standard_normal((40, 20, 16), np.float32)
-    for number, of_video in enumerate(rows):
-        write_features(tmp_path, tmp_path / f"{number:02}.mp4", "clip", of_video)
-    searcher, space = Searcher(library := Library(tmp_path)), library.features[0].space
-    exact = {number: searcher.search(space, rows[number, 3]) for number in (0, 17, 39)}
-    monkeypatch.setattr("video_features.viewer.search.MOST_WITHOUT_INDEX", 799)
-    monkeypatch.setattr("video_features.viewer.index.MOST_VIDEOS", 5)
-    while searcher.search(space, rows[0, 0]).indexed != 1:  # works meanwhile
-        time.sleep(0.01)
-    for number, expected in exact.items():
-        found = searcher.search(space, rows[number, 3])
-        best = found.spans[0]
-        assert (best.video.name, best.best_seconds) == (f"{number:02}.mp4", expected.spans[0].best_seconds)
-        assert {span.video.name for span in expected.spans[:4]} <= {curve.video.name for curve in found.curves}
-        assert len(found.curves) <= 5 < len(expected.curves) and expected.indexed is None
 
 
 def test_pictures_are_of_the_moment(address: str) -> None:
@@ -256,21 +224,11 @@ def test_rows_that_are_nan_or_missing_hinder_no_search(run: Path, tmp_path: Path
     write_features(tmp_path / "part", video, "clip", rows[:0])
     write_features(tmp_path, tmp_path / "other.mp4", "clip", np.where(np.arange(4)[:, None] == 1, np.nan, rows))
     with served(tmp_path) as address:
-        _, found, _ = ask(address, "api/features/0/search?start=2&end=2.5")
+        found = final(address, "api/features/0/search?start=2&end=2.5")
         best = found["spans"][0]
         assert (best["start"], len(best["alike"])) == (2, 1), "the other video has the same row"
         for video in ask(address, "api/run")[1]["videos"]:
             assert ask(address, f"api/videos/{video['id']}/lanes")[1][0]["lanes"]
-
-
-def test_new_outputs_are_shown_when_the_page_is_loaded_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("video_features.viewer.page.FRESH_SECONDS", 0)
-    write_features(tmp_path, tmp_path / "b.mp4", "clip", np.eye(4))
-    with served(tmp_path) as address:
-        before = ask(address, "api/run")[1]["videos"]
-        write_features(tmp_path, tmp_path / "a.mp4", "clip", np.eye(4))
-        after = ask(address, "api/run")[1]["videos"]
-    assert [video["name"] for video in after] == ["a.mp4", "b.mp4"] and after[1] == before[0], "with its number"
 
 
 def test_what_runs_have_not_done_yet(run: Path, tmp_path: Path) -> None:

@@ -80,7 +80,7 @@ def test_from_the_list_to_a_moment_and_back_as_a_list(open_page: Any, run: Path,
     page.mouse.click(box["x"] + box["width"] * 0.5, box["y"] + 40)
     playwright.expect(tracks).to_have_attribute("aria-valuenow", "2.00")
     assert video.evaluate("video => video.currentTime") == pytest.approx(2, abs=0.02)
-    assert "dog 50 %" in page.locator(".legend").nth(1).inner_text()
+    playwright.expect(page.locator(".legend", has_text="dog")).to_have_text("dog 50 %")
     page.keyboard.press("ArrowLeft")
     playwright.expect(tracks).to_have_attribute("aria-valuenow", "1.00")
 
@@ -110,6 +110,7 @@ def test_everything_can_be_done_with_the_keyboard(open_page: Any) -> None:
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")  # skips to the content
     assert page.evaluate("[location.hash, document.activeElement.id]") == ["#/videos/a.mp4", "main"]
+    page.locator(".lane canvas").first.wait_for()
     for key in ("ArrowRight", "i", "ArrowRight", "ArrowRight", "o"):
         page.keyboard.press(key)
     playwright.expect(page.locator(".parts b")).to_have_text("0:01.0–0:03.0")
@@ -119,7 +120,7 @@ def test_everything_can_be_done_with_the_keyboard(open_page: Any) -> None:
     page.get_by_role("application").focus()
     for key in ("ArrowRight", "ArrowDown", "ArrowDown", "ArrowDown"):
         page.keyboard.press(key)
-    playwright.expect(page.locator(".similarity .faint")).to_have_text("0:00.5 and 0:01.5")
+    playwright.expect(page.locator(".similarity .faint")).to_contain_text("0:00.5 and 0:01.5: 0.0")
     page.keyboard.press("Enter")
     page.locator(".similarity video[src]").wait_for()
 
@@ -285,7 +286,7 @@ def test_similar_moments_are_played_together(open_page: Any) -> None:
     playwright.expect(page.locator(".similarity .faint")).to_contain_text("off the diagonal")
     matrix.wait_for()
     box = matrix.bounding_box()
-    matrix.click(position={"x": box["width"] * 0.9, "y": box["height"] * 0.3})
+    matrix.click(position={"x": box["width"] * 0.9, "y": box["height"] * 0.35})
     wait_for(page, lambda: {round(2 * seconds) / 2 for seconds in page.evaluate(POSITIONS)} <= {1, 1.5, 3.5, 4})
 
 
@@ -328,3 +329,112 @@ def test_a_saved_page_opens_without_a_server(open_page: Any, run: Path, tmp_path
     page.locator(".similarity canvas").wait_for()
     page.keyboard.press("i")
     assert page.get_by_role("button", name="Keep").count() == 0, "only a server knows the path of the video"
+
+
+def drag(page: Any, element: Any, start: tuple[float, float], end: tuple[float, float]) -> None:
+    """start, end: shares of the width and of the height of the element"""
+    element.scroll_into_view_if_needed()
+    box = element.bounding_box()
+    for (x, y), button in ((start, page.mouse.down), (end, page.mouse.up)):
+        page.mouse.move(box["x"] + x * box["width"], box["y"] + y * box["height"], steps=3)
+        button()
+
+
+def saved_list(page: Any, button: str, path: Path) -> list[Any]:
+    with page.expect_download() as download:
+        page.get_by_role("button", name=button).click()
+    download.value.save_as(path)
+    return read_list(str(path))
+
+
+def test_the_overview_shows_what_is_odd_doubled_and_mislabelled(open_page: Any, tmp_path: Path) -> None:
+    """Cats point one way and dogs another; each video has a little of a direction of its own."""
+    out, axes = tmp_path / "out", np.eye(32, dtype=np.float32)
+
+    def write(name: str, kind: int, own: int, seconds: float = 4) -> None:
+        classes = [{("tabby cat", "dog", "catamaran")[kind]: 0.5 + own / 100}] * 2
+        rows = np.tile(axes[kind] + 0.3 * axes[own], (2, 1))
+        write_features(out, tmp_path / f"{name}.mp4", "timm", rows, classes=classes, seconds=seconds)
+
+    for k in range(6):
+        write(f"cats/c{k}", 0, 3 + k)
+        write(f"dogs/d{k}", 1, 10 + k)
+    write("cats/twin", 0, 3)
+    write("cats/stray", 1, 20, seconds=60)
+    with served(out) as address:
+        page = open_page(address)
+        names, rows = page.locator(".videos .name"), page.locator(".classes tbody tr")
+        playwright.expect(rows.first.locator("td")).to_have_text(["dog", "1:24 (75 %)", "7", "70 %"])
+        page.get_by_label("Doubled").check()
+        assert names.all_inner_texts()[:2] == ["c0.mp40:04", "twin.mp40:04"]
+        page.get_by_label("Mislabelled").check()
+        playwright.expect(page.locator(".note")).to_contain_text("in cats, but more like those in dogs")
+        assert [video.path for video in saved_list(page, "Save this list", tmp_path / "a.txt")] == [
+            str(tmp_path / "cats/stray.mp4")
+        ]
+        page.get_by_label("Odd").check()
+        page.get_by_label("Length from").fill("5")
+        playwright.expect(names).to_have_text(["stray.mp41:00"])
+        page.get_by_label("Length from").fill("")
+
+        drag(page, page.locator(".map canvas"), (0.01, 0.01), (0.5, 0.99))
+        playwright.expect(page.locator(".region h2")).to_have_text("7 parts of 7 videos selected")
+        chosen = {Path(str(part.path)).stem[0] for part in saved_list(page, "CSV", tmp_path / "a.csv")}
+        assert chosen in ({"c", "t"}, {"d", "s"}), "one half of the map has the cats, the other the dogs"
+
+        write("dogs/boat", 2, 21)
+        playwright.expect(names.first).to_contain_text("boat.mp4")  # without a reload
+        page.locator("#text").fill("Cat")
+        page.keyboard.press("Enter")
+        playwright.expect(page.locator("main code")).to_contain_text("video-features extract clip")
+        playwright.expect(page.locator(".spans > li")).to_have_count(7)
+        playwright.expect(page.locator(".spans > li").first).to_contain_text("c5.mp40:00.0–0:02.0 · tabby cat 58 %")
+        page.close()
+
+
+def test_a_dot_shows_its_frame_and_the_player_waits_for_nothing(open_page: Any) -> None:
+    page = open_page()
+    page.get_by_label("State").select_option("Without sound")
+    playwright.expect(page.locator(".videos .name")).to_have_text([f"{HOSTILE}0:04", "a.mp40:04"])
+    page.get_by_label("Filter by name").fill("a.mp4")
+    page.get_by_text("24 rows of clip").wait_for()
+    x, y = page.evaluate("page.map.points.find(point => point.video == 1 && point.seconds == 1.25).pixel")
+    page.locator(".map canvas").hover(position={"x": x, "y": y})
+    playwright.expect(page.locator(".tip img")).to_have_attribute("src", "frames/1.jpg?seconds=1.25")
+    page.route(re.compile("/lanes|/frames/"), lambda route: None)  # never answered
+    page.locator(".map canvas").click(position={"x": x, "y": y})
+    wait_for(page, lambda: page.locator("video").evaluate("video => video.readyState && video.currentTime >= 1.25"))
+
+
+def test_three_hours_can_be_read(open_page: Any, tmp_path: Path) -> None:
+    classes = [{"road": 0.25}] * 10_800
+    classes[5001] = {"road": 1.0}
+    write_features(tmp_path, tmp_path / "a.mp4", "timm", np.ones((10_800, 4)), classes=classes, seconds=10_800)
+    with served(tmp_path) as address:
+        page = open_page(f"{address}#/videos/a.mp4?t=5000.5")
+        legend, heat = page.locator(".legend", has_text="road"), page.get_by_role("img", name="probability of road")
+        playwright.expect(legend).to_have_text("road 25 %")  # not the highest of the rows of its pixel
+        reds = heat.evaluate("canvas => [...canvas.getContext('2d').getImageData(0, 0, canvas.width, 1).data]")[::4]
+        assert np.argmin(reds) == pytest.approx(5001 / 10_800 * len(reds), abs=2), "one second can be seen"
+        page.evaluate("page.seek(5001.5)")
+        playwright.expect(legend).to_have_text("road 100 %")
+
+        drag(page, heat, (0.1, 0.5), (0.9, 0.5))
+        page.evaluate("page.seek(5400)")
+        for key in "++":
+            page.keyboard.press(key)
+
+        def view() -> list[float]:
+            return page.evaluate("[page.timeline.start, page.timeline.end]")
+
+        assert view() == [4050, 6750]
+        boxes = "['.selection', '.feature'].map(name => document.querySelector(name).getBoundingClientRect().toJSON())"
+        selection, lanes = page.evaluate(boxes)
+        assert selection == pytest.approx(lanes, abs=1)
+        page.keyboard.press("d")
+        assert view() == [5400, 8100]
+        drag(page, page.locator(".ruler"), (0.25, 0.5), (0.75, 0.5))
+        assert view() == pytest.approx([4050, 6750], abs=5)
+        page.evaluate("page.timeline.follow(6800)")  # as the player does
+        assert view()[0] < 6800 < view()[1]
+        page.close()

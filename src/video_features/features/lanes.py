@@ -3,38 +3,20 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Protocol
 
 import numpy as np
 import numpy.typing as npt
 
 from .predictions import Prediction
+from .vectors import Floats, Rows, Vectors, is_flow, principal_axes, similarity, spread, unit, vectors_of
 
-MOST_CLASSES = 6
+MOST_CLASSES = 8
 SAMPLED = 256  # rows that determine the colours of all rows
 MOST_LAYERS, MOST_WINDOWS = 4, 200  # of windows that overlap
 FLOW_STRIDE = 8  # pixels: optical flow is smooth, so every eighth one shows how much moves
-
-Floats = npt.NDArray[np.floating[Any]]
-
-
-class Rows(Protocol):
-    """What is needed of `Features`."""
-
-    @property
-    def values(self) -> Mapping[str, Floats]: ...
-    @property
-    def scales(self) -> Mapping[str, npt.NDArray[np.float32]] | None: ...
-    @property
-    def start_seconds(self) -> npt.NDArray[np.float64]: ...
-    @property
-    def end_seconds(self) -> npt.NDArray[np.float64]: ...
-    @property
-    def predictions(self) -> Mapping[str, Sequence[Prediction]] | None: ...
 
 
 @dataclass(frozen=True)
@@ -48,6 +30,7 @@ class Lane:
     unit: of the curves: `probability` or `pixels`
     layers: where windows overlap or leave gaps, the windows themselves, float64 (n, 2) in seconds. Those of a layer do
         not overlap. None for other lanes
+    is_exact: False if moments stand for several rows: a class then has its largest value, others that of the middle row
     """
 
     key: str
@@ -56,6 +39,7 @@ class Lane:
     curves: Mapping[str, Floats] = field(default_factory=dict)
     unit: str = ""
     layers: Sequence[npt.NDArray[np.float64]] | None = None
+    is_exact: bool = True
 
 
 class Lanes:
@@ -63,14 +47,29 @@ class Lanes:
 
     def __init__(self, features: Rows) -> None:
         self._features = features
-        self._edges = _edges(features.start_seconds, features.end_seconds)
+        self._edges = edges_of(features.start_seconds, features.end_seconds)
 
-    def draw(self, most: int, start: float = 0, end: float = np.inf) -> list[Lane]:
-        """Return the lanes between two times in seconds, with at most `most` moments each."""
-        first = max(0, int(np.searchsorted(self._edges, start, "right")) - 1)
+    def draw(
+        self, most: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
+    ) -> list[Lane]:
+        """Return the lanes between two times in seconds, with at most `most` moments each.
+
+        palettes: {key: colours} that videos share. Those that are missing are made of these rows, and added
+        """
+        first = self._row_at(start)
         stop = max(first + 1, min(len(self._edges) - 1, int(np.searchsorted(self._edges, end, "left"))))
         bounds = np.linspace(first, stop, min(most, stop - first) + 1).astype(np.intp)
-        return [*self._drawn(bounds), *self._windows(first, stop)]
+        return [*self._drawn(bounds, {} if palettes is None else palettes), *self._windows(first, stop)]
+
+    def around(self, seconds: float, rows: int) -> Iterator[Lane]:
+        """Yield the lanes of curves for so many rows before and after a time, exactly, and with all their classes."""
+        row = self._row_at(seconds)
+        bounds = np.arange(max(0, row - rows), min(len(self._edges), row + rows + 2))
+        for key in self._features.values:
+            yield from self._curves(key, bounds, None)
+
+    def _row_at(self, seconds: float) -> int:
+        return int(np.searchsorted(self._edges[1:-1], seconds, "right"))
 
     @property
     def end_seconds(self) -> float:
@@ -86,62 +85,83 @@ class Lanes:
             layers = layers_of(np.stack([starts, ends], axis=1)[first:stop])
             yield Lane("windows", self._edges[[first, stop]], layers=layers)
 
-    def _drawn(self, bounds: npt.NDArray[np.intp]) -> Iterator[Lane]:
-        edges, middles = self._edges[bounds], (bounds[:-1] + bounds[1:] - 1) // 2
+    def _drawn(self, bounds: npt.NDArray[np.intp], palettes: dict[str, Palette]) -> Iterator[Lane]:
         for key, values in self._features.values.items():
-            if is_flow(values.shape):
-                yield Lane(key, edges, curves={"motion": _lengths(values, middles)}, unit="pixels")
-            else:
-                yield Lane(key, edges, self._palettes[key].colours(self.vectors(key, middles)))
-            if curves := self._classes.get(key):
-                stop = bounds[-1]  # without it, the last moment would hold all the rest of the video
-                peaks = {label: np.maximum.reduceat(curve[:stop], bounds[:-1]) for label, curve in curves.items()}
-                yield Lane(key, edges, curves=peaks, unit="probability")
+            if not is_flow(values.shape):
+                if key not in palettes:
+                    sample = self._directions(key, spread(len(values), SAMPLED))
+                    palettes[key] = Palette(sample, principal_axes(sample, 3))
+                yield Lane(key, self._edges[bounds], palettes[key].of(self._directions(key, _middles(bounds))))
+            yield from self._curves(key, bounds, MOST_CLASSES)
 
-    def vectors(self, key: str, rows: npt.NDArray[np.intp]) -> npt.NDArray[np.float32]:
-        """Return rows of an output as vectors, float32 (rows, D). Patches are averaged. Rows that are NaN become 0."""
-        return np.nan_to_num(vectors(self._features.values[key], rows, (self._features.scales or {}).get(key)))
+    def _curves(self, key: str, bounds: npt.NDArray[np.intp], most: int | None) -> Iterator[Lane]:
+        values, edges, is_exact = self._features.values[key], self._edges[bounds], bool(np.diff(bounds).max() == 1)
+        if is_flow(values.shape):
+            yield Lane(
+                key, edges, curves={"motion": _lengths(values, _middles(bounds))}, unit="pixels", is_exact=is_exact
+            )
+        elif key in self._classes:
+            yield Lane(key, edges, curves=self._classes[key].peaks(bounds, most), unit="probability", is_exact=is_exact)
+
+    def _directions(self, key: str, rows: npt.NDArray[np.intp]) -> Vectors:
+        return unit(vectors_of(self._features, key, rows))
 
     def similarity(self, key: str, most: int) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
         """Return the edges of at most `most` moments, see `Lane`, and how alike they are. See `similarity`."""
         bounds = np.linspace(0, len(self._edges) - 1, min(most, len(self._edges) - 1) + 1).astype(np.intp)
-        return self._edges[bounds], similarity(self.vectors(key, (bounds[:-1] + bounds[1:] - 1) // 2))
+        return self._edges[bounds], similarity(self._directions(key, _middles(bounds)))
 
     @cached_property
-    def _palettes(self) -> dict[str, _Palette]:
-        count = len(self._edges) - 1
-        sampled = np.unique(np.linspace(0, count - 1, SAMPLED).astype(np.intp))
-        shapes = {key: values.shape for key, values in self._features.values.items()}
-        return {key: _Palette(self.vectors(key, sampled)) for key, shape in shapes.items() if not is_flow(shape)}
-
-    @cached_property
-    def _classes(self) -> dict[str, dict[str, Floats]]:
-        return {key: _most_probable(rows) for key, rows in (self._features.predictions or {}).items()}
+    def _classes(self) -> dict[str, _Classes]:
+        return {key: _Classes(rows) for key, rows in (self._features.predictions or {}).items()}
 
 
-class _Palette:
-    """Colours for vectors: their first three principal components are red, green and blue.
+def _middles(bounds: npt.NDArray[np.intp]) -> npt.NDArray[np.intp]:
+    return (bounds[:-1] + bounds[1:] - 1) // 2
 
-    sampled: float32 (n, D), the vectors that determine the components
+
+class Palette:
+    """Colours for unit vectors: their first three principal components are red, green and blue.
+
+    sample: (n, D), vectors that show the range of each component
+    axes: see `principal_axes`
     """
 
-    def __init__(self, sampled: npt.NDArray[np.float32]) -> None:
-        unit = _unit(sampled)
-        self._mean = unit.mean(axis=0)
-        centred = unit - self._mean
-        strengths, directions = np.linalg.eigh(centred @ centred.T)  # (n, n), as D may be large
-        axes = centred.T @ directions[:, ::-1][:, :3] / np.sqrt(np.maximum(strengths[::-1][:3], 1e-12))
-        self._axes = axes * np.where(axes.sum(axis=0) < 0, -1, 1)  # the sign of a component is arbitrary
-        components = centred @ self._axes
-        self._low, high = np.percentile(components, [2, 98], axis=0)
-        self._range = np.maximum(high - self._low, 1e-6)
+    def __init__(self, sample: Vectors, axes: Vectors) -> None:
+        self._axes = axes[:, :3]
+        low, high = np.percentile(sample @ self._axes, [2, 98], axis=0)
+        self._middle, self._range = (low + high) / 2, np.maximum(high - low, 1e-4)
 
-    def colours(self, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.uint8]:
+    def of(self, vectors: Vectors) -> npt.NDArray[np.uint8]:
+        return self.at(vectors @ self._axes)
+
+    def at(self, components: Vectors) -> npt.NDArray[np.uint8]:
         """Return uint8 (N, 3): neither black nor white, so that gaps can be told from rows."""
-        shares = (((_unit(rows) - self._mean) @ self._axes - self._low) / self._range).clip(0, 1)
-        colours = np.full((len(rows), 3), 128, np.uint8)
-        colours[:, : shares.shape[1]] = 48 + 176 * shares
-        return colours
+        return (136 + 176 * ((components - self._middle) / self._range).clip(-0.5, 0.5)).astype(np.uint8)
+
+
+class _Classes:
+    """The predictions of all rows, as a list of (row, class, probability)."""
+
+    def __init__(self, predictions: Sequence[Prediction]) -> None:
+        numbers: dict[str, int] = {}
+        listed = (
+            (row, numbers.setdefault(found.label, len(numbers)), found.probability)
+            for row, prediction in enumerate(predictions)
+            for found in prediction.classes
+        )
+        self._listed = np.fromiter(listed, [("row", "i8"), ("class", "i4"), ("probability", "f4")])
+        self._labels = list(numbers)
+
+    def peaks(self, bounds: npt.NDArray[np.intp], most: int | None) -> dict[str, Floats]:
+        """Return the classes that are most probable in these rows, with their largest value between any two bounds."""
+        first, stop = np.searchsorted(self._listed["row"], bounds[[0, -1]])
+        listed = self._listed[first:stop]
+        numbers, which = np.unique(listed["class"], return_inverse=True)
+        peaks = np.zeros((len(numbers), len(bounds) - 1), np.float32)
+        np.maximum.at(peaks, (which, np.searchsorted(bounds, listed["row"], "right") - 1), listed["probability"])
+        order = np.argsort(-np.bincount(which, listed["probability"]), kind="stable")
+        return {self._labels[numbers[index]]: peaks[index] for index in order[:most]}
 
 
 def layers_of(windows: npt.NDArray[np.float64]) -> list[npt.NDArray[np.float64]]:
@@ -156,35 +176,7 @@ def layers_of(windows: npt.NDArray[np.float64]) -> list[npt.NDArray[np.float64]]
     return [windows[layer * every :: count * every] for layer in range(min(count, math.ceil(len(windows) / every)))]
 
 
-def is_flow(shape: Sequence[int]) -> bool:
-    """Return True for the shape of optical flow, (N, 2, H, W)."""
-    return len(shape) == 4 and shape[1] == 2
-
-
-def vectors(
-    values: npt.NDArray[Any], rows: npt.NDArray[np.intp] | slice, scales: npt.NDArray[np.float32] | None = None
-) -> npt.NDArray[np.float32]:
-    """Return rows as vectors, float32 (rows, D). Of (N, …, D), such as patches, the mean over all but the last axis.
-
-    scales: see `Features`
-    """
-    picked = np.asarray(values[rows], np.float32)
-    if picked.ndim > 2:
-        picked = picked.reshape(len(picked), -1, picked.shape[-1]).mean(axis=1)
-    return picked.reshape(len(picked), -1) if scales is None else picked * scales[rows, None]
-
-
-def similarity(rows: Floats) -> npt.NDArray[np.float64]:
-    """Return the cosine similarity of each pair of rows, float64 (N, N) from -1 to 1. rows: (N, D)"""
-    unit = _unit(rows.astype(np.float64))
-    return unit @ unit.T
-
-
-def _unit(rows: npt.NDArray[Any]) -> npt.NDArray[Any]:
-    return rows / np.maximum(np.linalg.norm(rows, axis=1, keepdims=True), 1e-12)
-
-
-def _edges(starts: npt.NDArray[np.float64], ends: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
+def edges_of(starts: npt.NDArray[np.float64], ends: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
     """Return where each row begins in a picture, and the end of the last one: (N + 1,).
 
     Where windows overlap or leave gaps, that is half-way between their middles.
@@ -204,19 +196,3 @@ def _lengths(flow: Floats, rows: npt.NDArray[np.intp]) -> npt.NDArray[np.float32
     """Return the mean length of the flow in each of these rows, in pixels. flow: (N, 2, H, W)"""
     coarse = (flow[row, :, ::FLOW_STRIDE, ::FLOW_STRIDE].astype(np.float32) for row in rows)
     return np.nan_to_num(np.array([np.hypot(*field).mean() for field in coarse], np.float32))
-
-
-def _most_probable(predictions: Sequence[Prediction]) -> dict[str, Floats]:
-    """Return {label: float32 (N,)} of the classes that are most probable in sum; 0 where a class is not listed."""
-    total: Counter[str] = Counter()
-    for row in predictions:
-        for found in row.classes:
-            total[found.label] += found.probability  # type: ignore[assignment]  # a Counter can sum any numbers
-    curves: dict[str, Floats] = {
-        label: np.zeros(len(predictions), np.float32) for label, _ in total.most_common(MOST_CLASSES)
-    }
-    for index, row in enumerate(predictions):
-        for found in row.classes:
-            if found.label in curves:
-                curves[found.label][index] = found.probability
-    return curves

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-from .lanes import Lane, Lanes, Rows
+from .lanes import Lane, Lanes
+from .vectors import Rows
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -35,8 +36,10 @@ def draw(figure: Figure, lanes: list[Lane], title: str) -> Figure:
     for lane, axes in zip(lanes, grid[:, 0], strict=True):
         axes.spines[["top", "right", "left"]].set_visible(False)
         axes.tick_params(colors=FAINT, labelsize=8)
-        if lane.curves:
-            _curves(axes, lane)
+        if lane.unit == "probability":
+            _classes(figure, axes, lane)
+        elif lane.curves:
+            _motion(axes, lane)
         elif lane.layers:
             _windows(axes, lane)
         else:
@@ -64,12 +67,18 @@ def _windows(axes: Axes, lane: Lane) -> None:
     axes.tick_params(axis="y", length=0)
 
 
-def _curves(axes: Axes, lane: Lane) -> None:
-    style: dict[str, Any] = {"where": "post", "linewidth": 1.2}
-    for label, curve in lane.curves.items():
-        axes.step(lane.edges, np.append(curve, curve[-1]), label=label.split(",")[0], **style)
-    axes.set_ylabel(lane.unit, fontsize=8, color=FAINT)
-    axes.set_ylim(0, 1 if lane.unit == "probability" else None)
-    legend = axes.legend(loc="upper left", bbox_to_anchor=(1, 1), fontsize=7, frameon=False)
-    for text in legend.get_texts():
-        text.set_parse_math(False)
+def _classes(figure: Figure, axes: Axes, lane: Lane) -> None:
+    """A row for each class, with its probability as the depth of a colour."""
+    rows = -np.arange(len(lane.curves) + 1)
+    mesh = axes.pcolormesh(lane.edges, rows, list(lane.curves.values()), cmap="Blues", vmin=0, vmax=1, rasterized=True)
+    axes.set_yticks(rows[1:] + 0.5, [label.split(",")[0] for label in lane.curves], parse_math=False)
+    axes.tick_params(axis="y", length=0)
+    scale = figure.colorbar(mesh, ax=axes, pad=0.01, aspect=10)
+    scale.set_label(lane.unit, fontsize=8, color=FAINT)
+    scale.ax.tick_params(colors=FAINT, labelsize=8)
+
+
+def _motion(axes: Axes, lane: Lane) -> None:
+    axes.stairs(lane.curves["motion"], lane.edges, baseline=None, linewidth=1.2)
+    axes.set_ylabel(f"motion, {lane.unit}", fontsize=8, color=FAINT)
+    axes.set_ylim(bottom=0)

@@ -106,8 +106,8 @@ class Features:
     def plot(self) -> Figure:
         """Draw the rows along the seconds of the video: a figure of matplotlib, which notebooks show.
 
-        Moments with similar features have similar colours. Curves show the most probable classes, if the features have
-        predictions; for optical flow, how many pixels the picture moves on average.
+        Moments with similar features have similar colours. The most probable classes have a row each, if the features
+        have predictions. For optical flow, a curve shows how many pixels the picture moves on average.
         Raises ValueError if there are no rows, and ImportError without matplotlib, which is in the extra `view`.
         """
         from .plot import plot

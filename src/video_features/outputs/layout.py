@@ -101,14 +101,14 @@ class Paths:
 
     def all_of(self, keys: Iterable[str]) -> set[str]:
         """Return the names of all possible outputs for arrays with these keys, in every format, without the record."""
-        arrays = {self.array(key, format) for key in (*keys, "padded_frames") for format in all_formats()}
+        arrays = {self.array(key, format) for format in all_formats() for key in (*keys, "padded_frames")}
         return {*arrays, self.predictions, self.preview}
 
     def _of_feature(self, ending: str) -> str:
         return self._ending(f"_{self.feature}{ending}")
 
     def _ending(self, ending: str) -> str:
-        return posixpath.join(self.folder, f"{self.stem}{ending}")
+        return posixpath.join(self.folder, self.stem + ending) if self.folder else self.stem + ending
 
 
 @cache

@@ -40,6 +40,11 @@ class Recorded:
         return self.record.provenance.feature
 
     @property
+    def version(self) -> str:
+        """Tells these outputs from all others, and from those that replace them."""
+        return self.folder.version_of(self.file)
+
+    @property
     def files(self) -> list[Location]:
         """The paths or URLs of the record and of the files that exist."""
         names = [self.file, *sorted(files_of(self.stem, self.record) & self.folder.files)]
@@ -68,8 +73,9 @@ def _name(folder: Folder, stem: str, feature: str, model: str) -> str:
 
 def record_in(folder: Folder, name: str) -> tuple[str, OutputRecord] | None:
     """Return the name of the video and the record, or None if the file is not the record of outputs, or is damaged."""
+    file = folder.path(name)
     try:
-        record = OutputRecord.from_json(json.loads(folder.storage.read(folder.path(name))))
+        record = folder.once(file, lambda: OutputRecord.from_json(json.loads(folder.storage.read(file))))
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return None  # replaced at this moment, or any other JSON file
     except OSError as error:

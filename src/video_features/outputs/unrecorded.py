@@ -5,14 +5,13 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from ..errors import OutputError, with_kind
 from ..features import Features, Values
-from ..locations import Location, absolute, joined, public
+from ..locations import Location, joined, public
 from ..storage import Storage
 from .arrays import mapped_array, read_array
 from .folders import Folder
@@ -43,6 +42,11 @@ class Unrecorded:
     def file(self) -> str:
         """The name of the first file of values."""
         return next(name for key, name in self.names.items() if key not in TIMES)
+
+    @property
+    def version(self) -> str:
+        """See `Recorded.version`."""
+        return self.folder.version_of(self.file)
 
     @property
     def files(self) -> list[Location]:
@@ -176,6 +180,4 @@ def _split(name: str) -> tuple[str, str]:
 
 def _names(folder: Folder) -> tuple[str, str]:
     """Return the names of a folder and of the folder above."""
-    location = folder.location
-    parts = absolute(location).parts if isinstance(location, Path) else tuple(location.split("/"))
-    return parts[-1], parts[-2] if len(parts) > 1 else ""
+    return folder.parts[-1], folder.parts[-2] if len(folder.parts) > 1 else ""

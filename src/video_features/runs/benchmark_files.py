@@ -18,9 +18,9 @@ from ..cache import read_entry, write_entry
 from ..errors import OutputError, SettingsError, WriteError
 from ..extraction import Extractor
 from ..features import Features
+from ..outputs.find import Output, outputs_in
 from ..outputs.formats import all_formats
 from ..outputs.provenance import Provenance
-from ..outputs.read import Output, outputs_in
 from ..recipes import BenchmarkArray, BenchmarkFile, Recipe
 from ..registry import names
 from ..storage.claims import claimed

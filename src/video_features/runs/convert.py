@@ -9,14 +9,14 @@ from pathlib import Path
 
 from ..errors import SettingsError, VideoFeaturesError, reason_of
 from ..features import Outcome
-from ..features.lanes import is_flow
+from ..features.vectors import is_flow
 from ..locations import Location, location_of, public
 from ..outputs.base import Saved, Sink
 from ..outputs.choose import choose_sink
 from ..outputs.datasets.sink import DatasetSink
+from ..outputs.find import Output, outputs_in
 from ..outputs.layout import Extras
 from ..outputs.provenance import OutputRecord
-from ..outputs.read import Output, outputs_in
 from ..outputs.unrecorded import InTheWay
 from ..settings import RunSettings
 from ..settings.parse import check_not_empty

@@ -12,10 +12,10 @@ from pathlib import Path
 import yaml
 
 from ..errors import OutputError, SettingsError, in_one_line
-from ..features.lanes import is_flow
+from ..features.vectors import is_flow
 from ..locations import location_of
+from ..outputs.find import Output, outputs_in
 from ..outputs.provenance import OutputRecord
-from ..outputs.read import Output, outputs_in
 from .hub.card import DESCRIPTION, Group, card, lance_datasets
 from .hub.limits import check_limits
 from .hub.merge import renewed

@@ -54,13 +54,17 @@ class LocalStorage(Storage):
 
     def stamps(self, folder: str, *, below: bool = True) -> dict[str, Stamp]:
         found: dict[str, Stamp] = {}
-        for parent, folders, names in os.walk(self._root / folder, onerror=_check_missing):
-            if not below:
-                folders.clear()
-            for name in names:
-                path = Path(parent, name)
-                with suppress(OSError):  # another process has removed it
-                    found[path.relative_to(self._root).as_posix()] = _stamp(path)
+        start = f"{folder}/" if folder else ""
+        try:
+            with os.scandir(self._root / folder) as entries:
+                for entry in entries:
+                    with suppress(OSError):  # another process has removed it
+                        if not entry.is_dir():
+                            found[start + entry.name] = _stamp(entry.path)
+                        elif below and not entry.is_symlink():
+                            found |= self.stamps(start + entry.name)
+        except OSError as error:
+            _check_missing(error)
         return found
 
     def version(self, folder: str) -> int | None:
@@ -130,7 +134,7 @@ def _check_missing(error: OSError) -> None:
         raise OutputError(f"{error.filename}: cannot be listed ({error.strerror})") from error
 
 
-def _stamp(path: Path) -> Stamp:
-    found = path.stat()
+def _stamp(path: Path | str) -> Stamp:
+    found = os.stat(path)  # noqa: PTH116  # making a Path takes longer than asking the disk
     modified = datetime.fromtimestamp(found.st_mtime, timezone.utc)
     return Stamp(found.st_size, f"{found.st_ino} {found.st_mtime_ns}", modified)

@@ -19,12 +19,13 @@ from .guard import Guard
 from .page import Page
 from .pictures import as_jpeg, flow_picture, frame_at, video_strip
 from .preview import Preview, Previews, browser_type
-from .spans import FORMATS, Selected
+from .spans import FORMATS, Selected, as_paths
 
 STATIC = Path(__file__).parent / "static"
 FRAME_HEIGHT, FLOW_HEIGHT = 180, 270  # pixels
 LARGEST_REQUEST = 50_000_000  # bytes
 KEPT_PICTURES = 4096
+LISTS = {**FORMATS, "txt": as_paths}
 
 Endpoint = Callable[[Request], Response]
 
@@ -35,13 +36,16 @@ def application(page: Page, previews: Previews, token: str | None = None) -> Sta
     routes = [
         Route("/", lambda request: FileResponse(STATIC / "index.html")),
         Mount("/static", StaticFiles(directory=STATIC)),
-        Route("/api/run", _answer(site.run)),
-        Route("/api/searchable", _answer(lambda request: Json(page.searchable()))),
+        Route("/api/run", _answer(lambda request: Json(page.run(request.query_params.get("known", ""))))),
+        Route("/api/silent", _answer(lambda request: Json(page.silent()))),
         Route("/api/texts", _answer(lambda request: Json(page.with_texts()))),
         Route("/api/videos/{id:int}", _answer(lambda request: Json(page.video(_id(request))))),
         Route("/api/videos/{id:int}/lanes", _answer(site.lanes)),
         Route("/api/videos/{id:int}/preview", _answer(site.preview)),
         Route("/api/features/{id:int}/similarity", _answer(lambda request: Json(page.similarity(_id(request))))),
+        Route("/api/features/{id:int}/values", _answer(site.values)),
+        Route("/api/features/{id:int}/overview", _answer(lambda request: Json(page.overview(_id(request))))),
+        Route("/api/features/{id:int}/region", _answer(site.region)),
         Route("/api/features/{id:int}/search", site.search, methods=["GET", "POST"]),
         Route("/api/spans.{format}", site.spans, methods=["POST"]),
         Route("/media/{id:int}", _answer(site.media)),
@@ -71,9 +75,12 @@ class _Site:
         self._frame = lru_cache(maxsize=KEPT_PICTURES)(self._read_frame)
         self._strip = lru_cache(maxsize=KEPT_PICTURES)(self._read_strip)
 
-    def run(self, request: Request) -> Response:
-        self._page.read_again()
-        return Json(self._page.run())
+    def values(self, request: Request) -> Response:
+        return Json(self._page.values(_id(request), _number(request.query_params, "seconds")))
+
+    def region(self, request: Request) -> Response:
+        left, bottom, right, top = map(float, request.query_params["corners"].split(","))
+        return Json(self._page.region(_id(request), (left, bottom), (right, top)))
 
     def lanes(self, request: Request) -> Response:
         start, end = (_number(request.query_params, name, default) for name, default in (("start", 0), ("end", 1e9)))
@@ -99,11 +106,11 @@ class _Site:
 
         def write(request: Request) -> Response:
             format = request.path_params["format"]
-            if format not in FORMATS:
-                raise SettingsError(f"{format}: expected one of {', '.join(FORMATS)}")
+            if format not in LISTS:
+                raise SettingsError(f"{format}: expected one of {', '.join(LISTS)}")
             given = [(self._page.library.video(part["video"]), part) for part in json.loads(content)]
             spans = [Selected(video.key, part["start"], part["end"], video.fps) for video, part in given]
-            text = FORMATS[format](spans).encode("utf-8", "surrogateescape")  # names of files as they are
+            text = LISTS[format](spans).encode("utf-8", "surrogateescape")  # names of files as they are
             return Response(text, media_type="text/plain; charset=utf-8")
 
         return await run_in_threadpool(_answer(write), request)
@@ -142,7 +149,8 @@ class _Site:
         if format not in ("svg", "png"):
             raise SettingsError(f"{format}: expected svg or png")
         media_type = {"svg": "image/svg+xml", "png": "image/png"}[format]
-        return Response(figure(self._page.library.saved(_id(request)), format), media_type=media_type)
+        saved = self._page.library.saved(_id(request))
+        return Response(figure(saved, self._page.palettes(saved), format), media_type=media_type)
 
 
 def _answer(endpoint: Endpoint) -> Endpoint:

@@ -10,12 +10,13 @@ from typing import Any
 
 from ..errors import SettingsError, VideoFeaturesError, WriteError, printable
 from .library import Library, ShownVideo
-from .page import Page, summary
+from .page import Page, lanes_of, summary
 from .pictures import as_jpeg, video_strip
 from .preview import browser_type, write_preview
 
 STATIC = Path(__file__).parent / "static"
 SAVED = "saved.js"  # the answers to every request of the page; see static/ask.js
+MOMENTS = 20_000  # of a lane: there is no server to ask for more when somebody zooms in
 
 
 def export(output_path: str | PathLike[str], folder: Path, name: str | None = None) -> Path:
@@ -26,13 +27,16 @@ def export(output_path: str | PathLike[str], folder: Path, name: str | None = No
     """
     page = Page(Library(output_path))
     video = _chosen(list(page.library.videos.values()), name)
-    shown = {**page.video(video.id), "location": printable(video.name)}  # not where it is on this machine
+    shown = {**page.video(video.id), "location": printable(video.name), "folder": ""}  # not where it is on this machine
     answers: dict[str, Any] = {
-        "api/run": {"folder": printable(video.name), "videos": [summary(video)]},
-        "api/searchable": [],
-        "api/texts": [],
+        "api/run": {
+            "folder": printable(video.name),
+            "videos": [{**summary(video), "folder": ""}],
+            "searchable": [],
+            "is_whole": True,
+        },
         f"api/videos/{video.id}": shown,
-        f"api/videos/{video.id}/lanes": page.lanes(video.id),
+        f"api/videos/{video.id}/lanes": [lanes_of(saved, MOMENTS) for saved in video.features],
     }
     for saved in video.features:
         try:

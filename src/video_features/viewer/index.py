@@ -1,74 +1,212 @@
-"""An index of the rows of large runs, which finds the videos to search without comparing every row. Needs usearch."""
+"""Reads the rows of a network once, in the background, and keeps them in the forms that search and overview need.
+
+files ──► unit vectors in 8 bits ──► their first principal components
+          on the `Shelf`             in memory: the map, and which videos to compare first
+"""
 
 from __future__ import annotations
 
-import importlib.util
+import json
+import sys
 import threading
-from collections.abc import Callable, Sequence
-from typing import Generic, Protocol, TypeVar
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
-from ..runtimes.threads import cores
+from ..errors import VideoFeaturesError
+from ..features import Features, Prediction
+from ..features.lanes import Palette, edges_of
+from ..features.vectors import Vectors, principal_axes, spread, unit, vectors_of
+from .library import SavedFeatures
+from .shelf import Shelf
 
-BLOCK = 1 << 12  # rows that are added at once
-NEAREST = 1000  # rows that determine the videos
-MOST_VIDEOS = 64
-
-Floats = npt.NDArray[np.float32]
-
-
-class Part(Protocol):
-    """The rows of a feature of a video."""
-
-    starts: npt.NDArray[np.float64]
-
-    @property
-    def vectors(self) -> Callable[[slice], Floats]: ...
+BLOCK = 256  # rows of a piece: as floats, they still fit into a processor's cache
+CLASSES = -1  # the number of the piece with the classes, which is written last
+SAMPLED = 2048  # rows that determine the components
+SKETCH = 48  # components that are kept in memory
+CLASS = np.dtype([("seconds", "f8"), ("probability", "f4"), ("row", "i4")])
 
 
-P = TypeVar("P", bound=Part)
+class Part:
+    """The rows of one feature of one video, as unit vectors. Raises OutputError if they are damaged or gone.
 
-
-def is_installed() -> bool:
-    return importlib.util.find_spec("usearch") is not None
-
-
-class Index(Generic[P]):
-    """Finds the parts whose rows are nearest to a vector, by cosine similarity. Builds itself in a thread.
-
-    share: how much is done, 0 … 1
+    starts, ends: float64 (N,), seconds
+    mean: the direction that the rows have in common, float32 (D,)
+    labels, classes: of each class that a row names: how long it is the likeliest, its highest probability, and where
     """
 
-    def __init__(self, parts: Sequence[P]) -> None:
-        from usearch.index import Index as Graph
+    def __init__(self, saved: SavedFeatures, shelf: Shelf) -> None:
+        self.saved, self._shelf = saved, shelf
+        self._type = np.dtype([("start", "<f8"), ("end", "<f8"), ("scale", "<f4"), ("row", "i1", (saved.width,))])
+        classes = json.loads(self._piece(CLASSES))
+        self.labels = tuple(map(sys.intern, classes))
+        self.classes = np.array([tuple(facts) for facts in classes.values()], CLASS)
+        self.starts, self.ends = np.empty((2, saved.rows))
+        total = np.zeros(saved.width, np.float32)
+        for rows, block in self._blocks():
+            self.starts[rows], self.ends[rows] = block["start"], block["end"]
+            total += block["scale"] @ block["row"]
+        self.mean = unit(total)
 
-        self._parts = parts
-        self._bounds = np.cumsum([0, *(len(part.starts) for part in parts)])
-        width = next(part.vectors(slice(0, 1)).shape[1] for part in parts if len(part.starts))
-        # A coarse graph of 8-bit numbers is built ten times as fast, and is enough to find the videos.
-        self._graph = Graph(ndim=width, metric="cos", dtype="i8", connectivity=8, expansion_add=32)
-        self.share = 0.0
-        threading.Thread(target=self._build, name="index", daemon=True).start()
+    def __len__(self) -> int:
+        return len(self.starts)
 
-    def nearest(self, query: Floats) -> list[P]:
-        """Return the parts with the rows that are nearest to a vector, at most `MOST_VIDEOS`, in their usual order."""
-        keys = np.asarray(self._graph.search(_in_bytes(query[None])[0], NEAREST).keys, np.int64)
-        indices = dict.fromkeys((np.searchsorted(self._bounds, keys, "right") - 1).tolist())
-        return [self._parts[index] for index in sorted(list(indices)[:MOST_VIDEOS])]
+    def middle(self, row: int) -> float:
+        return float(self.starts[row] + self.ends[row]) / 2
 
-    def _build(self) -> None:
-        for part, first in zip(self._parts, self._bounds.tolist(), strict=False):
-            for start in range(0, len(part.starts), BLOCK):
-                vectors = _in_bytes(np.nan_to_num(part.vectors(slice(start, start + BLOCK))))
-                keys = np.arange(first + start, first + start + len(vectors), dtype=np.uint64)
-                self._graph.add(keys, vectors, threads=max(1, cores() - 1))  # leaves a core to the page
-                self.share = min(0.99, (first + start + len(vectors)) / int(self._bounds[-1]))
-        self.share = 1.0
+    def vector(self, row: int) -> Vectors:
+        found = np.frombuffer(self._piece(row // BLOCK), self._type)[row % BLOCK]
+        return found["row"] * found["scale"]
+
+    def times(self, matrix: Vectors) -> Vectors:
+        """Return the product of the rows and a matrix (D, K) or a vector (D,)."""
+        products = [((block["row"].astype(np.float32) @ matrix).T * block["scale"]).T for _, block in self._blocks()]
+        return np.concatenate(products)
+
+    def _blocks(self) -> Iterator[tuple[slice, npt.NDArray[Any]]]:
+        for number, start in enumerate(range(0, len(self), BLOCK)):
+            yield slice(start, start + BLOCK), np.frombuffer(self._piece(number), self._type)
+
+    def _piece(self, number: int) -> bytes:
+        if (found := self._shelf.get(self.saved.version, number)) is None:
+            for other, content in self._pieces(self.saved.output.load()):
+                self._shelf.put(self.saved.version, other, content)
+                found = content if other == number else found
+        assert found is not None, "features have the shapes of their record"
+        return found
+
+    def _pieces(self, features: Features) -> Iterator[tuple[int, bytes]]:
+        key = next(iter(features.values))
+        edges = edges_of(features.start_seconds, features.end_seconds)
+        ends = np.where(np.isnan(features.end_seconds), edges[1:], features.end_seconds)
+        for number, start in enumerate(range(0, len(features), BLOCK)):
+            rows = slice(start, start + BLOCK)
+            vectors = unit(vectors_of(features, key, rows))
+            levels = np.rint(127 * vectors / np.abs(vectors).max(axis=1, keepdims=True, initial=1e-12))
+            block = np.empty(len(levels), self._type)
+            block["start"], block["end"], block["row"] = features.start_seconds[rows], ends[rows], levels
+            block["scale"] = 1 / np.maximum(np.linalg.norm(levels, axis=1), 1)
+            yield number, block.tobytes()
+        yield CLASSES, json.dumps(_classes((features.predictions or {}).get(key, []), np.diff(edges).tolist())).encode()
 
 
-def _in_bytes(vectors: Floats) -> npt.NDArray[np.int8]:
-    """Return vectors of the same directions, (N, D), whose largest number is 127."""
-    largest = np.abs(vectors).max(axis=1, keepdims=True)
-    return np.rint(127 / np.maximum(largest, 1e-12) * vectors).astype(np.int8)
+def _classes(predictions: Sequence[Prediction], seconds: Sequence[float]) -> dict[str, list[float]]:
+    """Return {label: the fields of `CLASS`}. seconds: of each row, without what overlaps with its neighbours"""
+    found: dict[str, list[float]] = {}
+    for row, prediction in enumerate(predictions):
+        for rank, one in enumerate(prediction.classes):
+            facts = found.setdefault(one.label, [0, one.probability, row])
+            if rank == 0:
+                facts[0] += seconds[row]
+            if one.probability > facts[1]:
+                facts[1:] = one.probability, row
+    return found
+
+
+@dataclass(frozen=True)
+class Sketch:
+    """The first components of the rows of a part. places: the first three, float32 (N, 3). coarse: int8 (N, SKETCH)"""
+
+    places: Vectors
+    coarse: npt.NDArray[np.int8]
+
+
+@dataclass(frozen=True, eq=False)
+class Space:
+    """The rows of a network at one time. fitted: the number of rows when the components were found"""
+
+    sketches: dict[Part, Sketch]
+    axes: Vectors
+    palette: Palette
+    fitted: int
+
+    @classmethod
+    def of(cls, parts: Sequence[Part], earlier: Space | None) -> Space:
+        """Keeps the earlier components, and so the map and the colours, until the rows have doubled."""
+        count, space = sum(map(len, parts)), earlier
+        if space is None or count >= 2 * space.fitted:
+            sample = np.stack([part.vector(row) for part, row in sampled(parts, SAMPLED)])
+            axes = principal_axes(sample, SKETCH)
+            space = cls({}, axes, Palette(sample, axes), count)
+        return replace(space, sketches={part: space.sketches.get(part) or space._sketch(part) for part in parts})
+
+    def _sketch(self, part: Part) -> Sketch:
+        along = part.times(self.axes)  # of unit vectors: -1 … 1
+        return Sketch(along[:, :3].copy(), np.rint(127 * along).astype(np.int8))
+
+    def likeliest(self, query: Vectors, rows: int) -> list[Part]:
+        """Return the parts whose sketches come nearest to a vector: as many as have this number of rows."""
+        parts, along = list(self.sketches), query @ self.axes
+        order = np.argsort([-(sketch.coarse.astype(np.float32) @ along).max() for sketch in self.sketches.values()])
+        enough = np.searchsorted(np.cumsum([len(parts[index]) for index in order]), rows) + 1
+        return [parts[index] for index in sorted(order[:enough])]
+
+
+def sampled(parts: Sequence[Part], most: int) -> Iterator[tuple[Part, int]]:
+    """Yield rows, spread evenly. Short videos get as many as long ones, so that a film hides no clip."""
+    chosen = sorted((parts[index] for index in spread(len(parts), most)), key=len)
+    for done, part in enumerate(chosen):
+        rows = spread(len(part), most // (len(chosen) - done))
+        most -= len(rows)
+        yield from ((part, row) for row in rows.tolist())
+
+
+class Index:
+    """Follows the features of one network while a run writes them.
+
+    space: all that was read the last time; None before, and if nothing can be read
+    share: how much of what is wanted has been read, 0 … 1
+    changes: how often `space` has changed
+    """
+
+    def __init__(self, shelf: Shelf) -> None:
+        self._shelf = shelf
+        self._parts: dict[SavedFeatures, Part] = {}
+        self._wanted: Sequence[SavedFeatures] = ()
+        self._changed = threading.Condition()
+        self.space: Space | None = None
+        self.share, self.changes = 1.0, 0
+
+    def want(self, features: Sequence[SavedFeatures]) -> None:
+        """Read the features that are new, in the background, and forget all others."""
+        with self._changed:
+            if features != self._wanted:
+                self._wanted = features
+                if self.share == 1:
+                    self.share = 0.0
+                    threading.Thread(target=self._follow, name="index", daemon=True).start()
+
+    def wait(self, seconds: float) -> None:
+        """Wait until all that is wanted has been read, but no longer than this."""
+        with self._changed:
+            self._changed.wait_for(lambda: self.share == 1, seconds)
+
+    def parts(self) -> list[Part]:
+        """Return what has been read so far."""
+        return list(filter(None, map(self._parts.get, self._wanted)))
+
+    def _follow(self) -> None:
+        while True:
+            with suppress(VideoFeaturesError):  # removed meanwhile, which the next listing shows
+                self._read(wanted := self._wanted)
+            with self._changed:
+                self.changes += 1
+                if wanted is self._wanted:
+                    self.share = 1.0
+                    self._changed.notify_all()
+                    return
+
+    def _read(self, wanted: Sequence[SavedFeatures]) -> None:
+        for done, saved in enumerate(wanted):
+            if not self._wanted:
+                return
+            if saved not in self._parts:
+                with suppress(VideoFeaturesError, ValueError):  # damaged, or without times: the video's page says so
+                    self._parts[saved] = Part(saved, self._shelf)
+                self.share = done / len(wanted)
+        self._parts = {saved: self._parts[saved] for saved in wanted if saved in self._parts}
+        self.space = Space.of(list(self._parts.values()), self.space) if self._parts else None

@@ -4,48 +4,53 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import islice
 from os import PathLike
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Any
 
 from ..errors import OutputError, SettingsError
 from ..features import NOT_APPLICABLE, Features
 from ..features.lanes import Lanes
+from ..features.vectors import is_flow, width_of
 from ..locations import WITHHELD, Location, is_remote, local_path, location_of, public
 from ..outputs.choose import choose_sink
+from ..outputs.find import Output, outputs_in
+from ..outputs.folders import Memory
 from ..outputs.provenance import OutputRecord
-from ..outputs.read import Output, outputs_in
+from ..outputs.unrecorded import Unrecorded
 from ..runs.ledger import Ledger
 from ..runs.status import holder_in
+from ..storage.whole import digest
 from ..timeline.segments import Segment
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False)
 class SavedFeatures:
-    """The finished outputs of one feature of one video.
+    """The finished outputs of one feature of one video. Later libraries have the same object until they are replaced.
 
     id: a number of its own
+    version: see `Recorded.version`
     output: reads them
     """
 
     id: int
+    version: str
     output: Output
+    video: ShownVideo
 
     @property
     def feature(self) -> str:
         return self.output.feature
 
-    @cached_property
+    @property
     def record(self) -> OutputRecord | None:
         """None for outputs of the reference tool, v-iashin/video_features."""
-        try:
-            return OutputRecord.from_json(self.output.known)
-        except (KeyError, TypeError, ValueError, AttributeError):
-            return None
+        return None if isinstance(self.output, Unrecorded) else self.output.record
 
     @property
     def model(self) -> str:
@@ -69,6 +74,25 @@ class SavedFeatures:
         return max((shape[0] for shape in self.record.shapes.values()), default=0)
 
     @property
+    def is_searchable(self) -> bool:
+        """False for optical flow, and without rows or a record."""
+        return self._shape[0] > 0 and not is_flow(self._shape)
+
+    @property
+    def width(self) -> int:
+        """The length of a row as a vector."""
+        return width_of(self._shape)
+
+    @property
+    def _shape(self) -> Sequence[int]:
+        return next(iter(self.record.shapes.values()), [0]) if self.record else [0]
+
+    @property
+    def sees_pictures(self) -> bool:
+        """False for features of sound."""
+        return self.record is not None and self.record.source.sample_rate is None
+
+    @cached_property
     def space(self) -> str:
         """Equal for features whose rows can be compared: of the same network with the same settings of its output."""
         if self.record is None:
@@ -124,6 +148,11 @@ class ShownVideo:
         return self.location or self.name
 
     @property
+    def folder(self) -> str:
+        """The name of the folder that the video is in."""
+        return PurePath(self.location).parent.name
+
+    @property
     def path(self) -> Path | None:
         """The file, if it is still there; None for URLs."""
         path = Path(self.location)
@@ -146,31 +175,55 @@ class Library:
     """The videos of an output folder, as they are when it is made.
 
     earlier: a library of the same folder, made before; videos and features keep their numbers
+    most: how many outputs to take, for a first look at a large run. `is_whole` is False if there may be more
     Raises OutputError if there is no such folder, or if it has neither finished outputs nor a recorded run.
     """
 
-    def __init__(self, output_path: str | PathLike[str], earlier: Library | None = None) -> None:
+    def __init__(
+        self, output_path: str | PathLike[str], earlier: Library | None = None, most: int | None = None
+    ) -> None:
         self.root: Location = location_of(output_path)
         self._numbers: dict[str, dict[Hashable, int]] = earlier._numbers if earlier else {"videos": {}, "features": {}}
+        self._memory: Memory = earlier._memory if earlier else {}
+        outputs = list(islice(outputs_in(self.root, self._memory), most))
+        self.is_whole = len(outputs) != most
         found: dict[str, ShownVideo] = {}
-        outputs = list(outputs_in(self.root))
-        numbers = self._numbered("features", map(_identity, outputs))
-        self.features = {number: SavedFeatures(number, output) for number, output in zip(numbers, outputs, strict=True)}
-        for saved in self.features.values():
-            location = saved.record.source.path if saved.record else ""
-            _video_at(found, location, saved.output.name).features.append(saved)
-        ledger = Ledger(self.root)
-        if ledger.exists():
-            self._add_failures(found, ledger)
-        with suppress(OutputError):  # no run is recorded
-            self._add_unfinished(found, ledger)
+        self.features: dict[int, SavedFeatures] = {}
+        for number, output in zip(self._numbered("features", map(_identity, outputs)), outputs, strict=True):
+            video = _video_at(found, "" if isinstance(output, Unrecorded) else output.record.source.path, output.name)
+            saved, version = earlier.features.get(number) if earlier else None, digest(output.version)
+            if saved is None or saved.version != version:
+                saved = SavedFeatures(number, version, output, video)
+            saved.output, self.features[number] = output, saved
+            video.features.append(saved)
+        if self.is_whole:
+            ledger = Ledger(self.root)
+            if ledger.exists():
+                self._add_failures(found, ledger)
+            with suppress(OutputError):  # no run is recorded
+                self._add_unfinished(found, ledger)
         if not found:
             raise OutputError(f"{public(self.root)}: there are no outputs of video-features to show")
         _tell_apart(found.values())
         videos = sorted(found.values(), key=lambda video: video.name.lower())
         for video, number in zip(videos, self._numbered("videos", (video.key for video in videos)), strict=True):
             video.id = number
+            for saved in video.features:
+                saved.video = video
         self.videos = {video.id: video for video in videos}
+
+    @cached_property
+    def spaces(self) -> dict[str, list[SavedFeatures]]:
+        """The features that can be searched, by `SavedFeatures.space`, in the order of their files."""
+        found: dict[str, list[SavedFeatures]] = {}
+        for saved in self.features.values():
+            if saved.is_searchable:
+                found.setdefault(saved.space, []).append(saved)
+        return found
+
+    def state(self) -> object:
+        """Return what is equal for two libraries that show the same."""
+        return self.is_whole, [vars(video) for video in self.videos.values()]
 
     def video(self, number: int) -> ShownVideo:
         """Raises SettingsError if there is none."""

@@ -4,69 +4,83 @@ from __future__ import annotations
 
 import base64
 import threading
-import time
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from ..errors import OutputError, SettingsError, VideoFeaturesError, printable
-from ..features.lanes import Lane, is_flow
+from ..features.lanes import Lane, Palette
+from ..features.vectors import Vectors, is_flow
 from ..locations import is_remote, public
-from ..outputs.provenance import OutputRecord
-from . import queries
+from . import overview, queries, search
+from .index import Space
 from .library import Library, SavedFeatures, ShownVideo
-from .pictures import length_of
+from .pictures import has_sound, length_of
 from .preview import browser_type
-from .search import Found, Searcher, Span, is_searchable
+from .search import Curve, Span
+from .watch import Watch
 
-FRESH_SECONDS = 2  # how long the folder is not read again
-MOMENTS = 1200  # of a lane: about as many as a screen has pixels
+MOMENTS = 2400  # of a lane: about as many as a screen has pixels
+AROUND = 50  # rows before and after the playhead whose exact values the page gets
 MOST_ALIKE = 300  # moments in each direction of the matrix of similarity
+FIRST_ROWS = 40_000  # that a search compares for its first answer
+PATIENCE_SECONDS = 0.5  # how long a request waits for the index
 
 
 class Page:
     """Answers the requests of the page. Raises SettingsError for a number that is not there, see also each method."""
 
     def __init__(self, library: Library) -> None:
-        self.library = library
-        self._searcher = Searcher(library)
-        self._read_at = time.monotonic()
-        self._opened: ShownVideo | None = None
+        self._watch = Watch(library)
+        self._opened: list[SavedFeatures] = []
+        self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by space
         self._loading = threading.Lock()  # one network at a time
+        self._overview = lru_cache(maxsize=2)(_overview)
+        self.close = self._watch.close
 
-    def read_again(self) -> None:
-        """Find what has been written since. Raises OutputError if nothing is there any more."""
-        if time.monotonic() - self._read_at >= FRESH_SECONDS:
-            before, self.library = self.library, Library(self.library.root, earlier=self.library)
-            if _records(before) != _records(self.library):  # what is known of the rows takes time to find again
-                self._searcher = Searcher(self.library)
-            self._read_at = time.monotonic()
+    @property
+    def library(self) -> Library:
+        return self._watch.library
 
-    def run(self) -> dict[str, Any]:
-        """Return the videos of the run."""
-        videos = [summary(video) for video in self.library.videos.values()]
-        return {"folder": printable(public(self.library.root)), "videos": videos}
-
-    def searchable(self) -> list[dict[str, Any]]:
-        """Return the features that can be searched, those that see pictures first."""
-        found = sorted(self._spaces(), key=queries.sees_pictures, reverse=True)
-        return [{"id": saved.id, "title": printable(saved.network)} for saved in found]
+    def run(self, known: str = "") -> dict[str, Any]:
+        """Return the videos, and the networks that can be searched; only the version if that is the known one."""
+        version, library = self._watch.version, self.library
+        if known:  # the first answer is not held up
+            self._watch.look()
+        if version == known:
+            return {"version": version}
+        first = sorted((own[0] for own in library.spaces.values()), key=lambda saved: not saved.sees_pictures)
+        return {
+            "version": version,
+            "is_whole": library.is_whole,
+            "folder": printable(public(library.root)),
+            "videos": [summary(video) for video in library.videos.values()],
+            "searchable": [{"id": saved.id, "title": printable(saved.network)} for saved in first],
+        }
 
     def with_texts(self) -> list[int]:
         """Return the numbers of the features that can be searched by a text. The first time, this may take seconds."""
-        found = [saved for saved in self._spaces() if queries.knows_texts(saved)]
-        if found:  # somebody may be typing already
-            threading.Thread(target=self._searcher.prepare, args=[found[0].space], daemon=True).start()
-        return [saved.id for saved in found]
+        return [own[0].id for own in self.library.spaces.values() if queries.knows_texts(own[0])]
 
-    def _spaces(self) -> list[SavedFeatures]:
-        """Return the first features of each network that can be searched."""
-        found: dict[str, SavedFeatures] = {}
-        for saved in filter(is_searchable, self.library.features.values()):
-            found.setdefault(saved.space, saved)
-        return list(found.values())
+    def silent(self) -> list[int]:
+        """Return the numbers of the videos that are known to have no sound. The first time, this opens each."""
+        return [video.id for video in self.library.videos.values() if has_sound(video) is False]
+
+    def overview(self, number: int) -> dict[str, Any]:
+        """Return how much of a network's rows has been read and, once all have been, what they show."""
+        index = self._watch.index(self.library.saved(number).space)
+        index.wait(PATIENCE_SECONDS)
+        share, space = index.share, index.space
+        return {"indexed": share, **({} if space is None else self._overview(space))}
+
+    def region(self, number: int, low: Sequence[float], high: Sequence[float]) -> list[dict[str, Any]]:
+        """Return the moments between two corners of the map."""
+        space = self._watch.index(self.library.saved(number).space).space
+        return [] if space is None else [_span(span) for span in overview.within(space, low, high)]
 
     def video(self, number: int) -> dict[str, Any]:
         """Return a video, how it can be played, and its features."""
@@ -85,54 +99,75 @@ class Page:
 
     def lanes(self, number: int, start: float = 0, end: float = np.inf) -> list[dict[str, Any]]:
         """Return the lanes of each feature of a video between two times, or why there are none."""
-        video, before = self.library.video(number), self._opened
-        if before is not None and before is not video:
-            for saved in before.features:
-                saved.forget()
-        self._opened = video
-        return [self._lanes(saved, start, end) for saved in video.features]
+        before, self._opened = self._opened, self.library.video(number).features
+        for saved in set(before) - set(self._opened):
+            saved.forget()
+        return [
+            lanes_of(saved, MOMENTS, start, end, self.palettes(saved)) for saved in self.library.video(number).features
+        ]
 
-    def _lanes(self, saved: SavedFeatures, start: float, end: float) -> dict[str, Any]:
-        found: dict[str, Any] = {
-            "id": saved.id,
-            "title": printable(saved.title),
-            "is_searchable": is_searchable(saved),
-            "sees_pictures": queries.sees_pictures(saved),
-        }
-        try:
-            return {**found, "lanes": [as_json(lane) for lane in saved.lanes().draw(MOMENTS, start, end)]}
-        except (VideoFeaturesError, ValueError) as error:
-            return {**found, "lanes": [], "problem": str(error)}
+    def palettes(self, saved: SavedFeatures) -> dict[str, Palette]:
+        """Return the colours that all videos of a network share: those of the map or, until then, of one video."""
+        found = self._palettes[saved.space] if saved.record else {}
+        if saved.record and (space := self._watch.index(saved.space).space):
+            found[next(iter(saved.record.shapes))] = space.palette
+        return found
+
+    def values(self, number: int, seconds: float) -> list[dict[str, Any]]:
+        """Return the curves of a feature around a time, row by row."""
+        return [_lane(lane) for lane in self.library.saved(number).lanes().around(seconds, AROUND)]
 
     def similarity(self, number: int) -> dict[str, Any]:
-        """Return how alike the moments of a feature are: bytes from 0 for the least alike to 255 for the same.
+        """Return how alike the moments of a feature are: bytes from 0 for the cosine similarity `low` to 255 for 1.
 
         Raises SettingsError for optical flow, or if there are no rows.
         """
         saved = self.library.saved(number)
-        if not is_searchable(saved):
+        if not saved.is_searchable:
             raise SettingsError(f"{saved.title}: similarity needs a vector for each row")
         key = next(iter(saved.features().values))
         edges, alike = saved.lanes().similarity(key, MOST_ALIKE)
         low = float(alike.min())
         shares = (alike - low) / max(1 - low, 1e-6)
-        return {"edges": _rounded(edges), "alike": _bytes(np.rint(255 * shares.clip(0, 1)).astype(np.uint8))}
+        return {
+            "edges": _rounded(edges),
+            "low": low,
+            "alike": _bytes(np.rint(255 * shares.clip(0, 1)).astype(np.uint8)),
+        }
 
     def search(self, number: int, given: Mapping[str, str], picture: bytes = b"") -> dict[str, Any]:
         """Search the rows that can be compared with those of a feature.
 
-        given: `text`, or `start` and `end` in seconds of a span of the video of this feature
+        given: `class`, `text`, or `start` and `end` in seconds of a span of the video of this feature. With `first`,
+            only the likeliest videos of a large run are compared
         picture: the content of a file, instead
+        Unless the answer `is_final`, there is more to compare.
         """
-        saved = self.library.saved(number)
-        if not picture and "text" not in given:
-            if not {"start", "end"} <= given.keys():
-                raise SettingsError("search by a text, by a picture, or by the start and the end of a part of a video")
-            query = self._searcher.mean(saved, float(given["start"]), float(given["end"]))
-        else:
+        saved, is_whole = self.library.saved(number), self.library.is_whole
+        index = self._watch.index(saved.space)
+        is_class = "class" in given or ("text" in given and not queries.knows_texts(saved))
+        query = None if is_class else self._query(saved, given, picture)
+        if "first" not in given or index.space is None:
+            index.wait(PATIENCE_SECONDS)
+        share, parts = index.share, index.parts()
+        found: dict[str, Any] = {"indexed": share, "is_final": is_whole and share == 1}
+        if query is None:
+            spans = search.by_class(parts, given.get("class") or given["text"])
+            return {**found, "spans": list(map(_span, spans)), "has_classes": any(part.labels for part in parts)}
+        if len(query) != saved.width:
+            raise SettingsError(f"rows have {saved.width} numbers, and the query has {len(query)}")
+        if "first" in given and index.space is not None and sum(map(len, parts)) > FIRST_ROWS:
+            parts, found["is_final"] = index.space.likeliest(query, FIRST_ROWS), False
+        spans, curves = search.by_vector(parts, query)
+        return {**found, "spans": list(map(_span, spans)), "curves": list(map(_curve, curves))}
+
+    def _query(self, saved: SavedFeatures, given: Mapping[str, str], picture: bytes) -> Vectors:
+        if picture or "text" in given:
             with self._loading:
-                query = queries.of_picture(saved, picture) if picture else queries.of_text(saved, given["text"])
-        return _found(self._searcher.search(saved.space, query))
+                return queries.of_picture(saved, picture) if picture else queries.of_text(saved, given["text"])
+        if not {"start", "end"} <= given.keys():
+            raise SettingsError("search by a text, by a picture, or by the start and the end of a part of a video")
+        return queries.of_span(saved, float(given["start"]), float(given["end"]))
 
     def flow_at(self, number: int, seconds: float) -> npt.NDArray[np.floating[Any]]:
         """Return the optical flow that is nearest to a time, (2, H, W). Raises OutputError if there is none."""
@@ -145,8 +180,34 @@ class Page:
         raise OutputError(f"{saved.title} has no optical flow")
 
 
-def _records(library: Library) -> dict[int, OutputRecord | None]:
-    return {number: saved.record for number, saved in library.features.items()}
+def lanes_of(
+    saved: SavedFeatures, most: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
+) -> dict[str, Any]:
+    """Return a feature with its lanes, or with why it has none. See `Lanes.draw`."""
+    found: dict[str, Any] = {
+        "id": saved.id,
+        "title": printable(saved.title),
+        "is_searchable": saved.is_searchable,
+        "sees_pictures": saved.sees_pictures,
+    }
+    try:
+        return {**found, "lanes": [_lane(lane) for lane in saved.lanes().draw(most, start, end, palettes)]}
+    except (VideoFeaturesError, ValueError) as error:
+        return {**found, "lanes": [], "problem": str(error)}
+
+
+def _overview(space: Space) -> dict[str, Any]:
+    parts = list(space.sketches)
+    classes = [
+        {**vars(total), "best": _span(total.best), "videos": len(total.videos)} for total in overview.classes(parts)
+    ]
+    return {
+        "rows": sum(map(len, parts)),
+        "points": list(overview.points(space)),
+        "classes": classes,
+        "labels": {part.saved.video.id: part.labels[part.classes["seconds"].argmax()] for part in parts if part.labels},
+        "neighbours": {video.id: vars(found) for video, found in overview.neighbours(parts)},
+    }
 
 
 def summary(video: ShownVideo) -> dict[str, Any]:
@@ -154,16 +215,13 @@ def summary(video: ShownVideo) -> dict[str, Any]:
     return {
         "id": video.id,
         "name": printable(video.name),
+        "folder": printable(video.folder),
         "seconds": round(video.seconds, 3),
-        "has_pictures": _is_there(video),
+        "has_pictures": video.path is not None or is_remote(video.location),
         "titles": sorted({printable(saved.network) for saved in video.features}),
         "failures": video.failures,
         "unfinished": video.unfinished,
     }
-
-
-def _is_there(video: ShownVideo) -> bool:
-    return video.path is not None or is_remote(video.location)
 
 
 def _rows(saved: SavedFeatures) -> int | None:
@@ -173,13 +231,13 @@ def _rows(saved: SavedFeatures) -> int | None:
         return None
 
 
-def as_json(lane: Lane) -> dict[str, Any]:
+def _lane(lane: Lane) -> dict[str, Any]:
     """Return a lane. Colours are base64 of three bytes for each moment."""
     curves = [{"label": label, "values": _rounded(curve)} for label, curve in lane.curves.items()]
     colours = None if lane.colours is None else _bytes(lane.colours)
     layers = None if lane.layers is None else [np.round(windows, 3).tolist() for windows in lane.layers]
     found = {"key": lane.key, "edges": _rounded(lane.edges), "colours": colours, "curves": curves, "unit": lane.unit}
-    return {**found, "layers": layers}
+    return {**found, "layers": layers, "is_exact": lane.is_exact}
 
 
 def _playing(video: ShownVideo) -> dict[str, str]:
@@ -198,24 +256,16 @@ def _settings(saved: SavedFeatures) -> dict[str, Any]:
     return {name: value for name, value in made_by.items() if value not in (None, False, "", [])}
 
 
-def _found(found: Found) -> dict[str, Any]:
-    curves = [
-        {
-            "video": curve.video.id,
-            "name": printable(curve.video.name),
-            "edges": _rounded(curve.edges),
-            "scores": _rounded(curve.scores),
-        }
-        for curve in found.curves
-    ]
-    return {"spans": [_span(span) for span in found.spans], "curves": curves, "indexed": found.indexed}
+def _curve(curve: Curve) -> dict[str, Any]:
+    video = {"video": curve.video.id, "name": printable(curve.video.name)}
+    return {**video, "edges": _rounded(curve.edges), "scores": _rounded(curve.scores)}
 
 
 def _span(span: Span) -> dict[str, Any]:
     return {
         "video": span.video.id,
         "name": printable(span.video.name),
-        "has_pictures": _is_there(span.video),
+        "label": span.label,
         "start": round(span.start_seconds, 3),
         "end": round(span.end_seconds, 3),
         "best": round(span.best_seconds, 3),
@@ -225,7 +275,7 @@ def _span(span: Span) -> dict[str, Any]:
 
 
 def _rounded(numbers: npt.NDArray[np.floating[Any]]) -> list[float]:
-    return [round(number, 4) for number in np.nan_to_num(numbers).tolist()]  # JSON knows no NaN
+    return np.nan_to_num(numbers).astype(np.float64).round(4).tolist()  # JSON knows no NaN
 
 
 def _bytes(numbers: npt.NDArray[np.uint8]) -> str:

@@ -1,4 +1,4 @@
-"""Pictures of a video, read by the same reader as features, and of optical flow."""
+"""What the page takes from a video itself, with the reader of features: frames, length and sound. And flow."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import io
 from collections.abc import Sequence
 from contextlib import suppress
 from fractions import Fraction
+from functools import cache
 
 import numpy as np
 import numpy.typing as npt
 from PIL import Image
 
-from ..errors import MediaError, OutputError
+from ..errors import MediaError, NotApplicableError, OutputError
 from ..features.flow_image import flow_to_image
 from ..media import RGB, frames_of, open_source
 from ..timeline.segments import Segment
@@ -57,6 +58,22 @@ def length_of(video: ShownVideo) -> float:
         with suppress(OutputError, ValueError):  # damaged, or without rows or times
             ends.append(saved.lanes().end_seconds)
     return max(ends)
+
+
+def has_sound(video: ShownVideo) -> bool | None:
+    """Return whether a video has sound: as a record tells, or else the file on this machine; None if neither does."""
+    if any(saved.record and not saved.sees_pictures for saved in video.features):
+        return True
+    return None if video.path is None else _has_sound(video.location)
+
+
+@cache
+def _has_sound(location: str) -> bool | None:
+    try:
+        with open_source(location, fps=25) as source:
+            return source.audio is not None
+    except MediaError as error:
+        return False if isinstance(error, NotApplicableError) else None
 
 
 def video_strip(video: ShownVideo) -> Image.Image:

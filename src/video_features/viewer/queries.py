@@ -1,10 +1,11 @@
-"""Turns what somebody looks for, a text or a picture, into a vector of the same space as the rows."""
+"""Turns what somebody looks for, a text, a picture or a span, into a vector of the same space as the rows."""
 
 from __future__ import annotations
 
 import io
 import json
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -12,14 +13,17 @@ from typing import Any
 import numpy as np
 
 from ..api import load
+from ..cache import NotRememberedError, only_remembered
 from ..errors import SettingsError, VideoFeaturesError, in_one_line
 from ..extraction import Extractor
+from ..features.vectors import Vectors, unit, vectors_of
+from ..registry import family
 from ..runs.request import Request
 from ..runs.texts import load_text_encoder
+from ..settings.parse import names_of
 from ..weights import Weights
 from ..weights.obtain import verify
 from .library import SavedFeatures
-from .search import Vector
 
 LARGEST_PICTURE = 50_000_000  # pixels
 
@@ -50,24 +54,31 @@ def settings_of(saved: SavedFeatures) -> dict[str, Any]:
     return settings
 
 
-def sees_pictures(saved: SavedFeatures) -> bool:
-    """Return False for features of sound."""
-    return saved.record is not None and saved.record.source.sample_rate is None
-
-
 @lru_cache(maxsize=256)
 def knows_texts(saved: SavedFeatures) -> bool:
     """Return True if the network of these features is aligned with text. Loads no weights."""
     if saved.record is None:
         return False
     try:
-        (extractor,) = Request.of(saved.feature, settings_of(saved)).extractors()
-    except (VideoFeaturesError, ImportError):  # a plugin or an extra that is not here
+        # To import PyTorch takes seconds and 600 MB: not for a family that has no setting of texts.
+        with nullcontext() if "pred_texts" in names_of(family(saved.feature).Settings) else only_remembered():
+            (extractor,) = Request.of(saved.feature, settings_of(saved)).extractors()
+    except (VideoFeaturesError, ImportError, NotRememberedError):  # a plugin or an extra may not be here
         return False
     return extractor.streams[0].load_text_encoder is not None
 
 
-def of_text(saved: SavedFeatures, text: str) -> Vector:
+def of_span(saved: SavedFeatures, start: float, end: float) -> Vectors:
+    """Return what the rows in a span of time have in common. Raises SettingsError if there are none."""
+    features = saved.features()
+    inside = np.flatnonzero((features.start_seconds < end) & (features.end_seconds > start))
+    rows = unit(vectors_of(features, next(iter(features.values)), inside))
+    if not rows.any():
+        raise SettingsError(f"there are no rows from {start:.2f} s to {end:.2f} s")
+    return rows.mean(axis=0)
+
+
+def of_text(saved: SavedFeatures, text: str) -> Vectors:
     """Return the embedding of a text. Raises SettingsError if the network knows no texts, or WeightsError."""
     return _text_encoder(saved.feature, json.dumps(settings_of(saved)))([text])[0]
 
@@ -77,11 +88,11 @@ def _text_encoder(feature: str, settings: str) -> Callable[[Sequence[str]], Any]
     return load_text_encoder(Request.of([feature], json.loads(settings)))
 
 
-def of_picture(saved: SavedFeatures, content: bytes) -> Vector:
+def of_picture(saved: SavedFeatures, content: bytes) -> Vectors:
     """Return the features of a picture. Raises SettingsError if it is none, or if the network needs a whole clip."""
     from PIL import Image, ImageOps, UnidentifiedImageError
 
-    if not sees_pictures(saved):
+    if not saved.sees_pictures:
         raise SettingsError(f"{saved.network} hears sound and sees no pictures: choose another feature to search in")
     try:
         with Image.open(io.BytesIO(content)) as image:
@@ -94,7 +105,7 @@ def of_picture(saved: SavedFeatures, content: bytes) -> Vector:
         raise SettingsError(f"the picture is damaged ({in_one_line(error)})") from error
     settings = {**settings_of(saved), "extraction_fps": None}
     features = _extractor(saved.feature, json.dumps(settings)).extract(picture[None], source_fps=1)
-    return next(iter(features.values.values()))[0]
+    return vectors_of(features, next(iter(features.values)))[0]
 
 
 @lru_cache(maxsize=1)

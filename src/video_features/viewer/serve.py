@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import socket
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from os import PathLike
 from typing import TYPE_CHECKING
 
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 PORT = 8642
 PORTS = 20  # how many are tried
+FIRST_OUTPUTS = 200  # that are read before the page is served
 
 
 def serve(
@@ -59,10 +61,11 @@ def prepared(
     from .page import Page
     from .preview import Previews
 
-    page = Page(Library(output_path))
+    os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own keeps what each thread has freed
+    page = Page(Library(output_path, most=FIRST_OUTPUTS))
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_when_interrupted()  # so that no previews are left
-    with _listen(host, port) as listening, Previews() as previews:
+    with _listen(host, port) as listening, Previews() as previews, closing(page):
         app = application(page, previews, token)
         config = uvicorn.Config(app, log_level="warning", timeout_graceful_shutdown=1, lifespan="off")
         name = f"[{host}]" if ":" in host else socket.gethostname() if host == "0.0.0.0" else host

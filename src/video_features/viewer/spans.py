@@ -30,6 +30,11 @@ def as_csv(spans: Sequence[Selected]) -> str:
     return text.getvalue()
 
 
+def as_paths(spans: Sequence[Selected]) -> str:
+    """Return the whole videos, as a list for `--file-with-video-paths`."""
+    return "".join(f"{span.path}\n" for span in spans)
+
+
 def as_json(spans: Sequence[Selected]) -> str:
     """Return a JSON array of objects."""
     parts = [{name: value for name, value in asdict(span).items() if name != "fps"} for span in spans]

@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...features import Prediction
-from ...features.lanes import similarity
+from ...features.vectors import similarity
 from .findings import Label, Similarity, confident_labels, probability
 from .motion import Flow, motion_in
 from .watch import Watched

@@ -10,6 +10,7 @@ from ...errors import DamagedError, OutputError
 from ...features import Features
 from ...locations import Location
 from ...storage import Stamp, Storage
+from ..folders import Folder
 from ..formats import SINGLE, DatasetFormat
 from .files import Files, Found, read_index
 from .index import Entry
@@ -68,15 +69,18 @@ class Dataset:
         self._listed = None
         self.files.refresh()
 
-    def videos(self) -> Iterator[Found]:
-        """Yield the latest version of every video. Raises OutputError if the folder cannot be listed."""
+    def videos(self, listed: Folder | None = None) -> Iterator[Found]:
+        """Yield the latest version of every video. Raises OutputError if the folder cannot be listed.
+
+        listed: see `Files.refresh`
+        """
         waiting = set[str]()
         files = sorted(self.waiting())
         for file, entry in zip(files, self.entries(files), strict=True):
             if entry is not None:
                 waiting.add(entry.name)
                 yield Found(file, entry, 0)
-        self.files.refresh()
+        self.files.refresh(listed)
         yield from (found for found in self.files.videos() if found.entry.name not in waiting)
 
     def waiting(self) -> dict[str, Stamp]:

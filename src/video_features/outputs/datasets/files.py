@@ -8,6 +8,7 @@ import threading
 import uuid
 from contextlib import closing
 from dataclasses import dataclass, replace
+from functools import partial
 from posixpath import basename
 from tarfile import TarError
 from typing import Any
@@ -16,6 +17,7 @@ from ...errors import DamagedError, OutputError, VideoFeaturesError, with_kind
 from ...features import Features
 from ...locations import public
 from ...storage import Storage
+from ..folders import Folder
 from ..formats import DatasetFormat, Reader
 from .index import Entry, Index, NewerIndexError
 
@@ -73,16 +75,20 @@ class Files:
                 self._version = version
             return self._videos.get(name)
 
-    def refresh(self) -> None:
+    def refresh(self, listed: Folder | None = None) -> None:
         """Read the indexes of files that have appeared, and forget those of files that are gone.
 
+        listed: the folder, if it may remember indexes
         Files that are damaged are left out, with a warning. Raises OutputError if the folder or a file cannot be read.
         """
         found = {f"{self._start}{name}": self._number(name) for name in self._storage.entries(self._folder)}
         numbers = {file: number for file, number in found.items() if number is not None}
         self.damaged &= set(numbers)
         files = sorted(numbers, key=lambda file: (numbers[file], file))
-        indexes = zip(files, self._storage.each(self._index, files), strict=True)
+        folder = listed or Folder(self._storage, self._folder)
+        indexes = zip(
+            files, self._storage.each(lambda file: folder.once(file, partial(self._index, file)), files), strict=True
+        )
         self._indexes = {file: index for file, index in indexes if index is not None}
         self._videos = {
             entry.name: Found(file, entry, start)

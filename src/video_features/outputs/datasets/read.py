@@ -14,6 +14,7 @@ from ...locations import Location, joined, public
 from ...storage import storage_of
 from ..folders import Folder
 from ..formats import DATASETS, SINGLE, DatasetFormat, dataset_format_of
+from ..provenance import OutputRecord
 from .dataset import UNPACKED, Dataset
 from .files import PACKED, Found, read_index
 
@@ -37,11 +38,20 @@ class InDataset:
 
     @property
     def feature(self) -> str:
-        return self.found.entry.record.provenance.feature
+        return self.record.provenance.feature
+
+    @property
+    def record(self) -> OutputRecord:
+        return self.found.entry.record
+
+    @property
+    def version(self) -> str:
+        """See `Recorded.version`. Packing does not change it."""
+        return self.found.entry.id
 
     @property
     def known(self) -> dict[str, Any]:
-        return self.found.entry.record.as_json()
+        return self.record.as_json()
 
     def load(self) -> Features:
         return self.dataset.load(self.found)
@@ -56,7 +66,7 @@ def in_folder(folder: Folder, covered: Collection[str]) -> Iterator[InDataset]:
     for name in suffixes.values():
         if (format := dataset_format_of(name)) is not None:
             dataset = Dataset(folder.storage, folder.name, format)
-            yield from (InDataset(dataset, found) for found in dataset.videos())
+            yield from (InDataset(dataset, found) for found in dataset.videos(folder))
     for name in folder.names:
         if name.endswith(SINGLE.suffix) and not PACKED.fullmatch(name):
             try:

@@ -16,7 +16,7 @@ import pyarrow as pa
 from ._datasets import VideoRows
 
 ROWS_IN_TABLE = 1 << 16
-BYTES_IN_TABLE = 1 << 26
+BYTES_IN_TABLE = 1 << 23  # to read one video of a Parquet file is to read its whole table
 VIDEOS_IN_TABLE = 1 << 10  # an open table takes some 40 KB, however few its rows
 
 

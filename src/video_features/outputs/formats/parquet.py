@@ -71,7 +71,7 @@ class ParquetReader(Reader):
     def rows(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
         group = int(np.searchsorted(self._starts, start, side="right")) - 1
         if self._group is None or self._group[0] != group:
-            self._group = group, self._parquet.read_row_group(group)
+            self._group = group, self._parquet.read_row_group(group, use_threads=False)  # one column has nearly all
         table = self._group[1].slice(start - self._starts[group], count)
         return arrays(table, name)
 

@@ -1,0 +1,95 @@
+"use strict";
+
+// by: larger comes first. needs: which videos are listed. `near` is what overview.py says of a video's neighbours.
+const ORDERS = {
+  Name: { by: () => 0 },
+  Longest: { by: (video) => video.seconds },
+  Shortest: { by: (video) => -video.seconds || -Number.MAX_VALUE },
+  Odd: {
+    about: "Farthest from all others first: 1 − the cosine similarity to the five nearest videos.",
+    needs: ({ near }) => near, by: ({ near }) => near.oddness, note: ({ near }) => `distance ${near.oddness.toFixed(3)}`,
+  },
+  Doubled: {
+    about: "Nearest to another video first, by the cosine similarity of their mean rows. Copies stand next to each other.",
+    needs: ({ near }) => near, by: ({ near, id }) => near.similarity.toFixed(5) - 1e-12 * Math.min(id, near.nearest),
+    note: ({ near }) => `${near.similarity.toFixed(3)} like ${videoById.get(near.nearest)?.name}`,
+  },
+  Mislabelled: {
+    about: "Where folders are labels: videos that are more like those of another folder than those of their own, the clearest first.",
+    needs: ({ near }) => near?.folder, by: ({ near }) => near.misplaced,
+    note: ({ near, folder }) => `in ${folder}, but more like those in ${near.folder}, by ${near.misplaced.toFixed(3)}`,
+  },
+};
+const STATES = {
+  All: () => true,
+  Finished: (video) => !hasFailed(video) && !isUnfinished(video),
+  Unfinished: isUnfinished,
+  Failed: hasFailed,
+  "Without sound": (video) => video.isSilent,
+};
+
+/** The videos of the run, filtered and sorted. */
+class VideoList {
+  overview = { neighbours: {}, labels: {} };
+  order = ORDERS.Name;
+
+  /** onchange: called with the videos that are listed */
+  constructor(onchange) {
+    this.onchange = onchange;
+    const oninput = () => this.fill();
+    this.text = h("input", { type: "search", placeholder: "Filter by name, folder or class", "aria-label": "Filter by name, folder or class", oninput });
+    this.state = h("select", { "aria-label": "State", oninput: () => this.update() }, Object.keys(STATES).map((name) => h("option", {}, name)));
+    this.lengths = ["from", "to"].map((word) => h("input", { type: "number", min: 0, step: "any", placeholder: word, "aria-label": `Length ${word}, in seconds`, oninput }));
+    const orders = Object.entries(ORDERS).map(([name, order]) =>
+      h("label", {}, h("input", { type: "radio", name: "order", checked: order === this.order, oninput: () => this.fill(order) }), name));
+    this.heading = h("h2");
+    this.about = h("p", { class: "faint" });
+    this.items = new LongList(h("ul", { class: "videos" }), videoItem, ({ near, ...video }) => JSON.stringify(video));
+    const whole = () => this.listed.map((video) => ({ video: video.id, start: 0, end: video.seconds }));
+    this.element = h("section", { class: "listing" },
+      h("div", { class: "heading" }, this.heading, !saved && h("button", { type: "button", onclick: () => download("txt", whole()) }, "Save this list")),
+      h("div", { class: "tools", hidden: Boolean(saved) }, this.text, this.state, h("span", { class: "tools" }, h("small", {}, "Seconds"), this.lengths), h("span", { class: "tools", role: "radiogroup", "aria-label": "Order" }, h("small", {}, "Order"), orders)),
+      this.about, this.items.list, this.items.end);
+  }
+
+  /** overview: see page.py */
+  update(overview = this.overview) {
+    this.overview = overview;
+    if (this.state.value === "Without sound" && !this.listening) {
+      this.listening = ask("api/silent").then((ids) => (this.silent = new Set(ids)), complain).then(() => {
+        this.listening = null;
+        this.fill();
+      });
+    }
+    this.fill();
+  }
+
+  fill(order = this.order) {
+    this.order = order;
+    const { neighbours, labels } = this.overview;
+    const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
+    const [text, hasState] = [this.text.value.toLowerCase(), STATES[this.state.value]];
+    const hasFolders = run.videos.some((video) => video.folder !== run.videos[0].folder);
+    this.listed = run.videos
+      .map((video) => ({ ...video, folder: hasFolders ? video.folder : "", near: neighbours[video.id], label: labels[video.id] ?? "", isSilent: this.silent?.has(video.id) }))
+      .filter((video) => `${video.folder}/${video.name} ${video.label}`.toLowerCase().includes(text) && hasState(video))
+      .filter((video) => !(video.seconds < shortest || video.seconds > longest) && (!order.needs || order.needs(video)))
+      .sort((one, other) => order.by(other) - order.by(one));
+    this.items.show(this.listed.map((video) => ({ ...video, note: order.note?.(video) })));
+    const isWaiting = this.listening || (order.needs && !this.overview.points && run.searchable.length);
+    this.items.end.textContent = this.listed.length ? "" : isWaiting ? "Looking at each video…" : "There is no such video.";
+    this.heading.textContent = this.listed.length === run.videos.length ? "Videos" : `${this.listed.length.toLocaleString("en")} of ${counted(run.videos.length, "video")}`;
+    this.about.textContent = order.about ?? "";
+    this.onchange(this.listed);
+  }
+}
+
+function videoItem(video) {
+  const facts = [video.folder && `${video.folder}/`, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
+  return h("li", {}, h("a", { href: addressOf(video.name) },
+    picture(video, fileAt(`strips/${video.id}.jpg`)),
+    h("span", {},
+      h("span", { class: "name" }, video.name, h("small", {}, video.seconds ? clock(video.seconds, 0) : "")),
+      video.note && h("span", { class: "note" }, video.note),
+      h("span", { class: "tags" }, facts.filter(Boolean).map((fact) => h("span", {}, fact))), unfinished(video, "small"))));
+}

@@ -1,0 +1,130 @@
+"use strict";
+
+const MAP_MARGIN = 26; // pixels, for the names of the axes
+const NEAR = 12; // pixels from the pointer to a dot that it means
+const ARROWS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
+
+/** All moments of a run in two dimensions. Places are those of the server; pixels are [x, y] on the canvas. */
+class MomentMap {
+  points = [];
+
+  /** onselect: called with the places [left, bottom, right, top], or null */
+  constructor(onselect) {
+    this.onselect = onselect;
+    const at = (event) => [event.offsetX, event.offsetY];
+    this.canvas = h("canvas", {
+      tabindex: 0, role: "application", "aria-label": "Map of all moments. The arrow keys move a selection over it",
+      onpointerdown: (event) => event.button === 0 && this.press(at(event), event.pointerId), onpointermove: (event) => this.move(at(event)),
+      onpointerup: (event) => this.release(at(event)), onpointercancel: () => (this.pressed = null), onpointerleave: () => this.hover(), onkeydown: (event) => this.onkey(event),
+    });
+    this.tip = h("div", { class: "tip", hidden: true });
+    this.caption = h("p", { class: "faint" }, "Reading the rows…");
+    this.element = h("section", {}, h("h2", {}, "Moments"), h("div", { class: "map" }, this.canvas, this.tip), this.caption);
+  }
+
+  tell(text) {
+    this.points = [];
+    this.caption.textContent = text;
+    this.draw();
+  }
+
+  show({ points, rows }, title) {
+    this.points = points.map(([video, seconds, x, y, colour]) => ({ video, seconds, place: [x, y], colour }));
+    this.ranges = [0, 1].map((axis) => {
+      const values = this.points.map((point) => point.place[axis]);
+      const [low, high] = [Math.min(...values), Math.max(...values)];
+      return { middle: (low + high) / 2, length: Math.max(high - low, 1e-3) };
+    });
+    const sample = points.length < rows ? `${points.length.toLocaleString("en")} of ` : "";
+    this.caption.textContent = `${sample}${counted(rows, "row")} of ${title}. Similar moments lie together, in the colours of their lanes. Point to see one, click to play it, drag to select.`;
+    this.draw();
+  }
+
+  /** Let the dots of all other videos fade. */
+  highlight(videos) {
+    this.highlighted = new Set(videos.map((video) => video.id));
+    this.draw();
+  }
+
+  scale = (axis) => ((axis ? -1 : 1) * (this.size[axis] - 2 * MAP_MARGIN)) / this.ranges[axis].length;
+  pixelOf = (place) => place.map((value, axis) => this.size[axis] / 2 + (value - this.ranges[axis].middle) * this.scale(axis));
+  placeOf = (pixel) => pixel.map((value, axis) => this.ranges[axis].middle + (value - this.size[axis] / 2) / this.scale(axis));
+
+  draw() {
+    const [width, height] = (this.size = [this.canvas.parentElement.clientWidth, this.canvas.parentElement.clientHeight]);
+    const context = sharpen(this.canvas, width, height);
+    if (!this.points.length) return;
+    context.textAlign = "center";
+    context.fillText("first principal component →", width / 2, height - 6);
+    context.rotate(-Math.PI / 2);
+    context.fillText("second principal component →", -height / 2, 15);
+    context.rotate(Math.PI / 2);
+    const areFew = this.points.filter((point) => this.highlighted.has(point.video)).length < 1000;
+    for (const point of this.points) {
+      point.pixel = this.pixelOf(point.place);
+      context.globalAlpha = this.highlighted.has(point.video) ? 0.85 : 0.04;
+      context.fillStyle = point.colour;
+      context.beginPath();
+      context.arc(...point.pixel, areFew && this.highlighted.has(point.video) ? 4 : 2.2, 0, 2 * Math.PI);
+      context.fill();
+    }
+    if (!this.box) return;
+    const [from, to] = this.box.map(this.pixelOf);
+    Object.assign(context, { globalAlpha: 1, lineWidth: 1.5, strokeStyle: cssColour("mark") });
+    context.strokeRect(...from, to[0] - from[0], to[1] - from[1]);
+  }
+
+  /** The dot at a pixel, if there is one. */
+  pointAt(pixel) {
+    const near = this.points.filter((point) => this.highlighted.has(point.video) && distance(point.pixel, pixel) < NEAR);
+    return near.sort((one, other) => distance(one.pixel, pixel) - distance(other.pixel, pixel))[0];
+  }
+
+  hover(point) {
+    if (point === this.hovered) return;
+    this.hovered = point;
+    this.tip.hidden = !point;
+    if (!point) return;
+    this.tip.replaceChildren(frameOf(point.video, point.seconds), `${videoById.get(point.video).name} ${clock(point.seconds)}`);
+    const [x, y] = point.pixel.map((value, axis) => (value < this.size[axis] / 2 ? `${value + NEAR}px` : `calc(${value - NEAR}px - 100%)`));
+    this.tip.style.translate = `${x} ${y}`;
+  }
+
+  press(pixel, pointer) {
+    this.pressed = this.points.length ? pixel : null;
+    this.canvas.setPointerCapture(pointer);
+  }
+
+  move(pixel) {
+    this.hover(this.pressed ? undefined : this.pointAt(pixel));
+    if (!this.pressed) return;
+    this.box = [this.pressed, pixel].map(this.placeOf);
+    this.draw();
+  }
+
+  release(pixel) {
+    const [pressed, point] = [this.pressed, this.pointAt(pixel)];
+    this.pressed = null;
+    if (!pressed) return;
+    const isClick = distance(pressed, pixel) <= DRAG;
+    this.choose(isClick ? null : [pressed, pixel]);
+    if (isClick && point) location.hash = addressOf(videoById.get(point.video).name, point.seconds);
+  }
+
+  /** The arrow keys select one of 7 × 7 fields. */
+  onkey(event) {
+    if (!ARROWS[event.key] || !this.points.length) return;
+    event.preventDefault();
+    this.field = this.field?.map((index, axis) => clamp(index + ARROWS[event.key][axis], 0, 6)) ?? [3, 3];
+    this.choose([0, 1].map((corner) => this.field.map((index, axis) => ((index + corner) / 7) * this.size[axis])));
+  }
+
+  /** Select the rectangle between two pixels; null for none. */
+  choose(pixels) {
+    this.box = pixels?.map(this.placeOf);
+    this.draw();
+    this.onselect(pixels && [Math.min, Math.max].flatMap((extreme) => [0, 1].map((axis) => extreme(this.box[0][axis], this.box[1][axis]))));
+  }
+}
+
+const distance = (one, other) => Math.hypot(one[0] - other[0], one[1] - other[1]);
