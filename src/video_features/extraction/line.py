@@ -56,7 +56,7 @@ class FeatureLine(Line):
     def end(self) -> None:
         super().end()
         if self.error is None:
-            self._source_record = SourceRecord.of_tracks(self._source, self.sampler.tracks)
+            self._source_record = SourceRecord.of_tracks(self._source, self.sampler.tracks, self.source_size)
 
     def finish(self) -> Features | Exception:
         """Return the features, or the error; waits for the rows in flight."""

@@ -93,6 +93,8 @@ class SourceRecord:
     sample_rate, channels: sample rate in Hz and number of channels, for sound
     stream: the index of the stream that was read from a file
     reader: READER when the source was read; None for 1
+    width, height: of the first frame that was read, in pixels as they are stored: before rotation and resizing. None
+        for sound, and in the records of earlier versions
     """
 
     path: str
@@ -105,6 +107,8 @@ class SourceRecord:
     channels: int | None = None
     stream: int | None = None
     reader: int | None = None
+    width: int | None = None
+    height: int | None = None
 
     @classmethod
     def of(cls, identity: Identity, segment: Segment | None, stills_fps: float | None = None) -> SourceRecord:
@@ -116,8 +120,11 @@ class SourceRecord:
         return cls(identity.address, identity.size_bytes, identity.modified_ns, segment, fps=fps)
 
     @classmethod
-    def of_tracks(cls, source: MediaSource, tracks: Sequence[Track]) -> SourceRecord:
-        """Return the record of a source that was read. Length and stream are those of the first track."""
+    def of_tracks(cls, source: MediaSource, tracks: Sequence[Track], size: tuple[int, int] | None) -> SourceRecord:
+        """Return the record of a source that was read. Length and stream are those of the first track.
+
+        size: height and width of the frames; None without frames
+        """
         end, found = tracks[0].end_seconds, cls.of(source.identity, source.segment)
         known = {
             name: value
@@ -125,10 +132,12 @@ class SourceRecord:
             for name, value in vars(track.describe()).items()
             if value is not None
         }
+        known["height"], known["width"] = size or (None, None)
         return replace(found, duration_seconds=None if end is None else float(end), reader=READER, **known)
 
     def as_json(self) -> dict[str, Any]:
-        track = {name: getattr(self, name) for name in ("fps", "sample_rate", "channels", "stream", "reader")}
+        names = ("fps", "width", "height", "sample_rate", "channels", "stream", "reader")
+        track = {name: getattr(self, name) for name in names}
         segment = {} if self.segment is None else {"segment": segment_as_json(self.segment)}
         return {
             "path": self.path,

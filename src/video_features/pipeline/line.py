@@ -113,6 +113,7 @@ class Line:
     show: called with each frame before its row comes, for a preview
     spans: {key of a stream: the time of each row so far}
     is_done: True if the line needs no more samples: it failed, or has sampled the whole segment
+    source_size: the `size` of the first frame; None without frames
     """
 
     def __init__(
@@ -132,6 +133,7 @@ class Line:
         self.spans: dict[str, list[Span]] = {stream.key: [] for stream in streams}
         self.error: Exception | None = None
         self.is_done = False
+        self.source_size: tuple[int, int] | None = None
         self._feature = feature
         self._streams = streams
         self._stores = stores
@@ -157,6 +159,8 @@ class Line:
             if isinstance(sample, MediaError):
                 raise sample
             self._last_end = sample.end_seconds
+            if self.source_size is None and isinstance(sample, Frame):
+                self.source_size = sample.size
             for item in self.sampler.take(sample):
                 if isinstance(item, Frame) and item.size != self._frame_size:
                     self._push_items(self._items)

@@ -1,0 +1,27 @@
+"""Records have the width and height of the source."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+import PIL.Image
+
+from video_features import load
+from video_features.extraction import Extractor
+from video_features.outputs.provenance import SourceRecord
+
+
+def test_frames_have_a_size(small_r21d: Path, carphone: Path, tmp_path: Path) -> None:
+    frames = np.zeros((2, 144, 176, 3), np.uint8)
+    for k, frame in enumerate(frames):
+        PIL.Image.fromarray(frame).save(tmp_path / f"{k}.png")
+    extractor = load("r21d", weights=small_r21d, tail="pad", extraction_fps=1)
+    for source in (carphone, tmp_path, frames):
+        record = SourceRecord.from_json(extractor.extract(source, source_fps=1).record["source"])
+        assert (record.width, record.height) == (176, 144)
+
+
+def test_sound_has_no_size(small_vggish: Callable[..., Extractor], bigbuckbunny: Path) -> None:
+    assert not {"width", "height"} & small_vggish().extract(bigbuckbunny).record["source"].keys()
