@@ -228,8 +228,8 @@ FAULTS = [
     Fault(
         "i3d leaves out the first frame instead of the last",
         "families/i3d/__init__.py",
-        "return as_clip(window[:-1])",
-        "return as_clip(window[1:])",
+        "as_clip(frames[: settings.stack_size])",
+        "as_clip(frames[-settings.stack_size :])",
         "families/test_pipelines.py -k test_i3d",
     ),
     Fault(

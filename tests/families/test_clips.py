@@ -74,7 +74,7 @@ def test_a_video_shorter_than_a_window_names_the_least_number_of_frames(tmp_path
     assert not list((tmp_path / "out").rglob("*.npy"))
     (outcome,) = extract(video, "s3d", weights=standin_file("s3d", "s3d"), extraction_fps=10, stack_size=13)
     assert "too short for s3d: 4 frames at 10 fps, and one row needs at least 13" in outcome.reason
-    (outcome,) = extract(video, "i3d", streams="rgb", weights=standin_file("i3d", "i3d_rgb"), stack_size=10)
+    (outcome,) = extract(video, "i3d", streams="rgb", weights=standin_file("i3d", "i3d_rgb"), stack_size=11)
     assert "10 frames, and one row needs at least 11" in outcome.reason
 
 

@@ -306,3 +306,16 @@ def test_a_remainder_too_short_for_a_spectrogram_gives_no_row(
     path = write_sound(tmp_path / "a.wav", sound, rate=rate)
     features = load("hf_audio", model_name=str(checkpoint(name)), device="cpu").extract(path)
     assert len(features) == (1500 if name == "whisper" else 1)
+
+
+@pytest.mark.parametrize("name", ["clap", "ast"])
+@pytest.mark.parametrize(("tail", "rows"), [("drop", 2), ("pad", 3), ("all", 4)])
+def test_a_hop_between_rows(checkpoint: Callable[[str], Path], tmp_path: Path, name: str, tail: str, rows: int) -> None:
+    sound = write_sound(tmp_path / "a.wav", tones(16, 48_000), rate=48_000)
+    features = load("hf_audio", model_name=str(checkpoint(name)), hop_seconds=4, tail=tail).extract(sound)
+    assert features.start_seconds.tolist() == [0, 4, 8, 12][:rows]
+
+
+def test_time_steps_have_no_hop(checkpoint: Callable[[str], Path]) -> None:
+    with pytest.raises(SettingsError, match="hop_seconds and tail=all are for CLAP and AST"):
+        load("hf_audio", model_name=str(checkpoint("wavlm")), hop_seconds=1)

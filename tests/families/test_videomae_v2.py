@@ -57,9 +57,10 @@ def error(found: npt.NDArray[Any], expected: npt.NDArray[Any]) -> float:
 
 @pytest.mark.parametrize("name", videomae_v2.list_models())
 def test_tensors_are_named_and_shaped_as_in_the_published_files(name: str) -> None:
+    size = name.removesuffix(videomae_v2.SSV2)
     with without_weights():
-        network = networks.VideoTransformer(frames=16, **networks.SIZES[name])
-    published = json.loads((standin.GOLDEN / "videomae_v2_keys.json").read_text())[name]
+        network = networks.VideoTransformer(frames=16, **networks.SIZES[size])
+    published = json.loads((standin.GOLDEN / "videomae_v2_keys.json").read_text())[size]
     assert {key: list(tensor.shape) for key, tensor in network.state_dict().items()} == published
     extractor = videomae_v2.build(videomae_v2.Settings(model_name=name), predict=False)
     assert [*extractor.streams[0].row_shape] == published["fc_norm.weight"]  # type: ignore[misc]

@@ -201,7 +201,7 @@ POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:4d7a214614ab2
         ("net.pth", zipped("net.onnx"), r"a zip archive that is no checkpoint, with net\.onnx in it: unpack it first"),
         ("net.safetensors", zipped("a/data.pkl"), r"a file of PyTorch with a name that ends in \.safetensors"),
         ("net.pth", tarred, r"a tar archive that is no checkpoint, with net\.ckpt in it"),
-        ("net.pth", torchscript, "a TorchScript archive, which only clip reads"),
+        ("net.pth", torchscript, "a TorchScript archive, which only clip and i3d read"),
         ("net.pth", truncated(torch.save, 0.5), "a truncated or damaged checkpoint of PyTorch"),
         ("net.pth", truncated(legacy, 0.5), "a pickle that is truncated|unexpected EOF"),
         ("net.safetensors", truncated(safetensors.torch.save_file, 0.5), r"truncated: 20\d\d\d bytes, and its header"),

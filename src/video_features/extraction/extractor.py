@@ -27,6 +27,7 @@ from ..runtimes.devices import Device
 from ..runtimes.threads import thread_pools, use_all_cores
 from ..settings import FeatureSettings, PictureSettings, RunSettings
 from ..settings.parse import from_mapping, network_name
+from ..settings.pictures import FirstClipSettings
 from ..timeline.segments import segment_of
 from ..timeline.windows import SoundWindow
 from ..weights.obtain import check_file, fetch_command
@@ -148,6 +149,8 @@ class Extractor:
             return SoundSampler(self.sound, source.sound_track(options), source.segment, self.settings)
         assert isinstance(self.settings, PictureSettings)
         frames = self.settings, source.frame_track(options), source.segment, lambda: source.shown(options)
+        if isinstance(self.settings, FirstClipSettings) and self.settings.first_clip:
+            return FrameSampler(*frames, limit=max(stream.frames_per_row for stream in self.streams))
         if self.sound_rate is None:
             return FrameSampler(*frames)
         return SamplerWithSound(source.sound_track(options), self.sound_rate, *frames)

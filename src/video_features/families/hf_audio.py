@@ -19,6 +19,7 @@ from typing import Any
 from ..errors import SettingsError
 from ..extraction import Card, Extractor, Paper, SoundWindow, Steps, Window
 from ..settings import Bounds, SoundSettings, check_tail, setting, unknown
+from ..timeline.rates import as_fraction
 from ..weights import Weights
 from ._transformers import Checkpoint, checkpoint, labels_of, published
 from ._transformers.sound import described, processed, transform
@@ -113,11 +114,21 @@ class Settings(SoundSettings):
         metavar="N",
         bounds=Bounds(0, 1000, "no network has more layers"),
     )
+    hop_seconds: float | None = setting(
+        None,
+        "With CLAP and AST: seconds from the start of one row to the start of the next. Shorter hops than a window "
+        "make rows overlap.  [default: the length of a window]",
+        metavar="SECONDS",
+        bounds=Bounds(0.01, 24 * 3600, "from the step of the spectrogram, 0.01 s, to a row per day"),
+        changes_network=False,
+        is_recorded_by_default=False,
+    )
     tail: str = setting(
         "pad",
         "Sound left over after the last full window of CLAP, AST and Whisper: drop it, or pad it to a full window as "
-        "the authors do. The other networks take sound of any length.",
-        metavar="drop|pad",
+        "the authors do. The other networks take sound of any length. With CLAP and AST, all gives a row for every "
+        "hop that starts within the sound, padded with silence, as for FAD.",
+        metavar="drop|pad|all",
         changes_network=False,
     )
     pred_texts: tuple[str, ...] | None = setting(
@@ -156,7 +167,13 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     if settings.layer is not None and not (gives_steps and settings.layer <= known["layers"]):
         layers = f"0 to {known['layers']}" if gives_steps else "none, as its rows are embeddings"
         raise SettingsError(f"layer={settings.layer}: the layers of {name} are {layers}")
+    if gives_steps and (settings.hop_seconds is not None or settings.tail == "all"):
+        raise SettingsError(
+            f"hop_seconds and tail=all are for CLAP and AST, and {name} has a row for each time step: leave them out"
+        )
     window = WINDOWS[known["type"]](known, settings.tail)
+    if settings.hop_seconds is not None:
+        window = replace(window, step_seconds=as_fraction(settings.hop_seconds))
     stream = found.stream(
         settings,
         build_network=partial(found.encoder, "AudioEncoder", texts, layer=settings.layer, predict=predict),

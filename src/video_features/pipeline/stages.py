@@ -53,7 +53,11 @@ class Chain:
         """Add the last items, and yield the rows that are ready. The others are in flight, or wait in `batches`."""
         first, last, stream = self._stages[0], self._stages[-1], self._stream
         before = first.windows.offered
-        if stream.window.tail != "drop" or self._windows(before + len(items)) > self._windows(before):
+        if (
+            stream.window.tail != "drop"
+            or stream.window.spare
+            or self._windows(before + len(items)) > self._windows(before)
+        ):
             yield from self.push(items)
         if count := stream.cycled(first.windows.offered):
             first.repeat(count, stream.frames_per_row - count)

@@ -299,7 +299,7 @@ class Stream:
         required = 1
         for stream in reversed(self.chain()):
             if stream.window.tail == "drop" and not (padded and stream is self):
-                required = (required - 1) * stream.window.step + stream.window.size
+                required = (required - 1) * stream.window.step + stream.window.size - stream.window.spare
         return required
 
 

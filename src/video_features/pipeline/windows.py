@@ -56,7 +56,7 @@ class Windows:
         """Return the windows that are left after the last item. One that is to be padded is shorter than the others."""
         if self._following is not None:
             return self._held_back if self._following.tail == "pad" else []
-        is_padded = self._window.tail == "pad" and self._window.rows(self.items) > self._count
+        is_padded = self._window.rows(self.items) > self._count
         return [range(self._count * self._window.step, self.items)] if is_padded else []
 
     @property

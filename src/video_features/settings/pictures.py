@@ -212,3 +212,15 @@ class ClipSettings(PictureSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         check_tail(self)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class FirstClipSettings(ClipSettings):
+    """The setting of features of which scores take one row a video, in addition to those of clips."""
+
+    first_clip: bool = setting(
+        False,
+        "Take only the first clip of each video, as for FVD. The rest of the video is not decoded.",
+        changes_network=False,
+        is_recorded_by_default=False,
+    )

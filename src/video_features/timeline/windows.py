@@ -20,6 +20,7 @@ class Window:
     step: the number of items from the start of one window to the start of the next
     tail: how to treat the items after the last full window: `drop` them, or `pad` them to a full window by repeating
         the last item; `cycle` is up to whoever gives the items, see `cycled`
+    spare: the number of last items of a window that the network ignores. The first window may lack them
 
         items            0 1 2 3 4 5 6 7 8 9        size 4, step 3
         windows          0 1 2 3
@@ -33,6 +34,7 @@ class Window:
     size: int = 1
     step: int = 1
     tail: str = "drop"
+    spare: int = 0
 
     def __post_init__(self) -> None:
         if self.size < 1 or self.step < 1 or self.tail not in TAILS:
@@ -49,6 +51,8 @@ class Window:
 
     def rows(self, items: int) -> int:
         """Return the number of rows that `items` items make."""
+        if self.size - self.spare <= items < self.size:
+            return 1
         full = max(0, (items - self.size) // self.step + 1)
         # The items that lie in a full window, or in the gap after one. Any item after them starts a padded window.
         covered = max((full - 1) * self.step + self.size, full * self.step) if full else 0
@@ -73,7 +77,8 @@ class SoundWindow:
     frames: the number of spectrogram frames in a row
     step_seconds: seconds from the start of one row to the start of the next; each start is rounded to a sample
     tail: how to treat the frames after the last full row: `drop` them; `pad` them to a full row; or `shift` the last
-        row back, so that it is full and ends with the sound. Sound shorter than a row then makes a shorter row
+        row back, so that it is full and ends with the sound. Sound shorter than a row then makes a shorter row.
+        With `all`, every step that starts within the sound makes a row, which is padded with silence
     pads_with_silence: False if the preprocessing pads the last row, which is then given as short as it is
     """
 
@@ -108,7 +113,8 @@ class SoundWindow:
 
     def rows(self, samples: int) -> int:
         """Return the number of rows that `samples` samples make."""
-        last_start = samples - self.size  # a full row starts here at the latest, after rounding
+        # A full row, or with `all` any row, starts here at the latest, after rounding.
+        last_start = samples - (1 if self.tail == "all" else self.size)
         full = math.ceil((last_start + Fraction(1, 2)) / (self.step_seconds * self.rate)) if last_start >= 0 else 0
         return full + (self.tail != "drop" and self._has_new_frames(full, samples))
 

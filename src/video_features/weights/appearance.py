@@ -49,12 +49,20 @@ def _by_signature(head: bytes) -> str:
     return next((kind for signature, kind in SIGNATURES.items() if head.startswith(signature)), "")
 
 
+def is_torchscript(path: Path) -> bool:
+    try:
+        with zipfile.ZipFile(path) as archive:
+            return any(name.endswith("/constants.pkl") for name in archive.namelist())
+    except Exception:  # another kind of file, or a damaged one: its loader says what is wrong
+        return False
+
+
 def _archive(path: Path, head: bytes) -> str:
+    if is_torchscript(path):
+        return "a TorchScript archive, which only clip and i3d read: save the state_dict of the network"
     if zipfile.is_zipfile(path):
         with zipfile.ZipFile(path) as archive:
             names = archive.namelist()
-        if any(name.endswith("/constants.pkl") for name in names):
-            return "a TorchScript archive, which only clip reads: save the state_dict of the network"
         if any(name.endswith("/data.pkl") for name in names):
             return OF_PYTORCH if path.suffix == ".safetensors" else ""
         return f"a zip archive that is no checkpoint{_contents(names)}: unpack it first"

@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import math
 import warnings
-import zipfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -30,6 +29,7 @@ from torch import Tensor, nn
 from ...errors import SettingsError, WeightsError, in_one_line
 from ...extraction.heads import TwoPasses, WithHead, ZeroShot
 from ...weights import Others, StateDict, check_finite, load_strictly, read, unreadable
+from ...weights.appearance import is_torchscript
 from ...weights.skeletons import built
 from .._patches.network import Patches, row_shape
 
@@ -236,7 +236,7 @@ def _grid_side(positions: Tensor) -> int:
 
 
 def _read(path: Path) -> StateDict:
-    if _is_torchscript(path):
+    if is_torchscript(path):
         try:
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", FutureWarning)  # PyTorch wants no new files of this form
@@ -248,13 +248,6 @@ def _read(path: Path) -> StateDict:
         state = read(path)
     # OpenAI's checkpoints also contain these numbers, which are not weights.
     return {name: tensor for name, tensor in state.items() if name not in OPENAI_EXTRAS}
-
-
-def _is_torchscript(path: Path) -> bool:
-    if not zipfile.is_zipfile(path):
-        return False
-    with zipfile.ZipFile(path) as archive:
-        return any(name.endswith("/constants.pkl") for name in archive.namelist())
 
 
 @contextmanager

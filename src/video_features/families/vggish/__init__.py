@@ -7,13 +7,15 @@ averaged before resampling.
 
     vggish   float32 (N, 128): the output of the last layer, after its ReLU; with `post_process`, whitened and
              quantised to whole numbers 0 … 255, the 8-bit format of AudioSet's published features
+
+With `before_relu`, the last ReLU is left out, as for FAD: see the recipe `fad-vggish`.
 """
 
 from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
@@ -72,6 +74,9 @@ class Settings(SoundSettings):
         # The step between spectrogram frames; a row a day is the longest hop.
         bounds=Bounds(0.01, 24 * 3600, "from the step of the spectrogram, 0.01 s, to a row per day"),
     )
+    before_relu: bool = setting(
+        False, "Take the values before the last ReLU, on which FAD is defined.", is_recorded_by_default=False
+    )
     post_process: bool = setting(
         False, "Whiten and quantise the features to 0 … 255, like AudioSet's published features."
     )
@@ -111,7 +116,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         key="embeddings" if settings.post_process else "vggish",
         model="vggish",
         weights=own_or_published(own_weights.get("vggish"), published_weights("vggish")),
-        build_network=_network,
+        build_network=partial(_network, settings.before_relu),
         row_shape=(128,),
         preprocess=log_mel,
     )
@@ -178,10 +183,10 @@ def mel(hertz: npt.ArrayLike) -> npt.NDArray[np.float64]:
     return 1127 * np.log1p(np.asarray(hertz) / 700)
 
 
-def _network(path: Path) -> nn.Module:
+def _network(before_relu: bool, path: Path) -> nn.Module:
     from .network import load
 
-    return load(path)
+    return load(path, before_relu=before_relu)
 
 
 def _pca(path: Path) -> nn.Module:

@@ -64,10 +64,12 @@ def _convolution(channels: int, filters: int) -> tuple[nn.Module, nn.Module]:
     return nn.Conv2d(channels, filters, kernel_size=3, padding=1), nn.ReLU()
 
 
-def load(path: Path) -> nn.Module:
-    """Build the network from a checkpoint."""
+def load(path: Path, *, before_relu: bool = False) -> nn.Module:
+    """Build the network from a checkpoint. before_relu: leave out the last ReLU"""
     network = built(Vggish)
     load_strictly(network, read(path), path)
+    if before_relu:
+        del network.embeddings[-1]
     return WithHead(network, head=None)
 
 

@@ -5,6 +5,9 @@ Networks, windows and preprocessing follow `extract_tad_feature.py` of https://g
 FineAction with a step of 16.
 
     videomae_v2   float32 (N, D): the mean of the tokens, normalised. D is 1408 (giant), 768 (base) or 384 (small)
+
+A checkpoint may have any number of classes. The giant that was fine-tuned on Something-Something V2 gives the rows of
+the content-debiased FVD: see the recipe `fvd-videomae`.
 """
 
 from __future__ import annotations
@@ -16,7 +19,8 @@ from typing import TYPE_CHECKING
 
 from ...errors import SettingsError
 from ...extraction import Card, Extractor, Paper, PictureTransform, Stream, Window, as_clip
-from ...settings import ClipSettings, setting, unknown
+from ...settings import setting, unknown
+from ...settings.pictures import FirstClipSettings
 from ...weights import Weights, own_or_published
 from .._kinetics import KINETICS_710, kinetics_710
 
@@ -41,6 +45,7 @@ CARD = Card(
     },
 )
 GIANT = "vit_giant_patch14_224"
+SSV2 = "_ssv2"  # after the name of a network that was fine-tuned on Something-Something V2
 # uint8 (H, W, 3) → float32 (3, 224, 224) in 0 … 1, whatever the aspect ratio
 preprocess = PictureTransform(resize=(224, 224), interpolation="")
 
@@ -52,22 +57,34 @@ class Published:
     file: in their repository on the Hugging Face Hub
     size_bytes: about the size of the file
     width: number of values of a row
+    trained_on, sha256: see `Weights`
     """
 
     file: str
     size_bytes: int
     width: int
+    trained_on: str = f"Kinetics-710, distilled from {GIANT}"
+    sha256: str = ""
 
 
 NETWORKS = {
-    GIANT: Published("mae-g/vit_g_hybrid_pt_1200e_k710_ft.pth", 2_030_000_000, 1408),
+    GIANT: Published(
+        "mae-g/vit_g_hybrid_pt_1200e_k710_ft.pth", 2_030_000_000, 1408, "UnlabeledHybrid, then Kinetics-710"
+    ),
     "vit_base_patch16_224": Published("distill/vit_b_k710_dl_from_giant.pth", 174_000_000, 768),
     "vit_small_patch16_224": Published("distill/vit_s_k710_dl_from_giant.pth", 44_000_000, 384),
+    GIANT + SSV2: Published(
+        "mae-g/vit_g_hybrid_pt_1200e_ssv2_ft.pth",
+        2_024_000_000,
+        1408,
+        "UnlabeledHybrid, then Something-Something V2",
+        "5a210a92f035dff30c53b46157b612e7a1a5d3c99700e1b2d71da5c399ca7e70",
+    ),
 }
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings):
+class Settings(FirstClipSettings):
     model_name: str = setting(
         GIANT, f"Network: {', '.join(NETWORKS)}. The giant is slow without a GPU.", metavar="NAME"
     )
@@ -90,25 +107,27 @@ def published_weights(model_name: str) -> Weights:
     if model_name not in NETWORKS:
         raise SettingsError(unknown("videomae_v2 model_name", model_name, NETWORKS))
     network = NETWORKS[model_name]
-    distilled = f"Kinetics-710, distilled from {GIANT}"
     return Weights(
         repository="OpenGVLab/VideoMAE2",
         filenames=(network.file,),
-        labels=KINETICS_710,
+        labels=None if model_name.endswith(SSV2) else KINETICS_710,
+        sha256=network.sha256,
         licence="apache-2.0",
         paper=PAPER.url,
-        trained_on="UnlabeledHybrid, then Kinetics-710" if model_name == GIANT else distilled,
+        trained_on=network.trained_on,
         size_bytes=network.size_bytes,
     )
 
 
 def build(settings: Settings, *, predict: bool) -> Extractor:
     name = settings.model_name
+    if predict and name.endswith(SSV2):
+        raise SettingsError(f"show_pred: the names of the classes of {name} are not known; leave show_pred out")
     stream = Stream(
         key="videomae_v2",
         model=name,
         weights=own_or_published(settings.weights, published_weights(name)),
-        build_network=partial(_network, name, settings.stack_size),
+        build_network=partial(_network, name.removesuffix(SSV2), settings.stack_size, predict),
         row_shape=(NETWORKS[name].width,),
         preprocess=preprocess,
         window=Window(settings.stack_size, settings.step_size, settings.tail),
@@ -118,7 +137,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     return Extractor(feature="videomae_v2", settings=settings, streams=[stream])
 
 
-def _network(name: str, frames: int, path: Path) -> nn.Module:
+def _network(name: str, frames: int, predict: bool, path: Path) -> nn.Module:
     from .network import load
 
-    return load(name, frames, path)
+    return load(name, frames, path, predict=predict)

@@ -16,12 +16,14 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 
+from ...errors import WeightsError
 from ...extraction.heads import WithHead
 from ...weights import Others, load_strictly, read
 from ...weights.skeletons import built
 
 SIDE = 224  # of a frame, in pixels
 FRAMES_PER_PATCH = 2
+CLASSES = 710
 NORM_EPSILON = 1e-6
 # By the authors' names of the models.
 SIZES: dict[str, dict[str, int]] = {
@@ -31,11 +33,21 @@ SIZES: dict[str, dict[str, int]] = {
 }
 
 
-def load(name: str, frames: int, path: Path) -> nn.Module:
-    """Build a network for clips of `frames` frames from a checkpoint. name: one of SIZES"""
-    networks = {other: partial(VideoTransformer, frames=frames, **size) for other, size in SIZES.items()}
+def load(name: str, frames: int, path: Path, *, predict: bool = False) -> nn.Module:
+    """Build a network for clips of `frames` frames from a checkpoint, with as many classes as the checkpoint has.
+
+    name: one of SIZES
+    predict: raise WeightsError unless the classes are as many as those of Kinetics-710, whose names are known
+    """
+    state = read(path)
+    classes = state["head.bias"].numel() if "head.bias" in state else CLASSES
+    if predict and classes != CLASSES:
+        raise WeightsError(f"{path}: expected the {CLASSES} classes of Kinetics, found {classes}; leave show_pred out")
+    networks = {
+        other: partial(VideoTransformer, frames=frames, classes=classes, **size) for other, size in SIZES.items()
+    }
     network = built(networks[name])
-    load_strictly(network, read(path), path, others=Others("model_name", networks))
+    load_strictly(network, state, path, others=Others("model_name", networks))
     return WithHead(network, network.head)
 
 
@@ -52,7 +64,7 @@ class VideoTransformer(nn.Module):
     positions: Tensor  # (tokens, width)
 
     def __init__(
-        self, *, frames: int, patch: int, width: int, depth: int, heads: int, hidden: int, classes: int = 710
+        self, *, frames: int, patch: int, width: int, depth: int, heads: int, hidden: int, classes: int = CLASSES
     ) -> None:
         super().__init__()
         kernel = (FRAMES_PER_PATCH, patch, patch)

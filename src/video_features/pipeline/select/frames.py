@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from fractions import Fraction
 from functools import cached_property
+from itertools import islice
 
 from ...errors import MediaError, counted
 from ...media import Frame, FrameTrack, Wants
@@ -24,6 +25,7 @@ class FrameSampler(Sampler):
 
     shown: returns when the video shows frames, and may read all of it; called for extraction_total only. Without it,
         the header is relied on
+    limit: the number of frames after which no more are selected
     """
 
     track: FrameTrack
@@ -34,6 +36,7 @@ class FrameSampler(Sampler):
         track: FrameTrack,
         segment: Segment | None = None,
         shown: Callable[[], Shown] | None = None,
+        limit: int = sys.maxsize,
     ) -> None:
         super().__init__(segment)
         self.track = track
@@ -45,6 +48,7 @@ class FrameSampler(Sampler):
         rate = settings.extraction_fps
         self._own_fps = None if rate is None or track.is_picture else as_fraction(rate)
         self._shown = shown
+        self._limit = limit
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = Faults("gap")
@@ -124,6 +128,10 @@ class FrameSampler(Sampler):
 
     def take(self, sample: Frame) -> Iterator[Frame]:
         """Yield the frame once for each tick that selects the frame, at the time of the tick; without a rate, once."""
+        yield from islice(self._selected(sample), self._limit - self.taken)
+        self.has_enough |= self.taken == self._limit
+
+    def _selected(self, sample: Frame) -> Iterator[Frame]:
         end = sample.end_seconds if self._gap_finder is None else self._end_of(sample, self._gap_finder)
         if (rate := self._rate) is None:
             self.has_enough = sample.end_seconds >= self._until
@@ -144,6 +152,9 @@ class FrameSampler(Sampler):
             yield sample.shown(origin + tick / rate.fps, origin + (tick + 1) / rate.fps)
 
     def expected(self) -> int:
+        return min(self._expected_without_limit(), self._limit)
+
+    def _expected_without_limit(self) -> int:
         track = self.track
         if self._total is not None:  # decides without reading the file
             return self._total if self.segment.share(track.start_seconds, _end_seconds(track)) else 0

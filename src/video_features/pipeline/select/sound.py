@@ -39,7 +39,7 @@ class SoundSampler(Sampler):
     ) -> None:
         super().__init__(segment)
         self.track = track
-        self.pads = window.tail == "pad"
+        self.pads = window.tail in ("pad", "all")
         self.fps = 1 / window.step_seconds
         self._window = window
         self._start_seconds: Fraction | None = None  # start of the sound
@@ -55,16 +55,15 @@ class SoundSampler(Sampler):
         yield from self._cut_windows(self.resampler.take(sample))
 
     def finish(self) -> Iterator[Excerpt]:
-        """Yield the windows of the samples left in the resampler, then the padded tail if `tail=pad`."""
+        """Yield the windows of the samples left in the resampler, then those of the tail."""
         yield from self._cut_windows(self.resampler.finish())
         window = self._window
-        if self._row == window.rows(self.taken):
-            return
-        start = window.last_start(self.taken) if window.tail == "shift" else window.start(self._row)
-        samples = self._samples_from(start)
-        if window.tail == "pad" and window.pads_with_silence:
-            samples = np.concatenate([samples, np.zeros(window.size - len(samples), np.float32)])
-        yield self._next_excerpt(samples, start)
+        while self._row < window.rows(self.taken):
+            start = window.last_start(self.taken) if window.tail == "shift" else window.start(self._row)
+            samples = self._samples_from(start)
+            if window.tail == "all" or (window.tail == "pad" and window.pads_with_silence):
+                samples = np.concatenate([samples, np.zeros(window.size - len(samples), np.float32)])
+            yield self._next_excerpt(samples, start)
 
     def expected(self) -> int:
         samples = round_half_away(self.track.duration() * self._window.rate)  # soxr gives this many
