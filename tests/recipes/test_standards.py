@@ -1,0 +1,210 @@
+"""The recipes of FVD and FAD give the rows and the scores of cd-fvd 0.1.1 and fadtk 1.1.0.
+
+`golden/standards.npz` has what these computed of the sets and weights of `standard_sets.py`: cd-fvd by
+`add_real_stats`, `add_fake_stats` and `compute_fvd_from_stats`; fadtk by `cache_embedding_file` and `score`, with
+torchvggish 0.2 and laion_clap 1.1.7. `float32/score` is fadtk's score without its rounding to float16.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import zipfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pytest
+import torch
+
+import standard_sets as sets
+import standin
+from conftest import Means, write_video
+from video_features import SettingsError, Video, WeightsError, extract, iter_features, load, plan
+from video_features.families import i3d
+from video_features.families.i3d.network import InceptionI3d, MaxPool3x3
+from video_features.outputs.provenance import Provenance, WeightsRecord, value_settings
+from video_features.recipes.standards import standard_of
+from video_features.runs.request import Request
+
+pytestmark = pytest.mark.slow
+
+Standin = Callable[[str, str], Path]
+GOLDEN = dict(np.load(standin.GOLDEN / "standards.npz"))
+UNKNOWN_WEIGHTS = "the weights are not known to be the published ones"
+
+
+def rows_of(folder: Path) -> npt.NDArray[np.float64]:
+    return np.concatenate([rows for found in iter_features(folder) for rows in found.values.values()], dtype=np.float64)
+
+
+def distance(folder_a: Path, folder_b: Path, ddof: int) -> float:
+    """Return the Fréchet distance between the rows of two output folders."""
+    a, b = rows_of(folder_a), rows_of(folder_b)
+    x, y = ((rows - rows.mean(0)) / np.sqrt(len(rows) - ddof) for rows in (a, b))
+    return float(
+        np.sum((a.mean(0) - b.mean(0)) ** 2) + np.sum(x**2) + np.sum(y**2) - 2 * np.linalg.norm(x @ y.T, "nuc")
+    )
+
+
+@pytest.mark.parametrize(
+    ("recipe", "ddof", "row_error", "score_errors"),
+    [
+        ("fvd", 0, 1e-4, {"score": 1e-4}),  # cd-fvd divides by N with both networks
+        ("fvd-videomae", 0, 1e-4, {"score": 1e-4}),
+        ("fad-vggish", 1, 1e-3, {"score": 1e-3}),
+        ("fad-clap", 1, 1e-3, {"float32/score": 1e-3, "score": 3e-3}),
+    ],
+)
+def test_rows_and_scores_are_those_of_the_published_code(
+    tmp_path: Path, standin_file: Standin, recipe: str, ddof: int, row_error: float, score_errors: dict[str, float]
+) -> None:
+    settings: dict[str, Any]
+    if recipe == "fvd":
+        settings = {"weights": standin_file("videogpt", "i3d_pretrained_400")}
+    elif recipe == "fvd-videomae":
+        settings = {"model_name": sets.SMALL_VIDEOMAE, "weights": sets.write_videomae(tmp_path / "ssv2.pth")}
+    elif recipe == "fad-vggish":
+        settings = {"weights": standin_file("vggish", "vggish")}
+    else:
+        pytest.importorskip("transformers")
+        settings = {"model_name": str(sets.write_clap(tmp_path / "clap"))}
+    for side, frames in (("a", 40), ("b", 16)):  # real videos are longer than generated ones
+        sources: list[Any]
+        if recipe.startswith("fvd"):
+            sources = [Video(sets.frames(*clip, frames), id=str(k)) for k, clip in enumerate(sets.CLIPS[side])]
+        else:
+            sources = sets.write_sounds(tmp_path, side, 16_000 if recipe == "fad-vggish" else 48_000)
+        outcomes = list(
+            extract(sources, recipe=recipe, output_path=tmp_path / side, source_fps=25, device="cpu", **settings)
+        )
+        assert {outcome.status for outcome in outcomes} == {"done"}, outcomes
+        expected = GOLDEN[f"{recipe}/{side}"].astype(np.float64)
+        np.testing.assert_allclose(rows_of(tmp_path / side), expected, atol=row_error * np.abs(expected).max())
+    for name, error in score_errors.items():
+        assert distance(tmp_path / "a", tmp_path / "b", ddof) == pytest.approx(GOLDEN[f"{recipe}/{name}"], rel=error)
+    standard = standard_of(Provenance.from_json(next(iter_features(tmp_path / "a")).record))
+    assert standard is not None and standard.recipe == recipe
+    assert [text for text in standard.deviations if not text.startswith("model_name")] == [UNKNOWN_WEIGHTS]
+
+
+@pytest.mark.parametrize(
+    ("frames", "settings", "ends"),
+    [
+        (16, {}, [16]),
+        (17, {}, [17]),
+        (32, {}, [17]),  # as with both streams
+        (33, {}, [17, 33]),
+        (16, {"step_size": 1}, [16]),
+        (16, {"step_size": 64}, [16]),
+        (40, {"first_clip": True, "step_size": 1}, [16]),
+        (40, {"first_clip": True, "step_size": 1, "tail": "cycle"}, [16]),
+        (40, {"first_clip": True, "extraction_fps": 75, "tail": "pad"}, [16 / 3]),
+    ],
+)
+def test_the_rows_of_the_colours_alone(
+    tmp_path: Path,
+    standin_file: Standin,
+    monkeypatch: pytest.MonkeyPatch,
+    frames: int,
+    settings: dict[str, Any],
+    ends: list[float],
+) -> None:
+    monkeypatch.setattr(InceptionI3d, "forward", lambda self, clip: Means(1024)(clip))
+    video = write_video(tmp_path / "a.mp4", np.zeros((frames, 32, 32, 3), np.uint8))
+    given: dict[str, Any] = {"streams": "rgb", "stack_size": 16, "step_size": 16, **settings}
+    features = load("i3d", weights=standin_file("i3d", "i3d_rgb"), **given).extract(video)
+    assert features.end_seconds * 25 == pytest.approx(ends)
+    (planned,) = plan(video, "i3d", **given)
+    assert planned.shapes["i3d"]["rgb"] == features.values["rgb"].shape == (len(ends), 1024)
+
+
+@pytest.mark.filterwarnings("ignore::FutureWarning", "ignore::DeprecationWarning")  # of TorchScript
+def test_i3d_reads_only_the_tensors_of_torchscript(tmp_path: Path, standin_file: Standin) -> None:
+    network = InceptionI3d(3).eval()
+    network.load_state_dict(standin.state_dict("i3d", "i3d_rgb"))
+    jit: Any = torch.jit
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (InceptionI3d, MaxPool3x3):  # their own code cannot be compiled
+            patch.setattr(module, "forward", torch.nn.Identity.forward)
+        jit.script(network).save(tmp_path / "whole.pt")
+
+    def changed(suffix: str, content: bytes) -> Path:
+        with zipfile.ZipFile(tmp_path / "whole.pt") as whole, zipfile.ZipFile(tmp_path / f"{suffix}.pt", "w") as copy:
+            for name in whole.namelist():
+                copy.writestr(name, content if name.endswith(suffix) else whole.read(name))
+        return tmp_path / f"{suffix}.pt"
+
+    def rows(weights: Path) -> Any:
+        extractor = load("i3d", streams="rgb", stack_size=10, logits=True, weights=weights)
+        return extractor.extract(sets.frames("bikes", 0, 10), source_fps=25).values["rgb"]
+
+    np.testing.assert_array_equal(rows(changed("py", b"no code")), rows(standin_file("i3d", "i3d_rgb")))
+    with pytest.raises(WeightsError, match="not a checkpoint that can be read safely"):
+        rows(changed("data.pkl", b"cargparse\nNamespace\n)R."))
+
+
+def test_what_does_not_fit_is_refused(tmp_path: Path) -> None:
+    state = standin.state_dict("videogpt", "i3d_pretrained_400")
+    del state["Mixed_4b.b1a.bn.running_var"]
+    torch.save(state, tmp_path / "i3d.pt")
+    with pytest.raises(WeightsError, match=r"missing: Mixed_4b\.b1a\.bn\.running_var$"):
+        load("i3d", streams="rgb", weights=tmp_path / "i3d.pt")
+    with pytest.raises(SettingsError, match="preprocessing=torch is for the rgb stream alone"):
+        load("i3d", preprocessing="torch")
+    with pytest.raises(SettingsError, match=r"the names of the classes of \w+_ssv2 are not known"):
+        list(extract("a.mp4", recipe="fvd-videomae", show_pred=True))
+
+
+TFHUB = WeightsRecord("ab", i3d.TFHUB.url)
+VGGISH = WeightsRecord("10086976ab")
+SSV2 = WeightsRecord("5a210a92f035dff30c53b46157b612e7a1a5d3c99700e1b2d71da5c399ca7e70")
+FVD, VIDEOMAE = ("fvd-i3d-tfhub-16f", 1), ("fvd-videomae-ssv2-16f", 0)
+
+
+@pytest.mark.parametrize(
+    ("feature", "settings", "weights", "expected"),
+    [
+        ("i3d", {"recipe": "fvd", "step_size": 3}, TFHUB, FVD),
+        ("i3d", {"recipe": "fvd"}, WeightsRecord(i3d.TORCHSCRIPT_SHA256), FVD),
+        ("i3d", {"recipe": "fvd", "stack_size": 32}, TFHUB, (*FVD, "stack_size is 32, not 16")),
+        ("i3d", {"recipe": "fvd", "dtype": "int8"}, TFHUB, (*FVD, "dtype is int8, not float32")),
+        ("i3d", {"streams": "flow"}, TFHUB, None),
+        ("videomae_v2", {"recipe": "fvd-videomae"}, SSV2, VIDEOMAE),
+        (
+            "videomae_v2",
+            {"recipe": "fvd-videomae"},
+            WeightsRecord("ab", "hf-hub:OpenGVLab/VideoMAE2"),
+            (*VIDEOMAE, UNKNOWN_WEIGHTS),
+        ),
+        ("vggish", {"recipe": "fad-vggish"}, VGGISH, ("fad-vggish", 1)),
+        ("vggish", {}, VGGISH, ("fad-vggish", 1, "before_relu is false, not true")),
+        (
+            "hf_audio",
+            {"recipe": "fad-clap"},
+            WeightsRecord("ab", "hf-hub:laion/clap-htsat-unfused"),
+            ("fad-clap-laion-audio", 1),
+        ),
+        ("hf_audio", {"model_name": "openai/whisper-tiny"}, VGGISH, None),
+        ("s3d", {}, TFHUB, None),
+    ],
+)
+def test_rows_are_told_from_the_standard(
+    feature: str, settings: dict[str, Any], weights: WeightsRecord, expected: object
+) -> None:
+    recorded = value_settings(Request.of(feature, settings).features[feature])
+    found = standard_of(Provenance(feature, recorded, {feature: weights}, {}))
+    assert (found and (found.name, found.ddof, *found.deviations)) == expected
+
+
+@pytest.mark.processes
+def test_standards_need_no_torch() -> None:
+    code = """
+import sys
+from video_features.recipes.standards import STANDARDS, Provenance, standard_of
+assert all(standard_of(Provenance(name, {"model_name": "clap"}, {}, {})) for name in STANDARDS)
+assert "torch" not in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)

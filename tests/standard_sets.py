@@ -1,0 +1,68 @@
+"""The sets of clips and the stand-in weights on which cd-fvd and fadtk computed `golden/standards.npz`."""
+
+from __future__ import annotations
+
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import av
+import numpy as np
+import numpy.typing as npt
+import soxr
+import torch
+
+import standin
+from conftest import write_sound
+from random_checkpoints import SMALL
+from video_features.cli.demo import packaged_video
+
+# {set: the video and the first frame of each clip}. One video is larger than 224×224 pixels, and one is smaller.
+CLIPS = {
+    "a": [("bikes", 0), ("bikes", 50), ("carphone_pristine", 0)],
+    "b": [("bikes", 100), ("bikes", 150), ("carphone_distorted", 50)],
+}
+# {set: the channel of bigbuckbunny, and start and end in seconds}. The last is looped to more than a window of CLAP.
+SOUNDS = {"a": [(0, 0, 3), (1, 0.5, 2.6)], "b": [(2, 2.5, 5.3), (1, 2, 13.5)]}
+SMALL_VIDEOMAE = "vit_small_patch16_224"
+
+
+def frames(name: str, first: int, count: int) -> npt.NDArray[np.uint8]:
+    """uint8 (count, H, W, 3)"""
+    with av.open(str(packaged_video(name))) as container:
+        chosen = islice(container.decode(video=0), first, first + count)
+        return np.stack([frame.to_ndarray(format="rgb24") for frame in chosen]).astype(np.uint8)
+
+
+def write_sounds(folder: Path, side: str, rate: int) -> list[Path]:
+    """Write a set as mono files of 16 bits, at half of full scale."""
+    with av.open(str(packaged_video("bigbuckbunny"))) as container:
+        channels = np.concatenate([frame.to_ndarray() for frame in container.decode(audio=0)], axis=1)
+    paths = []
+    for k, (channel, start, end) in enumerate(SOUNDS[side]):
+        sound = np.resize(soxr.resample(channels[channel], 48_000, rate), round(end * rate))[round(start * rate) :]
+        levels = np.rint(sound / np.abs(sound).max() * 2**14).astype(np.int16)
+        paths.append(write_sound(folder / f"{side}{k}.wav", levels[:, None], rate=rate))
+    return paths
+
+
+def write_videomae(path: Path) -> Path:
+    """Write the small network with the 174 classes of Something-Something V2."""
+    state = standin.state_dict("videomae_v2", SMALL_VIDEOMAE)
+    head = {name: state[name][:174] for name in ("head.weight", "head.bias")}
+    torch.save({"module": state | head}, path)
+    return path
+
+
+def write_clap(folder: Path) -> Path:
+    """Write a small CLAP with the spectrogram of LAION's."""
+    import transformers
+
+    audio = {"patch_embeds_hidden_size": 8, "depths": [2, 2, 2, 2], "num_attention_heads": [2] * 4, "hidden_size": 64}
+    config = transformers.ClapConfig(text_config={**SMALL, "vocab_size": 50}, audio_config=audio, projection_dim=32)
+    network: Any = transformers.ClapModel(config)
+    for name, parameter in network.named_parameters():
+        parameter.data = torch.from_numpy(standin.tensor(name, tuple(parameter.shape)))
+    network.save_pretrained(folder)
+    transformers.ClapFeatureExtractor(truncation="rand_trunc", frequency_min=50).save_pretrained(folder)
+    return folder
