@@ -33,6 +33,7 @@ def write_features(
     weights: dict[str, Any] | None = None,
     classes: Sequence[Mapping[str, float]] = (),
     seconds: float = SECONDS,
+    settings: Mapping[str, Any] = {},
     **source: Any,
 ) -> None:
     """Write the outputs of one feature of a video.
@@ -52,7 +53,7 @@ def write_features(
             dump_predictions({feature: list(map(Prediction, edges / 1000, edges[1:] / 1000, found))}, file)
     record = {
         "feature": feature,
-        "settings": {"model_name": model} if model else {},
+        "settings": {"model_name": model, **settings} if model else settings,
         "weights": weights or {},
         "versions": {},
         "source": {"path": str(video), "duration_seconds": seconds, **source},
@@ -84,9 +85,9 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @contextmanager
-def served(folder: Path, **options: Any) -> Iterator[str]:
+def served(folder: Path, port: int = 0, **options: Any) -> Iterator[str]:
     """Serve the page of a folder, and yield its address."""
-    with prepared(folder, port=0, **options) as (address, server, listening):
+    with prepared(folder, port=port, **options) as (address, server, listening):
         thread = threading.Thread(target=server.run, args=[[listening]])
         thread.start()
         yield address

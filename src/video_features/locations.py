@@ -157,3 +157,10 @@ def _without_query(url: str) -> str:
 def is_glob(location: str) -> bool:
     """Return True if a location is a URL pattern in a store that can list its files."""
     return is_remote(location) and "*" in location and not is_web(location)
+
+
+def parent_and_name(location: Location) -> tuple[Location, str]:
+    if isinstance(location, Path):
+        return location.parent, location.name
+    parent, _, name = location.rpartition("/")
+    return parent, name

@@ -92,3 +92,9 @@ def test_a_figure_shows_the_lanes() -> None:
     figure.canvas.draw()
     with pytest.raises(ValueError, match="there are no rows"):
         features(np.zeros((0, 3)), [], []).plot()
+
+
+def test_a_short_and_certain_class_has_a_lane() -> None:
+    classes = [Prediction(k, k + 1, (Class(f"{k % 9}", 0, 0.3) if k else Class("shot", 0, 1),)) for k in range(99)]
+    _, lane = Lanes(features(np.ones((99, 4)), range(99), range(1, 100), predictions={"net": classes})).draw(10)
+    assert len(lane.curves) == 8 and lane.curves["shot"][0] == 1

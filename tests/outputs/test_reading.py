@@ -479,3 +479,6 @@ def test_a_video_of_a_dataset_is_loaded_as_it_is_now(tmp_path: Path, installed_f
     for level in (1, 2):
         extracted({name: np.full((1, 4, 6, 3), level, np.uint8) for name in "ab"}, tmp_path, "parquet", overwrite=True)
         assert [load_features(tmp_path, video=name).values["colour"][0, 0] for name in "ab"] == [level] * 2
+    extracted({"a": np.zeros((1, 4, 6, 3), np.uint8)}, tmp_path, "numpy")
+    with pytest.raises(OutputError, match="has colour of a and colour of a"):
+        load_features(tmp_path, video="a")

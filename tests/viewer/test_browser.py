@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import numpy as np
 import pytest
@@ -129,7 +130,7 @@ def test_everything_can_be_done_with_the_keyboard(open_page: Any) -> None:
     for _ in range(50):
         page.keyboard.press("ArrowRight")
     page.keyboard.press("Enter")
-    page.wait_for_url("**/#/videos/*?t=2.00")
+    page.wait_for_url("**/#/videos/*?t=2.00&*")
 
 
 def test_parts_that_are_kept_leave_room(open_page: Any) -> None:
@@ -203,7 +204,7 @@ def test_an_address_names_its_video_and_a_reload_forgets_nothing(
         page.get_by_role("link", name="a.mp4").click()
         page.locator("video[src]").wait_for()
         page.keyboard.press("ArrowRight")
-        page.wait_for_url("**/#/videos/a.mp4?t=1.00")
+        page.wait_for_url("**/#/videos/a.mp4?t=1.00&*")
         page.keyboard.press("i")
         page.get_by_role("button", name="Keep").click()
         copied = page.url.removeprefix(address)
@@ -219,9 +220,10 @@ def test_an_address_names_its_video_and_a_reload_forgets_nothing(
     rows = np.eye(8, 32, dtype=np.float32)
     write_features(folder, run.parent / "videos" / "0.mp4", "clip", rows, "ViT-B_32")
     write_features(folder, run.parent / "videos" / "a.mp4", "ast", rows, sample_rate=16000)
+    write_features(folder / "more", tmp_path / "other" / "a.mp4", "clip", rows, "ViT-B_32")  # and one of the same name
     with served(folder) as address:
         page = open_page(address + copied)
-        playwright.expect(page.get_by_role("heading", level=1)).to_have_text("a.mp4")
+        playwright.expect(page.get_by_role("heading", level=1)).to_have_text("videos/a.mp4")
         playwright.expect(page.get_by_role("slider", name="Time in the video")).to_have_attribute(
             "aria-valuenow", "1.00"
         )
@@ -438,3 +440,15 @@ def test_three_hours_can_be_read(open_page: Any, tmp_path: Path) -> None:
         page.evaluate("page.timeline.follow(6800)")  # as the player does
         assert view()[0] < 6800 < view()[1]
         page.close()
+
+
+def test_an_open_page_begins_anew_with_the_next_server(browser: Any, tmp_path: Path) -> None:
+    write_features(tmp_path, tmp_path / "b.mp4", "net", np.eye(4))
+    with browser.new_page() as page:
+        with served(tmp_path) as address:
+            page.goto(address)
+            page.get_by_text("4 rows of net").wait_for()
+        write_features(tmp_path, tmp_path / "a.mp4", "net", np.eye(4))  # gets the number that b had
+        with served(tmp_path, port=urlsplit(address).port):
+            page.get_by_text("8 rows of net").wait_for()
+            assert page.evaluate("performance.getEntriesByType('navigation')[0].type") == "reload"

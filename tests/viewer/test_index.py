@@ -112,3 +112,14 @@ def test_the_map_has_the_principal_components_and_a_selection_all_rows(
     assert len(points) == 10 and (span["start"], span["end"]) == (0, 50)
     for _, seconds, x, y, _ in points:
         assert [y, x] == pytest.approx(rows[int(seconds), 1:], abs=0.02)
+
+
+def test_a_file_that_is_copied_after_its_record(folder: Path) -> None:
+    file = folder / "clip" / "03_clip.npy"
+    file.write_bytes((whole := file.read_bytes())[:1000])
+    with served(folder) as address:
+        assert final(address, "api/features/0/overview")["rows"] == 11 * 300
+        file.write_bytes(whole)
+        wait_until(
+            lambda: ask(address, "api/run?known=0") and final(address, "api/features/0/overview")["rows"] == 3600
+        )

@@ -14,6 +14,7 @@ from .predictions import Prediction
 from .vectors import Floats, Rows, Vectors, is_flow, principal_axes, similarity, spread, unit, vectors_of
 
 MOST_CLASSES = 8
+LASTING_CLASSES = 6  # of them are the most probable in sum, the others at any one moment
 SAMPLED = 256  # rows that determine the colours of all rows
 MOST_LAYERS, MOST_WINDOWS = 4, 200  # of windows that overlap
 FLOW_STRIDE = 8  # pixels: optical flow is smooth, so every eighth one shows how much moves
@@ -161,6 +162,8 @@ class _Classes:
         peaks = np.zeros((len(numbers), len(bounds) - 1), np.float32)
         np.maximum.at(peaks, (which, np.searchsorted(bounds, listed["row"], "right") - 1), listed["probability"])
         order = np.argsort(-np.bincount(which, listed["probability"]), kind="stable")
+        rare = order[LASTING_CLASSES:]
+        order[LASTING_CLASSES:] = rare[np.argsort(-peaks[rare].max(axis=1), kind="stable")]
         return {self._labels[numbers[index]]: peaks[index] for index in order[:most]}
 
 

@@ -12,7 +12,6 @@ from .predictions import Prediction
 
 Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
-POWER_STEPS = 4
 
 
 class Rows(Protocol):
@@ -68,14 +67,7 @@ def spread(count: int, most: int) -> npt.NDArray[np.intp]:
 
 
 def principal_axes(sample: Vectors, count: int) -> Vectors:
-    """Return the directions in which vectors (n, D) vary most, (D, count); zeros where there are no more.
-
-    A randomised SVD (Halko, Martinsson and Tropp, 2011) with a fixed seed: the full one takes seconds.
-    """
-    centred = sample - sample.mean(axis=0)
-    basis = np.random.default_rng(0).standard_normal((sample.shape[1], count + 8), np.float32)
-    for _ in range(POWER_STEPS):
-        basis = np.linalg.qr(centred.T @ (centred @ basis))[0]
-    axes = basis @ np.linalg.svd(centred @ basis, full_matrices=False)[2][:count].T
+    """Return the directions in which vectors (n, D) vary most, (D, count); zeros where there are no more."""
+    axes = np.linalg.svd(sample - sample.mean(axis=0), full_matrices=False)[2][:count].T
     axes *= np.where(axes.sum(axis=0) < 0, -1, 1)  # the sign of a component is arbitrary
     return np.pad(axes, [(0, 0), (0, count - axes.shape[1])])

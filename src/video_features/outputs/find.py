@@ -9,9 +9,10 @@ from itertools import islice, takewhile
 from pathlib import Path
 
 from ..errors import OutputError
-from ..locations import Location, joined, public, why_missing
+from ..locations import Location, joined, parent_and_name, public, why_missing
 from ..storage import storage_of
 from .arrays import RERUN
+from .datasets.dataset import UNPACKED
 from .datasets.files import PACKED
 from .datasets.read import InDataset, in_file, in_folder
 from .folders import Folder, Memory
@@ -30,7 +31,7 @@ def outputs_in(location: Location, memory: Memory | None = None) -> Iterator[Out
     """
     if not is_folder(location):
         raise OutputError(f"{public(location)}: expected a folder, found a file")
-    return _below(Folder(storage_of(location), memory=memory))
+    return _below(_folder(location, memory))
 
 
 def first_two(location: Location, video: str | None, feature: str | None) -> list[Output]:
@@ -38,11 +39,11 @@ def first_two(location: Location, video: str | None, feature: str | None) -> lis
 
     video, feature: their names; None for any. A video may have the name of its file, `a.mp4`
     """
-    parent, name = _split(location)
+    parent, name = parent_and_name(location)
     videos = [] if video is None else list(dict.fromkeys([video, posixpath.splitext(video)[0]]))
     tries: list[Iterable[Output]]
     if is_folder(location):
-        folder = Folder(storage_of(location), memory=_memory_of(location) if videos else None)
+        folder = _folder(location, _memory_of(location) if videos else None)
         tries = [_below(folder, videos=videos, guesses=guesses) for guesses in (True, False)]
     elif dataset_format_of(name) is not None and not _is_one_array(name):
         tries = [in_file(parent, name)]
@@ -103,6 +104,8 @@ def _in_arrays(folder: Folder) -> Iterator[Output]:
 
 def _guessed(folder: Folder, video: str) -> list[Output]:
     """Return the outputs of a video if the folder is `FEATURE/` or `FEATURE/MODEL/`, and has its record."""
+    if folder.storage.entries(folder.path(UNPACKED)):  # a dataset in the same folder may have the video, too
+        return []
     way, stem = posixpath.split(video)
     home = Folder(folder.storage, folder.path(way).rstrip("/"))
     for name in home.among(f"{stem}_{feature}{RECORD_SUFFIX}" for feature in folder.parts[-2:]).names:
@@ -152,8 +155,8 @@ def _may_belong(name: str, names: Iterable[str]) -> list[str]:
     return sorted(records, key=words_in_common, reverse=True)
 
 
-def _folder(location: Location) -> Folder:
-    return Folder(storage_of(location))
+def _folder(location: Location, memory: Memory | None = None) -> Folder:
+    return Folder(storage_of(location), memory=memory)
 
 
 def is_folder(location: Location) -> bool:
@@ -164,7 +167,7 @@ def is_folder(location: Location) -> bool:
         except (OSError, ValueError) as error:
             raise OutputError(f"{location}: {why_missing(location, error).replace('file', 'file or folder')}") from None
         return location.is_dir()
-    parent, name = _split(location)
+    parent, name = parent_and_name(location)
     is_bucket = str(parent).endswith("/")
     if not is_bucket and name in _folder(parent).files:
         return False
@@ -172,10 +175,3 @@ def is_folder(location: Location) -> bool:
     if not folder.files and not folder.folders():  # a store does not tell an empty folder from a missing one
         raise OutputError(f"{public(location)}: no such file or folder")
     return True
-
-
-def _split(location: Location) -> tuple[Location, str]:
-    if isinstance(location, Path):
-        return location.parent, location.name
-    parent, _, name = location.rpartition("/")
-    return parent, name

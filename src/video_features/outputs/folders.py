@@ -94,7 +94,7 @@ class Folder:
         """Return the name of a file or folder in this folder, relative to the root of the storage."""
         return posixpath.join(self.name, name)
 
-    def version_of(self, name: str) -> str:
-        """Return a text that names a file, and changes when the file is written again."""
-        stamp = self.stamps.get(file := self.path(name))
-        return f"{file} {stamp.bytes} {stamp.version}" if stamp else file
+    def version_of(self, names: Iterable[str]) -> str:
+        """Return a text that changes when one of these files comes, grows or is written again."""
+        stamps = ((file, self.stamps.get(file)) for file in sorted(map(self.path, names)))
+        return " ".join(f"{file} {stamp.bytes} {stamp.version}" for file, stamp in stamps if stamp)

@@ -62,6 +62,11 @@ class Provenance:
         """The setting `model_name`; empty for a feature without this setting."""
         return str(self.settings.get("model_name", ""))
 
+    @property
+    def network(self) -> str:
+        """The feature and its network: `clip ViT-B/32`."""
+        return f"{self.feature} {self.model_name}".rstrip()
+
     def compared(self) -> dict[str, Any]:
         """Return what must be equal for outputs to be the same: {setting: value}, and the digests of the weights.
 

@@ -42,7 +42,7 @@ class Recorded:
     @property
     def version(self) -> str:
         """Tells these outputs from all others, and from those that replace them."""
-        return self.folder.version_of(self.file)
+        return self.folder.version_of({self.file, *files_of(self.stem, self.record)} & self.folder.files)
 
     @property
     def files(self) -> list[Location]:

@@ -46,7 +46,7 @@ class Unrecorded:
     @property
     def version(self) -> str:
         """See `Recorded.version`."""
-        return self.folder.version_of(self.file)
+        return self.folder.version_of(self.names.values())
 
     @property
     def files(self) -> list[Location]:

@@ -26,7 +26,7 @@ from .shelf import Shelf
 
 BLOCK = 256  # rows of a piece: as floats, they still fit into a processor's cache
 CLASSES = -1  # the number of the piece with the classes, which is written last
-SAMPLED = 2048  # rows that determine the components
+SAMPLED = 1024  # rows that determine the components
 SKETCH = 48  # components that are kept in memory
 CLASS = np.dtype([("seconds", "f8"), ("probability", "f4"), ("row", "i4")])
 

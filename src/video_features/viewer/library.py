@@ -53,13 +53,9 @@ class SavedFeatures:
         return None if isinstance(self.output, Unrecorded) else self.output.record
 
     @property
-    def model(self) -> str:
-        return self.record.provenance.model_name if self.record else ""
-
-    @property
     def network(self) -> str:
         """The feature and its network: `clip ViT-B/32`."""
-        return f"{self.feature} {self.model}".rstrip()
+        return self.record.provenance.network if self.record else self.feature
 
     @property
     def title(self) -> str:
@@ -261,7 +257,7 @@ class Library:
         for run in ledger.runs():
             sink = choose_sink(run.settings)
             for made_by in run.features:
-                network = f"{made_by.feature} {made_by.model_name}".rstrip()
+                network = made_by.network
                 for video in run.videos or []:
                     address, title = _address(video.path), titled(network, video.segment)
                     if (address, title) not in done and (address, network) not in ended:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import base64
+import secrets
 import threading
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
@@ -16,6 +17,7 @@ from ..errors import OutputError, SettingsError, VideoFeaturesError, printable
 from ..features.lanes import Lane, Palette
 from ..features.vectors import Vectors, is_flow
 from ..locations import is_remote, public
+from ..storage.whole import digest
 from . import overview, queries, search
 from .index import Space
 from .library import Library, SavedFeatures, ShownVideo
@@ -36,6 +38,7 @@ class Page:
 
     def __init__(self, library: Library) -> None:
         self._watch = Watch(library)
+        self._server = secrets.token_hex(4)  # the next `view` gives videos other numbers
         self._opened: list[SavedFeatures] = []
         self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by space
         self._loading = threading.Lock()  # one network at a time
@@ -48,7 +51,7 @@ class Page:
 
     def run(self, known: str = "") -> dict[str, Any]:
         """Return the videos, and the networks that can be searched; only the version if that is the known one."""
-        version, library = self._watch.version, self.library
+        version, library = f"{self._server}-{self._watch.changes}", self.library
         if known:  # the first answer is not held up
             self._watch.look()
         if version == known:
@@ -56,10 +59,11 @@ class Page:
         first = sorted((own[0] for own in library.spaces.values()), key=lambda saved: not saved.sees_pictures)
         return {
             "version": version,
+            "server": self._server,
             "is_whole": library.is_whole,
             "folder": printable(public(library.root)),
             "videos": [summary(video) for video in library.videos.values()],
-            "searchable": [{"id": saved.id, "title": printable(saved.network)} for saved in first],
+            "searchable": list(_told_apart(first)),
         }
 
     def with_texts(self) -> list[int]:
@@ -152,7 +156,7 @@ class Page:
         share, parts = index.share, index.parts()
         found: dict[str, Any] = {"indexed": share, "is_final": is_whole and share == 1}
         if query is None:
-            spans = search.by_class(parts, given.get("class") or given["text"])
+            spans = search.by_class(parts, given.get("class") or given["text"], likeliest="class" in given)
             return {**found, "spans": list(map(_span, spans)), "has_classes": any(part.labels for part in parts)}
         if len(query) != saved.width:
             raise SettingsError(f"rows have {saved.width} numbers, and the query has {len(query)}")
@@ -180,6 +184,14 @@ class Page:
         raise OutputError(f"{saved.title} has no optical flow")
 
 
+def _told_apart(features: Sequence[SavedFeatures]) -> Iterator[dict[str, Any]]:
+    """One network may be there twice, with other weights or layers."""
+    seen = Counter[str]()
+    for saved in features:
+        seen[title := printable(saved.network)] += 1
+        yield {"id": saved.id, "title": title if seen[title] == 1 else f"{title} ({seen[title]})"}
+
+
 def lanes_of(
     saved: SavedFeatures, most: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
 ) -> dict[str, Any]:
@@ -203,6 +215,7 @@ def _overview(space: Space) -> dict[str, Any]:
     ]
     return {
         "rows": sum(map(len, parts)),
+        "fitted": space.fitted,
         "points": list(overview.points(space)),
         "classes": classes,
         "labels": {part.saved.video.id: part.labels[part.classes["seconds"].argmax()] for part in parts if part.labels},
@@ -215,6 +228,7 @@ def summary(video: ShownVideo) -> dict[str, Any]:
     return {
         "id": video.id,
         "name": printable(video.name),
+        "key": digest(video.key, 8),
         "folder": printable(video.folder),
         "seconds": round(video.seconds, 3),
         "has_pictures": video.path is not None or is_remote(video.location),

@@ -7,7 +7,6 @@ import json
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from functools import lru_cache
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -19,39 +18,19 @@ from ..extraction import Extractor
 from ..features.vectors import Vectors, unit, vectors_of
 from ..registry import family
 from ..runs.request import Request
+from ..runs.saved import settings_of as saved_settings
 from ..runs.texts import load_text_encoder
 from ..settings.parse import names_of
-from ..weights import Weights
-from ..weights.obtain import verify
 from .library import SavedFeatures
 
 LARGEST_PICTURE = 50_000_000  # pixels
 
 
 def settings_of(saved: SavedFeatures) -> dict[str, Any]:
-    """Return the settings that the features were made with, and the user's own checkpoints.
-
-    Raises SettingsError if no record tells them, or if a checkpoint of the user's own has changed, and WeightsError if
-    that is gone.
-    """
+    """Raises SettingsError if no record tells them, and the errors of `runs.saved.settings_of`."""
     if saved.record is None:
         raise SettingsError(f"{saved.title}: no record tells with which network the features were made")
-    made_by = saved.record.provenance
-    settings = {name: value for name, value in made_by.settings.items() if name != "configuration"}  # a digest
-    own: dict[str, str] = {}
-    for key, weights in made_by.weights.items():
-        # The source is the path as it was given, perhaps a relative one, or else an address.
-        if weights.source and weights.file.endswith(weights.source):
-            path = Path(weights.file)
-            if verify(path, Weights(path=path)) != weights.sha256:
-                raise SettingsError(f"{path} has changed since the features of {saved.title} were made with it")
-            if path.parent.resolve().name == made_by.model_name:  # the folder of a checkpoint
-                settings["model_name"] = str(path.parent)
-            else:
-                own[key] = weights.file
-    if own:
-        settings["weights"] = own if len(made_by.weights) > 1 else next(iter(own.values()))
-    return settings
+    return saved_settings(saved.record.provenance)
 
 
 @lru_cache(maxsize=256)

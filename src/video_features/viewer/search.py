@@ -64,10 +64,12 @@ def by_vector(parts: Sequence[Part], query: Vectors) -> tuple[list[Span], list[C
     return spans, sorted(curves, key=lambda curve: shown.index(curve.video.id))
 
 
-def by_class(parts: Sequence[Part], text: str) -> list[Span]:
+def by_class(parts: Sequence[Part], text: str, *, likeliest: bool) -> list[Span]:
     """Return the best moment of each video for the classes that a text names, most probable first.
 
     A text names the class of that name; or else those that have its words; or else those that have its letters.
+
+    likeliest: only videos in which the class is the likeliest of some row, as the overview counts them
     """
     labels, words = {label for part in parts for label in part.labels}, re.escape(text.strip())
     patterns = (f"^{words}$", rf"(?<![^\W_]){words}s?(?![^\W_])", words)
@@ -75,7 +77,12 @@ def by_class(parts: Sequence[Part], text: str) -> list[Span]:
     named, spans = next(filter(None, tries), set[str]()), []
     for part in parts:
         facts = zip(part.labels, part.classes.tolist(), strict=True)
-        if found := [(probability, row, label) for label, (_, probability, row) in facts if label in named]:
+        found = [
+            (probability, row, label)
+            for label, (seconds, probability, row) in facts
+            if label in named and (seconds or not likeliest)
+        ]
+        if found:
             probability, row, label = max(found)
             spans.append(Span.of(part, row, row, row, probability, label))
     return sorted(spans, key=lambda span: -span.score)

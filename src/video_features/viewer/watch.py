@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 import threading
 import time
 from contextlib import suppress
@@ -24,14 +23,14 @@ class Watch:
     def __init__(self, library: Library) -> None:
         self.library = library
         self._indexes: dict[str, Index] = {}
-        self._token = secrets.token_hex(4)  # the next `view` gives videos other numbers
+        self._changes = 0
         self._due = 0.0
         self._lock, self._listing = threading.Lock(), threading.Lock()
 
     @property
-    def version(self) -> str:
-        """Changes when there is something new to show."""
-        return f"{self._token}-{sum(index.changes for index in list(self._indexes.values()))}"
+    def changes(self) -> int:
+        """Grows when there is something new to show."""
+        return self._changes + sum(index.changes for index in list(self._indexes.values()))
 
     def look(self) -> None:
         """List the folder again if that is due, in the background."""
@@ -48,7 +47,7 @@ class Watch:
                     for space, index in self._indexes.items():
                         index.want(now.spaces.get(space, ()))
                 if now.state() != before.state():
-                    self._token = secrets.token_hex(4)
+                    self._changes += 1
         finally:
             self._due = time.monotonic() + max(FRESH_SECONDS, REST * (time.monotonic() - began))
             self._listing.release()

@@ -37,7 +37,7 @@ class VideoList {
   constructor(onchange) {
     this.onchange = onchange;
     const oninput = () => this.fill();
-    this.text = h("input", { type: "search", placeholder: "Filter by name, folder or class", "aria-label": "Filter by name, folder or class", oninput });
+    this.text = h("input", { type: "search", placeholder: "Filter by name, folder or main class", "aria-label": "Filter by name, folder or main class", oninput });
     this.state = h("select", { "aria-label": "State", oninput: () => this.update() }, Object.keys(STATES).map((name) => h("option", {}, name)));
     this.lengths = ["from", "to"].map((word) => h("input", { type: "number", min: 0, step: "any", placeholder: word, "aria-label": `Length ${word}, in seconds`, oninput }));
     const orders = Object.entries(ORDERS).map(([name, order]) =>

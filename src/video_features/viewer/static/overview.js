@@ -38,8 +38,8 @@ class OverviewPage {
   }
 
   show(feature, found) {
-    if (feature !== this.feature) this.map.choose(null);
-    this.feature = feature;
+    if (feature !== this.feature || found.fitted !== this.fitted) this.map.choose(null); // it is another map
+    [this.feature, this.fitted] = [feature, found.fitted];
     this.map.show(found, byId("space").selectedOptions[0].text);
     this.list.update(found);
     this.table.hidden = !found.classes.length;
