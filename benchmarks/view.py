@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -25,36 +24,12 @@ from statistics import median
 import numpy as np
 from bookkeeping import timed
 from playwright.sync_api import Page, sync_playwright
+from saved_runs import peak_megabytes, write_run
 
 from video_features import convert, iter_features, load_features
-from video_features.cli.demo import packaged_video
 
 DIMENSIONS = 512
 PLAYING = "video => video.play()"
-
-
-def write_run(folder: Path, videos: int, rows: int) -> Path:
-    """Write videos, and the outputs of a feature as a run would. Returns the output folder."""
-    outputs = folder / "out" / "resnet" / "resnet18"
-    outputs.mkdir(parents=True)
-    rng = np.random.default_rng(0)
-    edges = np.linspace(0, 10_000, rows + 1)
-    made_by = {"feature": "resnet", "settings": {"model_name": "resnet18"}, "weights": {}, "versions": {}}
-    for number in range(videos):
-        video = folder / f"video{number:04d}.mp4"
-        video.symlink_to(packaged_video())
-        arrays = {
-            "resnet": rng.standard_normal((rows, DIMENSIONS), np.float32),
-            "timestamps_ms": edges[:-1],
-            "end_timestamps_ms": edges[1:],
-            "fps": np.array(rows / 10),
-        }
-        for key, array in arrays.items():
-            np.save(outputs / f"{video.stem}_{key}.npy", array)
-        source = {"path": str(video), "duration_seconds": 10.0}
-        record = {**made_by, "source": source, "shapes": {"resnet": [rows, DIMENSIONS]}, "arrays": list(arrays)}
-        (outputs / f"{video.stem}_resnet.json").write_text(json.dumps(record))
-    return folder / "out"
 
 
 def usual(work: Callable[[], object]) -> float:
@@ -95,12 +70,12 @@ def measure(outputs: Path, videos: int, page: Page) -> dict[str, float]:
             page.close()
             seconds["a search, first answer"] = usual(lambda: search("&first"))
             seconds["a search, all rows"] = usual(search)
-            (kilobytes,) = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{server.pid}/status").read_text())
+            megabytes = peak_megabytes(server.pid)
         finally:
             server.terminate()
     return {
         **{f"{what}, ms": 1000 * value for what, value in seconds.items()},
-        "peak memory, MB": int(kilobytes) / 1024,
+        "peak memory, MB": megabytes,
     }
 
 
@@ -115,11 +90,11 @@ def main() -> None:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
         for videos in counts:
             with tempfile.TemporaryDirectory(prefix="view") as folder:
-                outputs = write_run(Path(folder), videos, arguments.rows)
+                random, shape = np.random.default_rng(0), (arguments.rows, DIMENSIONS)
+                outputs = write_run(Path(folder), (random.standard_normal(shape, np.float32) for _ in range(videos)))
                 if arguments.format != "npy":
                     for outcome in convert(outputs, arguments.format, outputs := Path(folder, "converted")):
                         assert outcome.status == "done", outcome.reason
-                os.sync()  # or the disk is still busy
                 results.append(measure(outputs, videos, browser.new_page()))
     print(f"| {arguments.format} | {counts[0]:,} videos | {counts[1]:,} videos | ratio |\n|---|---|---|---|")
     for what, few in results[0].items():

@@ -16,13 +16,16 @@ from .errors import MediaError, OutputError, SettingsError, VideoFeaturesError, 
 
 if TYPE_CHECKING:
     from .api import (
+        Comparison,
         Extractor,
         Features,
         Outcome,
         Plan,
         Prediction,
+        Score,
         Status,
         Video,
+        compare,
         convert,
         embed_text,
         extract,
@@ -37,6 +40,7 @@ if TYPE_CHECKING:
     )
 
 __all__ = [
+    "Comparison",
     "Extractor",
     "Features",
     "MediaError",
@@ -44,11 +48,13 @@ __all__ = [
     "OutputError",
     "Plan",
     "Prediction",
+    "Score",
     "SettingsError",
     "Status",
     "Video",
     "VideoFeaturesError",
     "WeightsError",
+    "compare",
     "convert",
     "embed_text",
     "extract",

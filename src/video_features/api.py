@@ -23,17 +23,22 @@ from .runs.push import push
 from .runs.request import OF_RUN, Request
 from .runs.status import Status, status
 from .runs.texts import load_text_encoder
+from .scores.compare import compare
+from .scores.results import Comparison, Score
 from .tasks.lists import read_list
 from .tasks.videos import Paths, Video
 
 __all__ = [
+    "Comparison",
     "Extractor",
     "Features",
     "Outcome",
     "Plan",
     "Prediction",
+    "Score",
     "Status",
     "Video",
+    "compare",
     "convert",
     "embed_text",
     "extract",

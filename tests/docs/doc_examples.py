@@ -130,11 +130,22 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("videos")
     pictures = (picture for _ in range(4) for picture in grey_levels(FRAMES // 4, 128, 160))
     write_sound(folder / "video.mp4", tones(FRAMES / 25), codec="aac", pictures=pictures)
-    for name in ("a.mp4", "b.mp4", "b.mkv", "bikes.mp4", "videos/one.mp4"):
+    for name in (
+        "a.mp4",
+        "b.mp4",
+        "b.mkv",
+        "bikes.mp4",
+        "videos/one.mp4",
+        "real/a.mp4",
+        "real/b.mp4",
+        "made/a.mp4",
+        "made/b.mp4",
+    ):
         (folder / name).parent.mkdir(exist_ok=True)
         shutil.copy(folder / "video.mp4", folder / name)
     PIL.Image.new("RGB", (160, 128)).save(folder / "photo.jpg")
     (folder / "videos.txt").write_text("a.mp4\nb.mp4\n")
+    (folder / "prompts.csv").write_text("video,text\na,a dog\nb,a cat\n")
     (folder / "parts.csv").write_text("path,start_seconds,end_seconds\na.mp4,1,3\n")
     return folder
 

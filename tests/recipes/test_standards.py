@@ -22,7 +22,7 @@ import torch
 import standard_sets as sets
 import standin
 from conftest import Means, write_video
-from video_features import SettingsError, Video, WeightsError, extract, iter_features, load, plan
+from video_features import SettingsError, Video, WeightsError, compare, extract, iter_features, load, plan
 from video_features.families import i3d
 from video_features.families.i3d.network import InceptionI3d, MaxPool3x3
 from video_features.outputs.provenance import Provenance, WeightsRecord, value_settings
@@ -40,26 +40,22 @@ def rows_of(folder: Path) -> npt.NDArray[np.float64]:
     return np.concatenate([rows for found in iter_features(folder) for rows in found.values.values()], dtype=np.float64)
 
 
-def distance(folder_a: Path, folder_b: Path, ddof: int) -> float:
-    """Return the Fréchet distance between the rows of two output folders."""
-    a, b = rows_of(folder_a), rows_of(folder_b)
-    x, y = ((rows - rows.mean(0)) / np.sqrt(len(rows) - ddof) for rows in (a, b))
-    return float(
-        np.sum((a.mean(0) - b.mean(0)) ** 2) + np.sum(x**2) + np.sum(y**2) - 2 * np.linalg.norm(x @ y.T, "nuc")
-    )
-
-
 @pytest.mark.parametrize(
     ("recipe", "ddof", "row_error", "score_errors"),
     [
         ("fvd", 0, 1e-4, {"score": 1e-4}),  # cd-fvd divides by N with both networks
-        ("fvd-videomae", 0, 1e-4, {"score": 1e-4}),
-        ("fad-vggish", 1, 1e-3, {"score": 1e-3}),
-        ("fad-clap", 1, 1e-3, {"float32/score": 1e-3, "score": 3e-3}),
+        ("fvd-videomae", None, 1e-4, {"score": 1e-4}),
+        ("fad-vggish", None, 1e-3, {"score": 1e-3}),
+        ("fad-clap", None, 1e-3, {"float32/score": 1e-3, "score": 3e-3}),
     ],
 )
 def test_rows_and_scores_are_those_of_the_published_code(
-    tmp_path: Path, standin_file: Standin, recipe: str, ddof: int, row_error: float, score_errors: dict[str, float]
+    tmp_path: Path,
+    standin_file: Standin,
+    recipe: str,
+    ddof: int | None,
+    row_error: float,
+    score_errors: dict[str, float],
 ) -> None:
     settings: dict[str, Any]
     if recipe == "fvd":
@@ -83,11 +79,11 @@ def test_rows_and_scores_are_those_of_the_published_code(
         assert {outcome.status for outcome in outcomes} == {"done"}, outcomes
         expected = GOLDEN[f"{recipe}/{side}"].astype(np.float64)
         np.testing.assert_allclose(rows_of(tmp_path / side), expected, atol=row_error * np.abs(expected).max())
+    score = compare(tmp_path / "a", tmp_path / "b", ddof=ddof).scores["fd"]
     for name, error in score_errors.items():
-        assert distance(tmp_path / "a", tmp_path / "b", ddof) == pytest.approx(GOLDEN[f"{recipe}/{name}"], rel=error)
-    standard = standard_of(Provenance.from_json(next(iter_features(tmp_path / "a")).record))
-    assert standard is not None and standard.recipe == recipe
-    assert [text for text in standard.deviations if not text.startswith("model_name")] == [UNKNOWN_WEIGHTS]
+        assert score.value == pytest.approx(GOLDEN[f"{recipe}/{name}"], rel=error)
+    assert score.name.startswith("fd-") and "Non-standard" in score.sentence
+    assert [text for text in score.deviations if not text.startswith("model_name")] == [UNKNOWN_WEIGHTS]
 
 
 @pytest.mark.parametrize(

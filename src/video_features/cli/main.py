@@ -1,4 +1,4 @@
-"""The command `video-features`: extract, embed-text, convert, push, view, config, status, models, weights, demo.
+"""The command `video-features`, and those of its subcommands that take a few lines.
 
 Heavy packages are imported only when a command needs them, so that the help appears at once.
 """
@@ -16,6 +16,7 @@ from ..errors import SettingsError
 from ..settings.parse import check_not_empty
 from ..signals import exit_when_interrupted
 from . import completion, config
+from .compare import compare
 from .datasets import convert, push
 from .extract import CONTEXT, DEFAULTS, extract
 from .report import explain_errors, report_status
@@ -46,6 +47,7 @@ def cli() -> None:
 
 cli.add_command(extract)
 cli.add_command(embed_text)
+cli.add_command(compare)
 cli.add_command(convert)
 cli.add_command(push)
 

@@ -1,0 +1,106 @@
+"""The interface of a score: a function of groups of videos, and what is to be said about it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import TYPE_CHECKING, ClassVar
+
+import numpy as np
+
+from ..features.vectors import Vectors
+from ..outputs.provenance import Provenance
+from ..runs.saved import SavedVideo
+from .moments import Moments, TooFewRowsError, need
+from .sets import GROUPS, Groups, moments_of
+
+if TYPE_CHECKING:
+    from ..recipes.standards import Standard
+
+Values = dict[str, float]  # by name: most methods give one
+
+
+@dataclass
+class Inputs:
+    """What is compared. Each set is empty until it has been read, the reference first.
+
+    standard: what the rows are, or resemble
+    texts: {video: what it should show}
+    ddof: see `compare`
+    """
+
+    made_by: Provenance
+    key: str
+    standard: Standard | None
+    texts: Mapping[SavedVideo, str]
+    ddof: int | None
+    reference: Groups = field(default_factory=list)
+    generated: Groups = field(default_factory=list)
+
+    @cached_property
+    def moments(self) -> Moments:
+        """Of the reference."""
+        return moments_of(self.reference)
+
+
+class Method:
+    """A way to score a set.
+
+    name: what a user asks for
+    formula: for the sentence that says how a score was computed
+    is_distance: False if it needs no reference
+    sampled: the sets of which it needs rows, not only moments
+    groups: how many of them its interval tells apart; the interval takes twice as many computations
+    bounds: of its values
+    """
+
+    name: ClassVar[str]
+    formula: str
+    is_distance = True
+    sampled: tuple[str, ...] = ()
+    groups = GROUPS
+    bounds = (0.0, np.inf)
+
+    def __init__(self, inputs: Inputs) -> None:
+        """Raises SettingsError if the method does not apply to these rows."""
+        self.inputs = inputs
+
+    def __call__(self, reference: Groups, generated: Groups) -> Values:
+        """Raises TooFewRowsError."""
+        raise NotImplementedError
+
+    def floor(self) -> Values:
+        """Return what a set scores that is as good as the reference."""
+        reference = self.inputs.reference
+        need(1 + self.is_distance, len(reference))
+        return self(reference[::2], reference[1::2]) if self.is_distance else self((), reference)
+
+    def bounds_of(self, name: str) -> tuple[float, float]:
+        return self.bounds
+
+    def standard_name(self, standard: Standard) -> str | None:
+        """Return what papers call this score on the rows of a standard; None if they have no name for it."""
+        return None
+
+    def deviations(self) -> tuple[str, ...]:
+        """Return why the score is not the standard one that it resembles."""
+        standard = self.inputs.standard
+        return standard.deviations if standard and self.standard_name(standard) else ()
+
+
+class MeanOfVideos(Method):
+    """A method that gives each video a value while it is read."""
+
+    def of_video(self, video: SavedVideo, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
+        """See `OfVideo`."""
+        raise NotImplementedError
+
+    def by_video(self, groups: Groups) -> dict[str, tuple[float, int]]:
+        return {name: found for group in groups for name, found in group.values.get(self.of_video, {}).items()}
+
+    def __call__(self, reference: Groups, generated: Groups) -> Values:
+        if not (found := self.by_video(generated)):
+            raise TooFewRowsError("videos of at least 2 rows")
+        values, weights = zip(*found.values(), strict=True)
+        return {self.name: float(np.average(values, weights=weights))}

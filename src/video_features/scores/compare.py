@@ -1,0 +1,226 @@
+"""The function `compare`: find the rows, check that they may be compared, read them once, and score them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from os import PathLike, fspath
+
+import numpy as np
+
+from ..errors import SettingsError, counted
+from ..locations import location_of
+from ..runs.saved import SavedRun, SavedVideo, networks_in, only
+from . import choose, sets
+from .base import Inputs, MeanOfVideos, Method, Values
+from .frechet import Frechet
+from .interval import STUDENT, margins
+from .moments import TooFewRowsError
+from .origin import Origin, conflicts, differences
+from .results import Comparison, Score
+from .sentence import rows_in_words, sentence
+from .texts import read_texts, texts_of
+
+Place = str | PathLike[str]
+SUMMARY = ".npz"
+ROWS_FOR_NUMBER = 10  # with fewer rows for each number of a row, a Fréchet distance is far too high
+
+
+def compare(
+    reference: Place,
+    generated: Place | None = None,
+    scores: str | Sequence[str] | None = None,
+    *,
+    feature: str | None = None,
+    key: str | None = None,
+    texts: Place | Mapping[str, str] | None = None,
+    save_summary: Place | None = None,
+    sample_rows: int = 10_000,
+    ddof: int | None = None,
+    force: bool = False,
+    progress: bool = False,
+) -> Comparison:
+    """Score the saved features of generated videos against those of a reference: FVD, FAD and others.
+
+        fvd = compare("features/real", "features/generated").scores["fd"]
+        print(fvd.name, fvd.value, fvd.interval, fvd.floor)
+
+    reference: the `output_path` of a run, in any format, or a summary; a local path or a URL
+    generated: the same of the videos to score; None to score the first run by itself, or only to save its summary
+    scores: `fd`, `kd`, `jedi`, `kad`, `prdc`, `fad_inf`, `per_video`, `clip_score`, `clap_score`, `consistency` or
+        `inception_score`, in a list or joined by commas; None for those that suit the feature
+    feature: its name, or with its network, `clip ViT-B/32`, if the runs have several in common
+    key: the values to take of a feature that has several, such as `flow`; None for the first
+    texts: what each video should show: {video: text}, or a file with the columns `video` and `text`
+    save_summary: an `.npz` file to write, which stands for the reference in later comparisons
+    sample_rows: how many rows of each set `kd`, `kad`, `prdc`, `fad_inf` and `inception_score` take at most
+    ddof: `fd` divides covariances by N − ddof, 0 or 1; None as its standard does, or 1
+    force: compare rows of different weights or settings, and say so in the result
+    progress: whether to show bars on standard error
+
+    Raises SettingsError if the runs may not be compared or a score does not apply, OutputError if they cannot be read.
+    """
+    from ..recipes.standards import standard_of  # imports families, which other functions do not need
+
+    wanted = choose.named(scores or ())
+    if ddof not in (None, 0, 1):
+        raise SettingsError(f"ddof must be 0 or 1, got {ddof}")
+    if sample_rows < 2:
+        raise SettingsError(f"sample_rows must be at least 2, got {sample_rows}")
+    if save_summary is not None and not fspath(save_summary).endswith(SUMMARY):
+        raise SettingsError(f"save_summary: expected a name that ends with {SUMMARY}, got {fspath(save_summary)!r}")
+    sides = _sides([reference] if generated is None else [reference, generated], feature, key)
+    real, fake = sides[0] if generated is not None else None, sides[-1]
+    origins, made_by = [side.origin for side in sides], fake.origin.made_by[0]
+    forced = _checked(origins, force)
+    if not wanted:
+        usual = choose.usual(is_sound=fake.origin.is_sound, has_texts=texts is not None)
+        wanted = [method for method in usual if not _obstacle(method, real, fake)]
+    if not wanted and save_summary is None:
+        raise SettingsError(
+            "give a second run to compare with, or --save-summary, or a score of one set: --scores consistency"
+        )
+    for kind in wanted:
+        if obstacle := _obstacle(kind, real, fake):
+            raise SettingsError(f"{kind.name} needs {obstacle}")
+    if (standard := standard_of(made_by)) and forced:
+        standard = replace(standard, deviations=(*standard.deviations, "the sets were made differently"))
+    inputs = Inputs(made_by, fake.origin.key, standard, {} if texts is None else _texts(texts, sides), ddof)
+    methods = [kind(inputs) for kind in wanted]
+    rows = sample_rows if any(method.sampled for method in methods) else 0
+    try:
+        if real is not None:
+            inputs.reference = real.read([method for method in methods if not method.is_distance], rows, progress)
+        inputs.generated = fake.read(methods, rows, progress)
+        if save_summary is not None:
+            sets.save_summary(location_of(save_summary), sides[0].origin, sides[0].groups)
+        found = dict(score for method in methods for score in _scores(method, real, fake, forced, progress))
+    except TooFewRowsError as error:
+        sizes = " and ".join(f"{side.origin.location} has {counted(side.rows(), 'row')}" for side in sides)
+        raise SettingsError(
+            f"too few rows for {', '.join(kind.name for kind in wanted)}: expected {error}, but {sizes}"
+        ) from None
+    differing = tuple(differences(*origins)) if real else ()
+    return Comparison(found, forced, differing, tuple(_warnings(sides, methods, rows)), made_by.as_json())
+
+
+@dataclass
+class Side:
+    """One of the two sets. run: None for a summary"""
+
+    origin: Origin
+    groups: sets.Groups = ()
+    run: SavedRun | None = None
+
+    def read(self, methods: Sequence[Method], sample_rows: int, progress: bool) -> sets.Groups:
+        if self.run is not None:
+            asked = [method.of_video for method in methods if isinstance(method, MeanOfVideos)]
+            self.groups = sets.read(self.run, self.origin.key, sample_rows, asked, progress=progress)
+        return self.groups
+
+    def rows(self, *, sampled: bool = False) -> int:
+        if sampled:
+            return sum(len(block) for group in self.groups for block in group.sample)
+        return sum(part.count for group in self.groups for part in group.parts)
+
+
+def _sides(places: Sequence[Place], feature: str | None, key: str | None) -> list[Side]:
+    """Find the sets. Of several networks in a folder, take the one that the other set has, too."""
+    summaries = {
+        place: Side(*sets.load_summary(location_of(place))) for place in places if fspath(place).endswith(SUMMARY)
+    }
+    folders = {place: networks_in(place, feature) for place in places if place not in summaries}
+    common = set.intersection(
+        *map(set, folders.values()), *({side.origin.made_by[0].network} for side in summaries.values())
+    )
+
+    def side_of(networks: dict[str, SavedRun]) -> Side:
+        run = only({name: run for name, run in networks.items() if name in common} or networks)
+        return Side(Origin.of(run, key), run=run)
+
+    return [summaries.get(place) or side_of(folders[place]) for place in places]
+
+
+def _checked(origins: Sequence[Origin], force: bool) -> tuple[str, ...]:
+    """Return the conflicts that are passed over. Raises SettingsError for others."""
+    found, first, last = conflicts(*origins), origins[0], origins[-1]
+    if not (fits := first.width == last.width):
+        found.append(f"numbers in a row: {first.width} in {first.location}, {last.width} in {last.location}")
+    if found and not (force and fits):
+        otherwise = ", or compare them all the same with --force" if fits else ""
+        raise SettingsError(
+            f"these rows were made differently, so a score would mean nothing ({'; '.join(found)}). "
+            f"Extract all videos with the same command{otherwise}"
+        )
+    return tuple(found)
+
+
+def _obstacle(method: type[Method], real: Side | None, fake: Side) -> str:
+    """Return what a method needs and does not get."""
+    if method.is_distance and real is None:
+        return "two runs: compare REFERENCE GENERATED"
+    with_rows = ("generated",) if issubclass(method, MeanOfVideos) else method.sampled
+    for role, side in (("reference", real), ("generated", fake)):
+        if role in with_rows and side and side.run is None:
+            return f"the rows themselves, and {side.origin.location} is a summary; give the folder of that run"
+    return ""
+
+
+def _texts(given: Place | Mapping[str, str], sides: Sequence[Side]) -> dict[SavedVideo, str]:
+    """Return the texts of all generated videos, and of those of the reference that have one."""
+    texts = given if isinstance(given, Mapping) else read_texts(fspath(given))
+    videos = [side.run.videos if side.run else () for side in sides]
+    found = texts_of([video for own in videos for video in own], texts)
+    if missing := [video.name for video in videos[-1] if video not in found]:
+        raise SettingsError(
+            f"texts: there is none for {counted(len(missing), 'video')}, such as {missing[0]!r}; "
+            f"the first text is for {next(iter(texts), '')!r}"
+        )
+    return found
+
+
+def _scores(
+    method: Method, real: Side | None, fake: Side, forced: Sequence[str], progress: bool
+) -> Iterator[tuple[str, Score]]:
+    inputs = method.inputs
+    values, floors, widths = method(inputs.reference, inputs.generated), Values(), Values()
+    with suppress(TooFewRowsError):
+        floors = method.floor()
+    with suppress(TooFewRowsError):
+        widths = margins(method, inputs.reference, inputs.generated, progress=progress)
+    by_video = method.by_video(inputs.generated) if isinstance(method, MeanOfVideos) else {}
+    standard = inputs.standard if inputs.standard and not inputs.standard.deviations else None
+    for name, value in values.items():
+        low, high = np.clip(value + np.array([-1, 1]) * widths.get(name, 0), *method.bounds_of(name)).tolist()
+        score = Score(
+            name=(standard and method.standard_name(standard)) or f"{name}-{inputs.made_by.network.replace(' ', '-')}",
+            value=value,
+            interval=(low, high) if widths else None,
+            floor=floors.get(name),
+            rows=(
+                real.rows(sampled="reference" in method.sampled) if real else 0,
+                fake.rows(sampled=bool(method.sampled)),
+            ),
+            videos=(real.origin.videos if real else 0, len(by_video) or fake.origin.videos),
+            deviations=method.deviations(),
+            per_video={video: own for video, (own, _) in sorted(by_video.items(), key=lambda item: -item[1][0])},
+            sentence="",
+        )
+        rows = standard.rows if standard else rows_in_words(fake.origin)
+        yield name, replace(score, sentence=sentence(score, method, rows, forced))
+
+
+def _warnings(sides: Sequence[Side], methods: Sequence[Method], sample_rows: int) -> Iterator[str]:
+    yield from (f"{side.origin.location}: {remark}" for side in sides for remark in side.origin.remarks)
+    counts, width = [side.rows() for side in sides], sides[0].origin.width
+    if min(counts) < ROWS_FOR_NUMBER * width and any(isinstance(method, Frechet) for method in methods):
+        yield (
+            f"{min(counts):,} rows are few for {width} numbers: below {ROWS_FOR_NUMBER * width:,}, the Fréchet "
+            "distance is too high. Read it beside its floor, and compare it only with scores of as many rows"
+        )
+    if 0 < sample_rows < max(counts):
+        names = ", ".join(method.name for method in methods if method.sampled)
+        yield f"{names}: of {sample_rows:,} rows drawn at random; --sample-rows takes more"
+    if len(sides[0].groups) < min(STUDENT) <= len(sides[-1].groups):
+        yield f"intervals take {sides[0].origin.location} as it is: they leave out that another reference would differ"

@@ -1,0 +1,32 @@
+"""How much a video stays the same. VBench: Huang et al., 2024, https://arxiv.org/abs/2311.17982, as in vbench 0.1.5."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import numpy as np
+
+from ..features.vectors import Vectors, unit
+from ..runs.saved import SavedVideo
+from .base import MeanOfVideos
+
+
+class Consistency(MeanOfVideos):
+    name = "consistency"
+    formula = "the mean cosine similarity, at least 0, of each row with the one before and with the first of its video"
+    is_distance = False
+    bounds = (0, 1)
+
+    def of_video(self, video: SavedVideo, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
+        total, rows = 0.0, None
+        for block in blocks:
+            directions = unit(block.astype(np.float64))
+            if rows is None:
+                first, rows = directions[0], directions
+            else:
+                rows = np.concatenate([rows[-1:], directions])
+            total += (rows[1:] * rows[:-1]).sum(axis=1).clip(0).sum() + (rows[1:] @ first).clip(0).sum()
+        return (float(total) / 2 / (video.rows - 1), video.rows - 1) if video.rows > 1 else None
+
+    def deviations(self) -> tuple[str, ...]:
+        return ("VBench takes every frame, prepared in its own way, with DINO ViT-B/16 or CLIP ViT-B/32",)

@@ -1,0 +1,90 @@
+"""The Fréchet distance between two Gaussians that are fitted to the sets, and what is derived from it.
+
+FVD: Unterthiner et al., 2018, https://arxiv.org/abs/1812.01717
+FAD: Kilgour et al., 2019, https://arxiv.org/abs/1812.08466
+FAD∞ and the distance of each song: Gui et al., 2024, https://arxiv.org/abs/2311.01616, as in fadtk 1.1.0
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import reduce
+from statistics import fmean, median_low
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from ..features.vectors import Vectors
+from ..runs.saved import SavedVideo
+from .base import Inputs, MeanOfVideos, Method, Values
+from .moments import Moments, frechet, need
+from .sets import Groups, moments_of, sample_of
+
+if TYPE_CHECKING:
+    from ..recipes.standards import Standard
+
+SIZES, SMALLEST = 25, 500  # of the draws of FAD∞
+DRAWS, LONGEST_DRAW = 20, 10_000  # for the floor of single videos
+
+
+class Frechet(Method):
+    name = "fd"
+
+    def __init__(self, inputs: Inputs) -> None:
+        super().__init__(inputs)
+        usual = inputs.standard.ddof if inputs.standard else 1
+        self._ddof = usual if inputs.ddof is None else inputs.ddof
+        self.formula = f"the Fréchet distance (float64, covariances divided by {'N − 1' if self._ddof else 'N'})"
+
+    def __call__(self, reference: Groups, generated: Groups) -> Values:
+        return {self.name: frechet(moments_of(reference), moments_of(generated), self._ddof)}
+
+    def standard_name(self, standard: Standard) -> str:
+        return standard.name
+
+
+class Extrapolated(Method):
+    name = "fad_inf"
+    formula = f"the Fréchet distance, extrapolated over 1/n from {SIZES} draws of n generated rows with replacement"
+    sampled = ("generated",)
+    groups = 8
+    bounds = (-np.inf, np.inf)
+
+    def __call__(self, reference: Groups, generated: Groups) -> Values:
+        moments, rows, random = moments_of(reference), sample_of(generated), np.random.default_rng(0)
+        need(2 * SMALLEST, len(rows))  # a line through sizes that are nearly equal leads anywhere
+        rows = rows[np.lexsort(rows.T)]  # the same draws, whatever the order
+        sizes = np.linspace(SMALLEST, len(rows), SIZES).astype(int).tolist()
+        distances = [frechet(moments, Moments.of(random.choice(rows, size))) for size in sizes]
+        return {self.name: at_infinity(sizes, distances)}
+
+    def standard_name(self, standard: Standard) -> str | None:
+        return standard.name.replace("fad", self.name, 1) if standard.name.startswith("fad") else None
+
+
+def at_infinity(sizes: Sequence[int], distances: Sequence[float]) -> float:
+    """Return where the straight line through distances over 1/n meets 0."""
+    return float(np.polyfit(1 / np.array(sizes), distances, 1)[1])
+
+
+class PerVideo(MeanOfVideos):
+    name = "per_video"
+    formula = "the mean of the Fréchet distances between the rows of each video and the whole reference"
+
+    def __init__(self, inputs: Inputs) -> None:
+        super().__init__(inputs)
+        self._lengths: list[int] = []
+
+    def of_video(self, video: SavedVideo, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
+        if video.rows < 2:
+            return None
+        self._lengths.append(video.rows)
+        own = reduce(lambda *parts: Moments.joined(parts), map(Moments.of, blocks))
+        return frechet(self.inputs.moments, own), 1
+
+    def floor(self) -> Values:
+        """Return the distance of as many rows as a usual video has, drawn from the reference's own Gaussian."""
+        whole, random = self.inputs.moments, np.random.default_rng(0)
+        shape = min(median_low(self._lengths), LONGEST_DRAW), len(whole.factor)
+        draws = (random.standard_normal(shape) @ whole.factor / np.sqrt(whole.count - 1) for _ in range(DRAWS))
+        return {self.name: fmean(frechet(whole, Moments.of(whole.mean + rows)) for rows in draws)}

@@ -1,0 +1,149 @@
+"""Where the rows of a set come from, and whether two sets may be compared."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from statistics import median
+from typing import Any
+
+from ..errors import counted
+from ..locations import public
+from ..outputs.provenance import OutputRecord, Provenance
+from ..runs.saved import SavedRun
+
+# Settings that change only the last digits, or say where in a file the video is, with their defaults.
+HARMLESS = {
+    "dtype": "float32",
+    "precision": "fp32",
+    "tf32": False,
+    "decoder": "cpu",
+    "video_stream": None,
+    "audio_stream": None,
+}
+SHOWN = 3  # values of a circumstance
+OTHER_SHARE = 0.2  # of videos, or of their length: from here on, two sets differ in a circumstance
+
+
+@dataclass(frozen=True)
+class Origin:
+    """What the records of a set say.
+
+    location: the folder or the summary
+    made_by: one for each kind of rows in it
+    key, width: the name of the values, and the length of a row
+    circumstances: {what: {value: number of videos}}, such as {"picture size": {"256×256": 2048}}
+    seconds: the median length of the videos; None if it is not known
+    remarks: what a reader of the score should know of this set
+    """
+
+    location: str
+    made_by: list[Provenance]
+    key: str
+    width: int
+    videos: int
+    circumstances: dict[str, dict[str, int]]
+    seconds: float | None
+    remarks: list[str]
+
+    @classmethod
+    def of(cls, run: SavedRun, key: str | None) -> Origin:
+        records, chosen = [video.record for video in run.videos], run.key(key)
+        kinds = {str(sorted(_decisive(record.provenance).items())): record.provenance for record in records}
+        circumstances: dict[str, dict[str, int]] = {}
+        for record in records:
+            for what, value in _circumstances(record).items():
+                circumstances.setdefault(what, Counter())[value] += 1
+        lengths = list(filter(None, map(_seconds, records)))
+        remarks = []
+        if failed := run.failed():
+            remarks.append(f"{counted(failed, 'video')} failed and cannot count; `video-features status` says why")
+        if not all(made_by.weights for made_by in kinds.values()):
+            remarks.append("no record names the weights and settings, so they were not checked")
+        if len(shape := records[0].shapes[chosen]) > 2:
+            remarks.append(f"rows of the shape {tuple(shape[1:])} are averaged over all axes but the last")
+        if key is None and len(records[0].shapes) > 1:
+            remarks.append(f"of {' and '.join(records[0].shapes)}, {chosen} is taken; --key chooses another")
+        seconds = median(lengths) if lengths else None
+        return cls(
+            public(run.root),
+            list(kinds.values()),
+            chosen,
+            run.width(chosen),
+            len(records),
+            circumstances,
+            seconds,
+            remarks,
+        )
+
+    @property
+    def is_sound(self) -> bool:
+        return "sample rate" in self.circumstances and "frame rate" not in self.circumstances
+
+
+def _decisive(made_by: Provenance) -> dict[str, Any]:
+    return {
+        "feature": made_by.feature,
+        **{name: value for name, value in made_by.compared().items() if name not in HARMLESS},
+    }
+
+
+def _circumstances(record: OutputRecord) -> dict[str, str]:
+    source, made_by = record.source, record.provenance
+    found = {
+        **{name: str(made_by.settings.get(name, default)) for name, default in HARMLESS.items()},
+        "runtime": " and ".join(sorted(set(record.runtime.values()))),
+        **{f"version of {name}": version for name, version in made_by.versions.items() if name != "python"},
+        "frame rate": source.fps and f"{source.fps:.3g} fps",
+        "sample rate": source.sample_rate and f"{source.sample_rate} Hz",
+        "picture size": source.width and f"{source.width}×{source.height}",
+    }
+    return {what: str(value) for what, value in found.items() if value}
+
+
+def _seconds(record: OutputRecord) -> float | None:
+    length, segment = record.source.duration_seconds, record.source.segment
+    return min(float(segment.end or length), length) - float(segment.start) if length and segment else length
+
+
+def conflicts(*origins: Origin) -> list[str]:
+    """Return the differences that change the numbers, within the sets and between them, each with both values."""
+    (here, first), *others = ((origin, made_by) for origin in origins for made_by in origin.made_by)
+    found: dict[str, str] = {}
+    for there, other in others:
+        ours, theirs = {**_decisive(first), "key": here.key}, {**_decisive(other), "key": there.key}
+        is_known = first.weights and other.weights and first.feature == other.feature
+        for name in {**ours, **theirs} if is_known else ["feature"]:
+            if ours.get(name) != theirs.get(name):
+                one, two = (
+                    str(side.get(name, "the default"))[: 12 if "weights" in name else None] for side in (ours, theirs)
+                )
+                where = "for other videos there" if there is here else f"in {there.location}"
+                found.setdefault(name, f"{name}: {one} in {here.location}, {two} {where}")
+    return list(found.values())
+
+
+def differences(one: Origin, other: Origin) -> Iterator[str]:
+    """Yield the circumstances in which two sets differ. A score measures them, too."""
+    for what, counts in one.circumstances.items():
+        if what in other.circumstances:
+            ours, theirs = _shares(counts), _shares(other.circumstances[what])
+            if sum(min(share, theirs.get(value, 0)) for value, share in ours.items()) <= 1 - OTHER_SHARE:
+                yield f"{what}: {_listed(ours)} in {one.location}, {_listed(theirs)} in {other.location}"
+    if (
+        one.seconds
+        and other.seconds
+        and abs(one.seconds - other.seconds) >= OTHER_SHARE * max(one.seconds, other.seconds)
+    ):
+        yield f"median length: {one.seconds:.2f} s in {one.location}, {other.seconds:.2f} s in {other.location}"
+
+
+def _shares(counts: dict[str, int]) -> dict[str, float]:
+    total = sum(counts.values())
+    return {value: count / total for value, count in Counter(counts).most_common()}
+
+
+def _listed(shares: dict[str, float]) -> str:
+    shown = [value if share == 1 else f"{value} ({share:.0%})" for value, share in shares.items()]
+    return " and ".join(shown if len(shown) <= SHOWN else [*shown[:SHOWN], "others"])

@@ -1,0 +1,143 @@
+"""Reads the rows of a set once, into groups of whole videos. A summary keeps the moments of a set in a file.
+
+    videos, shuffled    f c a h b e g d …
+    group               0 1 2 3 4 5 6 7 … 15 0 1 …
+
+A score takes all groups. Its floor and its interval take halves of them, and so need no second reading.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import zlib
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+from zipfile import BadZipFile
+
+import numpy as np
+from tqdm import tqdm
+
+from ..errors import OutputError, with_kind
+from ..features.vectors import Vectors
+from ..locations import Location, parent_and_name, public
+from ..outputs.provenance import Provenance
+from ..runs.saved import SavedRun, SavedVideo, blocks
+from ..storage import Storage, storage_of
+from ..storage.whole import digest
+from .moments import Matrix, Moments
+from .origin import Origin
+
+GROUPS = 16
+WAITING_ROWS = 2048  # of a group: products of fewer are slow
+SUMMARY_FORMAT = 1
+
+# A video and its rows, in parts → its value and the weight of that in a mean; None if it has none.
+OfVideo = Callable[[SavedVideo, Iterable[Vectors]], tuple[float, int] | None]
+
+
+@dataclass(eq=False)
+class Group:
+    """Some videos of a set.
+
+    sample: their rows, or a part of them if the set is large
+    values: {what was asked of each video: {its name: the answer}}
+    """
+
+    parts: list[Moments] = field(default_factory=list)
+    waiting: list[Vectors] = field(default_factory=list)
+    sample: list[Vectors] = field(default_factory=list)
+    values: dict[OfVideo, dict[str, tuple[float, int]]] = field(default_factory=dict)
+
+    def add(self, block: Vectors) -> None:
+        self.waiting.append(np.array(block))  # a copy: a mapped array keeps its file open
+        if sum(map(len, self.waiting)) >= WAITING_ROWS:
+            self.flush()
+
+    def flush(self) -> None:
+        if self.waiting:
+            self.parts, self.waiting = [Moments.joined([*self.parts, Moments.of(*self.waiting)])], []
+
+
+Groups = Sequence[Group]
+
+
+def moments_of(groups: Groups) -> Moments:
+    return Moments.joined([part for group in groups for part in group.parts])
+
+
+def sample_of(groups: Groups) -> Matrix:
+    none = np.empty((0, len(groups[0].parts[0].mean)))
+    return np.concatenate([none, *(block for group in groups for block in group.sample)])
+
+
+def read(run: SavedRun, key: str, sample_rows: int, asked: Sequence[OfVideo], *, progress: bool) -> list[Group]:
+    """Read a set. Groups and sample follow from the names of the videos, not from the order or format of files."""
+    shuffled = sorted(run.videos, key=lambda video: digest(run.names[video]))
+    places = {video: place for place, video in enumerate(shuffled)}
+    *starts, count = np.cumsum([0, *(video.rows for video in shuffled)]).tolist()
+    sampled = np.sort(np.random.default_rng(0).choice(count, min(count, sample_rows), replace=False))
+    groups = [Group(values={of_video: {} for of_video in asked}) for _ in shuffled[:GROUPS]]
+    for video in shown(run.videos, f"Reading {public(run.root)}", progress):
+        group, start, features = groups[places[video] % GROUPS], starts[places[video]], video.output.load()
+        for block in blocks(features, key):
+            group.add(block)
+            first, stop = np.searchsorted(sampled, [start, start + len(block)])
+            if stop > first:
+                group.sample.append(block[sampled[first:stop] - start])
+            start += len(block)
+        for of_video, values in group.values.items():
+            if (found := of_video(video, blocks(features, key))) is not None:
+                values[run.names[video]] = found
+    for group in groups:
+        group.flush()
+    return groups
+
+
+def shown(items: Iterable[Any], title: str, progress: bool) -> Iterable[Any]:
+    """Show a bar on a terminal, if the items take more than a second."""
+    return tqdm(items, title, unit="", leave=False, delay=1, disable=None if progress else True)
+
+
+def save_summary(file: Location, origin: Origin, groups: Groups) -> None:
+    """Write `count` (2,), `mean` (2, D) and `factor` (2, K, D) of the halves of a set, and `settings`, as JSON."""
+    halves = [moments_of(half) for half in (groups[::2], groups[1::2]) if half]
+    factors = [np.linalg.qr(half.factor, mode="r") for half in halves]  # not the rows themselves
+    made_by = [
+        {**one.as_json(), "weights": {key: {**vars(record), "file": ""} for key, record in one.weights.items()}}
+        for one in origin.made_by
+    ]
+    np.savez_compressed(
+        content := io.BytesIO(),
+        count=[half.count for half in halves],
+        mean=[half.mean for half in halves],
+        factor=[np.pad(factor, [(0, max(map(len, factors)) - len(factor)), (0, 0)]) for factor in factors],
+        settings=json.dumps({**vars(origin), "location": "", "made_by": made_by, "format": SUMMARY_FORMAT}),
+    )
+    storage, name = _file(file)
+    storage.write(name, content.getvalue())
+
+
+def load_summary(file: Location) -> tuple[Origin, list[Group]]:
+    """Raises OutputError if the file is missing, damaged, or of another tool."""
+    storage, name = _file(file)
+    try:
+        with np.load(io.BytesIO(storage.read(name))) as arrays:
+            settings = json.loads(str(arrays["settings"]))
+            halves = map(Moments, arrays["count"].tolist(), arrays["mean"], arrays["factor"])
+        if settings.pop("format") > SUMMARY_FORMAT:
+            raise OutputError(f"{public(file)}: written by a newer version of video_features")
+        settings.update(location=public(file), made_by=list(map(Provenance.from_json, settings["made_by"])))
+        return Origin(**settings), [Group([half]) for half in halves]
+    except FileNotFoundError:
+        raise OutputError(f"{public(file)}: no such file") from None
+    except (OSError, ValueError, KeyError, TypeError, EOFError, BadZipFile, zlib.error) as error:
+        raise OutputError(
+            f"{public(file)}: not a file of `compare --save-summary`, or damaged ({with_kind(error)})"
+        ) from error
+
+
+def _file(location: Location) -> tuple[Storage, str]:
+    parent, name = parent_and_name(location)
+    return storage_of(parent), name

@@ -1,0 +1,176 @@
+"""Which runs are compared, what is said about them, and in which forms runs and texts may come."""
+
+from __future__ import annotations
+
+import json
+import tracemalloc
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+import torchvision
+from click.testing import CliRunner
+from scored import write_run
+
+from stores import s3
+from video_features import OutputError, SettingsError, compare, convert, extract
+from video_features.cli.main import cli
+
+__all__ = ["s3"]
+VIDEOS = np.random.default_rng(0).integers(-64, 64, (8, 3, 4)).astype(np.float32) / 16
+
+
+@pytest.fixture(autouse=True)
+def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`made` is `real`, shifted by 1 in each of four numbers: the distance is 4."""
+    monkeypatch.chdir(tmp_path)
+    write_run(Path("real"), VIDEOS, fps=25.0, width=320, height=240)
+    write_run(Path("made"), VIDEOS + 1, fps=8.0, width=256, height=256, seconds=2, settings={"dtype": "float16"})
+
+
+def test_the_command_names_what_differs() -> None:
+    lines = CliRunner().invoke(cli, ["compare", "real", "made"]).stdout.splitlines()
+    assert (
+        lines[1].split()[:2] == ["fd-net", "4"]
+        and lines[1].endswith("24 / 24  8 / 8")
+        and lines[2].startswith("kd-net")
+    )
+    assert "24 rows of 8 generated videos against 24 rows of 8 reference videos" in lines[5]
+    found = json.loads(CliRunner().invoke(cli, ["compare", "real", "made", "--scores", "FVD", "--json"]).stdout)
+    assert (
+        found["scores"]["fd"]["value"] == pytest.approx(4) and "24 rows are few for 4 numbers" in found["warnings"][0]
+    )
+    assert found["differences"] == [
+        "dtype: float32 in real, float16 in made",
+        "frame rate: 25 fps in real, 8 fps in made",
+        "picture size: 320×240 in real, 256×256 in made",
+        "median length: 4.00 s in real, 2.00 s in made",
+    ]
+    assert compare("real", write_run(Path("old"), VIDEOS)).differences == (), "what is not recorded does not differ"
+
+
+@pytest.mark.parametrize(
+    ("made_by", "conflict"),
+    [
+        ({"sha256": "b" * 64}, "weights of net: aaaaaaaaaaaa in real, bbbbbbbbbbbb in other"),
+        ({"feature": "next"}, "feature: net in real, next in other"),
+        ({"settings": {"resize": "212"}}, "resize: the default in real, 212 in other"),
+    ],
+)
+def test_rows_that_were_made_differently(made_by: dict[str, Any], conflict: str) -> None:
+    write_run(Path("other"), VIDEOS, **made_by)
+    with pytest.raises(SettingsError, match=f"{conflict}.*--force"):
+        compare("real", "other")
+    forced = compare("real", "other", force=True)
+    assert forced.forced == (conflict,) and conflict in forced.scores["fd"].sentence
+
+
+def test_a_folder_with_several_kinds_of_rows() -> None:
+    write_run(Path("real"), VIDEOS, "sound", sample_rate=16_000)
+    assert compare("real", "made").scores["fd"].name == "fd-net", "the one that both have"
+    with pytest.raises(SettingsError, match='real has net and sound: choose one, such as --feature "net"'):
+        compare("real", "real")
+    assert list(compare("real", "real", feature="sound").scores) == ["fd", "kad"]
+    write_run(Path("real"), VIDEOS[:1], settings={"extraction_fps": 1})
+    with pytest.raises(SettingsError, match="extraction_fps: 1 in real, the default for other videos there"):
+        compare("real", "made")
+
+
+@pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.processes)])
+def test_other_formats_and_a_summary_give_the_same(place: str, request: pytest.FixtureRequest) -> None:
+    root = "." if place == "disk" else f"{request.getfixturevalue('s3')}/scores"
+    for format in ("parquet", "npy"):  # each video is there twice
+        assert {outcome.status for outcome in convert("real", format, f"{root}/copy")} == {"done"}
+    direct = compare("real", "made", sample_rows=20)
+    assert compare(f"{root}/copy", "made", sample_rows=20).scores == direct.scores and direct.scores["kd"].rows == (
+        20,
+        20,
+    )
+    assert compare("real", save_summary=f"{root}/real.npz").scores == {}
+    (score,) = compare(f"{root}/real.npz", "made").scores.values()
+    assert (score.value, score.floor, *score.videos) == pytest.approx((4, direct.scores["fd"].floor, 8, 8))
+    with pytest.raises(SettingsError, match="kd needs the rows themselves"):
+        compare(f"{root}/real.npz", "made", "kd")
+    with pytest.raises(SettingsError, match="weights of net"):
+        compare(f"{root}/real.npz", write_run(Path("other"), VIDEOS, sha256="b"))
+
+
+@pytest.mark.parametrize(
+    ("rows", "given", "message"),
+    [
+        (VIDEOS[:1, :1], {}, "expected at least 2 rows in a set, but real has 24 rows and other has 1 row"),
+        (VIDEOS[:, :1], {"scores": "consistency"}, "expected videos of at least 2 rows"),
+        (VIDEOS[..., :3], {"force": True}, "numbers in a row: 4 in real, 3 in other"),
+        (VIDEOS * np.nan, {}, "v0.mp4: its rows have NaN"),
+        (VIDEOS[:, :0], {}, "other: no saved features"),
+        (VIDEOS, {"scores": "prd"}, "did you mean prdc"),
+        (VIDEOS, {"scores": "clip_score"}, "give --texts FILE"),
+        (VIDEOS, {"texts": {"v0": "a dog"}}, "none for 7 videos, such as 'v1'"),
+        (VIDEOS, {"reference": "theirs.npz"}, "not a file of `compare --save-summary`"),
+        (VIDEOS, {"generated": None}, "give a second run"),
+    ],
+)
+def test_what_cannot_be_scored_is_told(rows: Any, given: dict[str, Any], message: str) -> None:
+    np.savez("theirs.npz", mu=np.zeros(4), sigma=np.eye(4))
+    with pytest.raises((SettingsError, OutputError), match=message):
+        compare(**{"reference": "real", "generated": write_run(Path("other"), rows), **given})
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b'video,text\nv1,up\nv0,"right, far"\n',
+        "Prompt;Path\r\nright, far;videos\\v0.mp4\r\nup;v1.mp4\r\n".encode("utf-16"),
+        b'{\n"v0.mp4": "right, far",\n"/videos/v1.mp4": "up"}',
+        b'{"id": "v0", "caption": "right, far"}\n{"id": "v1", "caption": "up"}\n',
+    ],
+)
+def test_each_video_meets_its_own_text(content: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    known = {"right, far": [7, 0], "up": [0, 2]}
+    monkeypatch.setattr(
+        "video_features.scores.texts.load_text_encoder", lambda request: lambda texts: [known[text] for text in texts]
+    )
+    Path("texts").write_bytes(content)
+    write_run(Path("other"), [np.array([[3.0, 4], [2, 0]]), np.array([[4.0, 3]])], "clip")
+    score = compare("other", texts="texts").scores["clip_score"]
+    assert score.per_video == pytest.approx({"v0": 80, "v1": 60}) and score.value == pytest.approx(70)
+
+
+@pytest.mark.slow
+def test_the_inception_score_takes_the_classifier_of_the_network() -> None:
+    torch.manual_seed(0)
+    network = torchvision.models.resnet18().eval()
+    torch.save(network.state_dict(), "own.pth")
+    frames = np.random.default_rng(0).integers(0, 256, (6, 2, 2, 3), np.uint8)
+    done, _ = extract(
+        [frames, "gone.mp4"], "resnet", model_name="resnet18", weights="own.pth", source_fps=1, output_path="out"
+    )
+    classes = network.fc(torch.tensor(done.features.values["resnet"])).double().softmax(dim=1)
+    divergence = (classes * (classes / classes.mean(dim=0)).log()).sum(dim=1).mean().item()
+    found = compare("out", scores="inception_score")
+    assert np.log(found.scores["inception_score"].value) == pytest.approx(divergence, rel=1e-4)
+    assert "out: 1 video failed" in found.warnings[0]
+
+
+@pytest.mark.slow
+def test_memory_does_not_grow_with_the_rows() -> None:
+    rows, peaks = np.random.default_rng(0).standard_normal((3000, 64), np.float32), []
+    for videos in (16, 160):
+        write_run(Path("large"), [rows] * videos)
+        tracemalloc.start()
+        compare("large", "large", sample_rows=500)
+        peaks.append(tracemalloc.get_traced_memory()[1])
+        tracemalloc.stop()
+    assert peaks[1] < 1.5 * peaks[0]
+
+
+def test_only_the_rows_of_a_standard_get_its_name() -> None:
+    for folder, settings in (("recipe", {"before_relu": True}), ("plain", {})):
+        write_run(
+            Path(folder), VIDEOS, "vggish", "10086976", settings={"hop_seconds": 0.96, **settings}, sample_rate=16_000
+        )
+    assert [score.name for score in compare("recipe", "recipe").scores.values()] == ["fad-vggish", "kad-vggish"]
+    for other in (compare("plain", "plain"), compare("plain", "recipe", force=True)):
+        assert other.scores["fd"].name == "fd-vggish" and other.scores["fd"].deviations
