@@ -18,7 +18,7 @@ from video_features.cli import dotlist, reference
 from video_features.cli.main import cli
 from video_features.runs import planning
 from video_features.tasks.lists import each_listed
-from video_features.viewer.spans import FORMATS, Selected
+from video_features.tasks.parts import FORMATS, Selected
 
 
 def as_standard_input(content: bytes) -> Any:

@@ -29,12 +29,12 @@ from video_features.outputs.provenance import Provenance
 from video_features.runs.ledger import Ledger, RunRecord, as_json
 from video_features.settings import RunSettings
 from video_features.storage.claims import Claims
+from video_features.tasks.parts import Selected, as_edl
 from video_features.viewer import queries
 from video_features.viewer.export import export
 from video_features.viewer.library import Library
 from video_features.viewer.page import Page
 from video_features.viewer.preview import write_preview
-from video_features.viewer.spans import Selected, as_edl
 from viewed import HOSTILE, address, ask, final, run, served, text_encoder, write_features
 
 __all__ = ["address", "run", "text_encoder"]

@@ -12,6 +12,7 @@ from .predictions import Prediction
 
 Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
+SHOTS = "shots"  # the feature whose rows are parts of a video
 
 
 class Rows(Protocol):
@@ -32,6 +33,11 @@ class Rows(Protocol):
 def is_flow(shape: Sequence[int]) -> bool:
     """Return True for the shape of optical flow, (N, 2, H, W)."""
     return len(shape) == 4 and shape[1] == 2
+
+
+def are_vectors(shapes: Mapping[str, Sequence[int]]) -> bool:
+    """Return True if there are rows, and they can be compared as vectors: not optical flow, and not shots."""
+    return bool(shapes) and SHOTS not in shapes and all(shape[0] and not is_flow(shape) for shape in shapes.values())
 
 
 def width_of(shape: Sequence[int]) -> int:

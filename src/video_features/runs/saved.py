@@ -14,7 +14,7 @@ import numpy as np
 
 from ..errors import OutputError, SettingsError
 from ..features import Features
-from ..features.vectors import Vectors, is_flow, vectors_of, width_of
+from ..features.vectors import Vectors, are_vectors, vectors_of, width_of
 from ..locations import Location, location_of, public
 from ..outputs.find import Output, outputs_in
 from ..outputs.provenance import OutputRecord, Provenance
@@ -63,7 +63,7 @@ def networks_in(path: str | PathLike[str], feature: str | None = None) -> dict[s
     root, found = location_of(path), dict[str, dict[object, SavedVideo]]()
     for video in map(SavedVideo, outputs_in(root)):
         made_by = video.record.provenance
-        if video.rows and not any(map(is_flow, video.record.shapes.values())):
+        if are_vectors(video.record.shapes):
             same = video.name, video.source, video.record.source.segment, str(made_by.compared())  # in two formats
             found.setdefault(made_by.network, {}).setdefault(same, video)
     if not found:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -16,7 +16,7 @@ from typing import Any
 from ..errors import OutputError, SettingsError
 from ..features import NOT_APPLICABLE, Features
 from ..features.lanes import Lanes
-from ..features.vectors import is_flow, width_of
+from ..features.vectors import are_vectors, width_of
 from ..locations import WITHHELD, Location, is_remote, local_path, location_of, public
 from ..outputs.choose import choose_sink
 from ..outputs.find import Output, outputs_in
@@ -71,17 +71,12 @@ class SavedFeatures:
 
     @property
     def is_searchable(self) -> bool:
-        """False for optical flow, and without rows or a record."""
-        return self._shape[0] > 0 and not is_flow(self._shape)
+        return self.record is not None and are_vectors(self.record.shapes)
 
     @property
     def width(self) -> int:
-        """The length of a row as a vector."""
-        return width_of(self._shape)
-
-    @property
-    def _shape(self) -> Sequence[int]:
-        return next(iter(self.record.shapes.values()), [0]) if self.record else [0]
+        """The length of a row as a vector; 0 without a record."""
+        return width_of(next(iter(self.record.shapes.values()))) if self.record else 0
 
     @property
     def sees_pictures(self) -> bool:
