@@ -477,3 +477,16 @@ def test_channels_last_is_a_layout_of_weights_which_inputs_follow_and_changes_no
     found = channels_last(network)(batch)
     assert not expected.is_contiguous(memory_format=layout) and found.is_contiguous(memory_format=layout)
     assert torch.allclose(found, expected, atol=1e-6)
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+@pytest.mark.parametrize(
+    "copy_of", [lambda x: x.int(), lambda x: x.to(torch.int64), lambda x: x.t().contiguous(), lambda x: x.t().flatten()]
+)
+def test_a_changed_copy_leaves_its_origin_as_it_is(copy_of: Callable[[Tensor], Tensor], runtime: str) -> None:
+    class Changing(nn.Module):
+        def forward(self, batch: Tensor) -> tuple[Tensor, None]:
+            return copy_of(batch).mul_(2).sum() + batch, None
+
+    rows, run = np.arange(6, dtype=np.float32).reshape(2, 3), Runner(spec(Changing, f"{copy_of}"), CPU)
+    assert run(list(rows))[0].tolist() == (30 + rows).tolist() and run.runtime.name.startswith("openvino")

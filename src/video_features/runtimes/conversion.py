@@ -13,13 +13,32 @@ from openvino import PartialShape
 from openvino.frontend import FrontEndManager
 from openvino.frontend.pytorch.ts_decoder import TorchScriptPythonDecoder
 from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
 
 from .base import Array, leaves_of, map_leaves
 
 MAX_DIFFERENCE = 0.01  # from PyTorch, relative to the largest value; rounding in fp32 gives less than 0.001
 NEGLIGIBLE = 0.001  # in any unit of the outputs: the flow between two equal frames is hardly more than rounding
+VIEWS_OR_COPIES = {
+    *("to", "type", "type_as", "float", "double", "half", "bfloat16", "int", "long", "short", "byte", "bool"),
+    *("contiguous", "reshape", "reshape_as", "flatten", "ravel"),
+}
 
 logging.getLogger("openvino").setLevel(logging.ERROR)  # the converter's warnings do not help users
+
+
+class _ExplicitCopies(TorchFunctionMode):
+    """Puts into a trace that a function has copied a tensor, where it could also have returned a view.
+
+    OpenVINO takes all of these for views. After `y = x.float(); y /= 255`, it would have divided x, too.
+    """
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **kwargs or {})
+        may_copy = getattr(func, "__name__", "") in VIEWS_OR_COPIES and args and isinstance(result, Tensor)
+        if may_copy and result.untyped_storage().data_ptr() != args[0].untyped_storage().data_ptr():
+            return result.clone()
+        return result
 
 
 def convert(network: nn.Module, method: str, batch: Any, leaves: Sequence[Array]) -> tuple[Any, list[Array]]:
@@ -32,7 +51,8 @@ def convert(network: nn.Module, method: str, batch: Any, leaves: Sequence[Array]
 
     def flat(*given: Tensor) -> tuple[Tensor, ...]:
         remaining = iter(given)
-        outputs[:] = leaves_of(getattr(network, method)(map_leaves(batch, lambda _: next(remaining))))
+        with _ExplicitCopies():
+            outputs[:] = leaves_of(getattr(network, method)(map_leaves(batch, lambda _: next(remaining))))
         return tuple(outputs)
 
     example = tuple(torch.from_numpy(leaf.copy()) for leaf in leaves)
