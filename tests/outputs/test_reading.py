@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import ast
 import dataclasses
 import gc
 import json
 import pickle
 import tracemalloc
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -482,3 +484,16 @@ def test_a_video_of_a_dataset_is_loaded_as_it_is_now(tmp_path: Path, installed_f
     extracted({"a": np.zeros((1, 4, 6, 3), np.uint8)}, tmp_path, "numpy")
     with pytest.raises(OutputError, match="has colour of a and colour of a"):
         load_features(tmp_path, video="a")
+
+
+def test_a_header_that_another_thread_disturbs_is_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    save(tmp_path, "save_numpy", features_of("resnet"))
+    parse, calls = ast.literal_eval, count()
+
+    def disturbed(text: str) -> Any:
+        if next(calls) % 2 == 0:
+            raise SystemError("AST constructor recursion depth mismatch")
+        return parse(text)
+
+    monkeypatch.setattr(ast, "literal_eval", disturbed)
+    check_equal(load_features(tmp_path), features_of("resnet"))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal
+from typing import IO, Any, Literal
 
 import numpy as np
 import numpy.typing as npt
@@ -89,7 +90,7 @@ class Values(Mapping[str, npt.NDArray[Any]]):
         if path in self._layouts:
             return np.memmap(path, mode=mode, **self._layouts[path])
         try:
-            view: npt.NDArray[Any] = np.load(path, mmap_mode=mode)
+            view: npt.NDArray[Any] = load_npy(path, mmap_mode=mode)
         except (ValueError, EOFError) as error:
             raise ValueError(f"{path.name}: {error}") from error
         if isinstance(view, np.memmap):
@@ -105,6 +106,16 @@ class Values(Mapping[str, npt.NDArray[Any]]):
 
     def __repr__(self) -> str:
         return f"Values({ {**self._arrays, **self.files, **self._deferred} })"
+
+
+def load_npy(file: Path | IO[bytes], **options: Any) -> Any:
+    """`np.load`, also beside other threads: Python 3.11 raises SystemError if two parse a header at the same time."""
+    for _ in range(3):
+        with suppress(SystemError):
+            return np.load(file, **options)
+        if not isinstance(file, Path):
+            file.seek(0)
+    return np.load(file, **options)
 
 
 def _version(path: Path) -> tuple[int, int]:

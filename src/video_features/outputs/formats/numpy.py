@@ -7,6 +7,7 @@ from typing import IO, Any
 import numpy as np
 import numpy.typing as npt
 
+from ...features.values import load_npy
 from ._base import Format
 
 
@@ -14,4 +15,4 @@ def dump(array: npt.NDArray[Any], file: IO[bytes]) -> None:
     np.save(file, array)
 
 
-FORMAT = Format(".npy", dump, np.load, is_npy=True)
+FORMAT = Format(".npy", dump, load_npy, is_npy=True)
