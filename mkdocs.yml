@@ -13,6 +13,7 @@ nav:
   - Results and datasets: results.md
   - Many videos and clusters: runs.md
   - Recipes: recipes.md
+  - Shots: shots.md
   - Scores: scores.md
   - Viewer: view.md
   - Python API: python.md

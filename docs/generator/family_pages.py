@@ -45,6 +45,9 @@ def _rows(facts: FamilyFacts, extractor: Extractor) -> Iterator[str]:
     kinds = "; ".join(f"`{s.key}` {s.dtype.__name__} {shape('N', *symbolic(s))}" for s in extractor.streams)
     network = f"`{facts.networks[0]}`" if facts.required else "the default network"
     yield f"The values, with {network}: {kinds}."
+    if first.join is not None:
+        yield "A video gives a row for each of its [shots](../shots.md)."
+        return
     yield _count(extractor)
     if first.frames_per_row > 2:
         yield f"The frames of the first rows with {_settings(facts.example)}:"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import importlib
 import importlib.util
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, cast
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 from . import families
 from .errors import SettingsError, cannot_import
 from .plugins import modules_in, warn_of_same_name, with_installed
-from .settings import FeatureSettings, unknown
+from .settings import unknown
 from .signals import signals_blocked
 from .weights import Weights
 
@@ -91,11 +91,6 @@ def family(name: str) -> Family:
             return cast(Family, importlib.import_module(module))
     except ImportError as error:
         raise cannot_import(name, error) from error
-
-
-def extractors(settings: Mapping[str, FeatureSettings], *, predict: bool) -> list[Extractor]:
-    """Build the extractor of each feature, without weights. settings: {feature: its settings}"""
-    return [family(feature).build(own, predict=predict) for feature, own in settings.items()]
 
 
 def card(name: str) -> Card | None:

@@ -94,24 +94,27 @@ class StandIn:
         shape: Any = self._stream.row_shape
         if callable(shape):  # flow, as large as the frame (…, H, W) and its padding to multiples of 8
             shape = 2, *(-(-side // 8) * 8 for side in rows[0][0].shape[-2:])
+        if self._stream.join:  # shots
+            shape = self._stream.window.size, 3
         labels = self._stream.labels
         logits = None if labels is None else np.zeros((len(rows), len(labels)), np.float32)
         return np.zeros((len(rows), *shape), np.float32), logits
 
 
+class Runner:
+    def __init__(self, stream: Stream, placement: Placement) -> None:
+        self.device, self.runtime = placement.device, StandIn(stream)
+
+    def __call__(self, rows: Sequence[Any], size: int | None = None) -> tuple[Any, Any]:
+        return self.runtime.forward(rows)
+
+    def encode(self, items: Sequence[Any], size: int | None = None) -> tuple[list[Any], int]:
+        return self.runtime.encode(items)
+
+
 @pytest.fixture
 def no_networks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let every stream run without weights."""
-
-    class Runner:
-        def __init__(self, stream: Stream, placement: Placement) -> None:
-            self.device, self.runtime = placement.device, StandIn(stream)
-
-        def __call__(self, rows: Sequence[Any], size: int | None = None) -> tuple[Any, Any]:
-            return self.runtime.forward(rows)
-
-        def encode(self, items: Sequence[Any], size: int | None = None) -> tuple[list[Any], int]:
-            return self.runtime.encode(items)
 
     def on(stream: Stream, placement: Placement, cache_key: str) -> None:
         stream.network.run = Runner(stream, placement)  # type: ignore[assignment]

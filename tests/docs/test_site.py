@@ -43,6 +43,7 @@ EXPECTED = {
     "synchformer": ("(N, 8, 768)", "float32 (3, 16, 224, 224)", (250 - 16) // 8 + 1),
     "raft": ("(N, 2, H, W)", "2 × uint8 (3, 272, 640)", 249),
     "pwc": ("(N, 2, H, W)", "2 × uint8 (3, 272, 640)", 249),
+    "shots": ("(N, 2)", "uint8 (100, 27, 48, 3)", None),
     "vggish": ("(N, 128)", "float32 (1, 96, 64)", None),  # bikes.mp4 has no sound
 }
 

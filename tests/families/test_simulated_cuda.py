@@ -46,6 +46,7 @@ PUBLISHED: list[tuple[str, dict[str, Any], dict[str, tuple[str, str]]]] = [
     ("raft", {"num_flow_updates": 1, "finetuned_on": "raft_small"}, {"": ("torchvision", "raft_small")}),
     ("resnet", {"model_name": "resnet18", **LABELS}, {"": ("resnet", "resnet18")}),
     ("s3d", {**LABELS}, {"": ("s3d", "s3d")}),
+    ("shots", {}, {}),
     ("slowfast", {**LABELS}, {"": ("slowfast", "slowfast_r50")}),
     ("synchformer", {}, {"": ("synchformer", "visual_encoder")}),
     ("timm", {"model_name": "tf_efficientnet_lite0", **LABELS}, {}),
@@ -128,7 +129,7 @@ def test_every_network_runs(extractor: Extractor, precision: str) -> None:
             for link in stream.chain():
                 row = row_of(link, row, precision)
         expected = stream.row_shape(*FRAME.shape[:2]) if callable(stream.row_shape) else stream.row_shape
-        assert row.shape[-len(expected) :] == expected and row.dtype == np.float32
+        assert (stream.join or row.shape[-len(expected) :] == expected) and row.dtype == np.float32
 
 
 def test_every_family_is_here() -> None:

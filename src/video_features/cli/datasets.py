@@ -13,7 +13,7 @@ from ..settings.parse import check_not_empty
 from . import completion
 from .report import FAILED, OK, explain_errors, presentable
 
-FORMATS = ("parquet", "lance", "hdf5", "webdataset", "safetensors", "npy", "pickle")
+FORMATS = ("parquet", "lance", "hdf5", "webdataset", "safetensors", "npy", "pickle", "csv", "edl", "otio")
 
 
 @click.command(short_help="Write the outputs of a run in another format.")
@@ -32,6 +32,7 @@ def convert(output_path: str, to: str, into: str | None, overwrite: bool) -> Non
     \b
     parquet, lance, hdf5 and webdataset hold many videos in a file:
       video-features convert output --to parquet
+    csv, edl and otio are lists of shots, for extract and for video editors.
     An interrupted conversion goes on where it ended. OUTPUT_PATH may be that of v-iashin/video_features.
     """
     with explain_errors():

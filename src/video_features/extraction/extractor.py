@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import InitVar, dataclass, field, fields
+from fractions import Fraction
+from functools import cache
+from typing import Protocol
 
 import numpy as np
 
 from ..cache import code_digest
 from ..features import Features
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
+from ..media.timestamps import Shown
 from ..outputs.layout import Extras
 from ..outputs.provenance import Provenance, WeightsRecord, value_settings, versions
 from ..outputs.rows import Staging
 from ..pipeline.batches import Batches
 from ..pipeline.line import read
+from ..pipeline.segments import Division
 from ..pipeline.select.base import Sampler
 from ..pipeline.select.frames import FrameSampler
 from ..pipeline.select.sound import SoundSampler
@@ -26,12 +31,23 @@ from ..runtimes.choose import runtime_name
 from ..runtimes.devices import Device
 from ..runtimes.threads import thread_pools, use_all_cores
 from ..settings import FeatureSettings, PictureSettings, RunSettings
+from ..settings.declare import segmentation_of
 from ..settings.parse import from_mapping, network_name
 from ..settings.pictures import FirstClipSettings
-from ..timeline.segments import segment_of
+from ..timeline.rates import as_fraction
+from ..timeline.segments import Segment, segment_of
 from ..timeline.windows import SoundWindow
 from ..weights.obtain import check_file, fetch_command
 from .line import FeatureLine
+
+
+class SegmentTable(Protocol):
+    """A user's segments of each video. name: for records; changes with the content"""
+
+    name: str
+
+    def of(self, source: MediaSource) -> Sequence[Segment]:
+        """Raises MediaError if there are none."""
 
 
 @dataclass(kw_only=True)
@@ -45,6 +61,7 @@ class Extractor:
     sound_rate: samples per second of the sound that comes with each frame, Hz; None if frames come alone. The network
         then takes items of `FrameWithSound`
     previews: without effect, as the setting `preview` says it; families of version 0.1.0 give it
+    shots, table: where the segments of a video come from, as the setting `segments` says; not given by a family
     """
 
     feature: str
@@ -53,6 +70,8 @@ class Extractor:
     sound: SoundWindow | None = None
     sound_rate: int | None = None
     previews: InitVar[bool] = False
+    shots: Extractor | None = field(default=None, init=False, repr=False)
+    table: SegmentTable | None = field(default=None, init=False, repr=False)
 
     def __post_init__(self, previews: bool) -> None:
         for stream in self.all_streams():
@@ -107,8 +126,13 @@ class Extractor:
             raise result
         return result
 
-    def line(self, source: MediaSource, staging: Staging, batches: Batches) -> FeatureLine:
-        """Return what extracts this feature from a source. Raises MediaError without frames or sound."""
+    def line(
+        self, source: MediaSource, staging: Staging, batches: Batches, shots: Features | None = None
+    ) -> FeatureLine:
+        """Return what extracts this feature from a source. Raises MediaError without frames or sound.
+
+        shots: see `division`
+        """
         sampler = self.sampler(source)
         rate = getattr(sampler.track, "fps", None)  # sound has none
         return FeatureLine(
@@ -119,6 +143,29 @@ class Extractor:
             settings=self.settings,
             provenance=self.provenance(),
             staging=staging,
+            division=self.division(source, shots),
+        )
+
+    def division(self, source: MediaSource, shots: Features | None = None) -> Division | None:
+        """Return the segments of a source; None without that setting. Raises MediaError if a table has none.
+
+        shots: what `self.shots` has found in the source
+        """
+        if shots is not None:
+            times = zip(shots.start_seconds.clip(0).tolist(), shots.end_seconds.tolist(), strict=True)
+            segments: Iterable[Segment] = (
+                Segment(as_fraction(start), as_fraction(end)) for start, end in times if start < end
+            )
+        elif self.table is not None:
+            segments = self.table.of(source)
+        else:
+            return None
+        within = filter(None, (segment.within(source.segment or Segment()) for segment in segments))
+        shown = cache(source.shown)  # may read the whole file
+        return Division(
+            sorted(within, key=lambda segment: segment.start),
+            lambda segment: self._sampler(source, segment, shown, segment.start),
+            segmentation_of(self.settings)[1],
         )
 
     def provenance(self) -> Provenance:
@@ -128,6 +175,11 @@ class Extractor:
         for stream in self.streams:
             if stream.configuration:
                 settings["configuration"] = stream.configuration
+        if self.table is not None:
+            settings["segments"] = self.table.name
+        if self.shots is not None:
+            settings["segments"] = self.shots.feature
+            settings |= {f"shots.{name}": value for name, value in self.shots.provenance().compared().items()}
         return Provenance(self.feature, settings, weights, versions())
 
     @property
@@ -144,11 +196,16 @@ class Extractor:
 
         Raises MediaError if the source lacks the frames or the sound.
         """
+        return self._sampler(source, source.segment, source.shown, Fraction(0))
+
+    def _sampler(
+        self, source: MediaSource, segment: Segment | None, shown: Callable[[ReadOptions], Shown], origin: Fraction
+    ) -> Sampler:
         options = ReadOptions.of(self.settings)
         if self.sound is not None:
-            return SoundSampler(self.sound, source.sound_track(options), source.segment, self.settings)
+            return SoundSampler(self.sound, source.sound_track(options), segment, self.settings)
         assert isinstance(self.settings, PictureSettings)
-        frames = self.settings, source.frame_track(options), source.segment, lambda: source.shown(options)
+        frames = self.settings, source.frame_track(options), segment, lambda: shown(options), origin
         if isinstance(self.settings, FirstClipSettings) and self.settings.first_clip:
             return FrameSampler(*frames, limit=max(stream.frames_per_row for stream in self.streams))
         if self.sound_rate is None:
@@ -170,8 +227,12 @@ def extract_from(source: MediaSource, extractors: Sequence[Extractor]) -> list[F
 
     Raises MediaError if the source itself cannot be read, or has no frames or no sound for one of the extractors.
     """
-    batches = Batches()
-    lines = [extractor.line(source, Staging(), batches) for extractor in extractors]
+    batches, lines = Batches(), []
+    for extractor in extractors:
+        shots = None if extractor.shots is None else extract_from(source, [extractor.shots])[0]
+        if isinstance(shots, Exception):
+            raise shots
+        lines.append(extractor.line(source, Staging(), batches, shots))
     read(source, lines)
     return [line.finish() for line in lines]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 import numpy as np
 
@@ -12,6 +13,7 @@ from ..outputs.provenance import OutputRecord, Provenance, SourceRecord
 from ..outputs.rows import QuantisedRows, Rows, RowsInMemory, Staging
 from ..pipeline.batches import Batches
 from ..pipeline.line import Line
+from ..pipeline.segments import Division
 from ..pipeline.select.base import Sampler
 from ..pipeline.streams import Stream, all_streams
 from ..settings import FeatureSettings
@@ -20,7 +22,7 @@ from ..settings import FeatureSettings
 class FeatureLine(Line):
     """Extracts one feature from one source: frames or sound in, features out.
 
-    streams, sampler, source, batches: see `Line`
+    streams, sampler, source, batches, division: see `Line`
     settings, provenance: of the feature
     staging: stores rows that do not fit in memory
     """
@@ -35,6 +37,7 @@ class FeatureLine(Line):
         settings: FeatureSettings,
         provenance: Provenance,
         staging: Staging,
+        division: Division | None = None,
     ) -> None:
         self._provenance = provenance
         self._staging = staging
@@ -51,12 +54,18 @@ class FeatureLine(Line):
             batch_size=settings.batch_size,
             settings=provenance.settings,
             show=staging.show if getattr(settings, "preview", False) else None,
+            division=division,
         )
 
     def end(self) -> None:
         super().end()
         if self.error is None:
             self._source_record = SourceRecord.of_tracks(self._source, self.sampler.tracks, self.source_size)
+            if self.division is not None:
+                segments = [
+                    [float(one.start), float(one.end or self._last_end or one.start)] for one in self.division.segments
+                ]
+                self._source_record = replace(self._source_record, segments=segments)
 
     def finish(self) -> Features | Exception:
         """Return the features, or the error; waits for the rows in flight."""
@@ -82,7 +91,7 @@ class FeatureLine(Line):
         assert self._source_record is not None
         values = Values({key: self._rows[key].finish(len(spans)) for key, spans in self.spans.items()})
         spans, steps = self.spans[self._streams[0].key], self._streams[0].steps
-        pads = self.sampler.pads or any(stream.window.tail != "drop" for stream in self._streams)
+        pads = self.sampler.pads or any(stream.window.tail != "drop" and not stream.join for stream in self._streams)
         shapes = {key: list(array.shape) for key, array in values.items()}
         runtime = {stream.key: stream.run.runtime.name for stream in all_streams(self._streams)}
         scales = {key: rows.scales for key, rows in self._rows.items() if isinstance(rows, QuantisedRows)}

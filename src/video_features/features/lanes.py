@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .predictions import Prediction
-from .vectors import Floats, Rows, Vectors, is_flow, principal_axes, similarity, spread, unit, vectors_of
+from .vectors import SHOTS, Floats, Rows, Vectors, is_flow, principal_axes, similarity, spread, unit, vectors_of
 
 MOST_CLASSES = 8
 LASTING_CLASSES = 6  # of them are the most probable in sum, the others at any one moment
@@ -30,7 +30,7 @@ class Lane:
     curves: {label: float32 (M,)}, the probability of a class, 0 … 1, or the mean length of the flow in pixels
     unit: of the curves: `probability` or `pixels`
     layers: where windows overlap or leave gaps, the windows themselves, float64 (n, 2) in seconds. Those of a layer do
-        not overlap. None for other lanes
+        not overlap. Also shots and segments. None for other lanes
     is_exact: False if moments stand for several rows: a class then has its largest value, others that of the middle row
     """
 
@@ -49,6 +49,7 @@ class Lanes:
     def __init__(self, features: Rows) -> None:
         self._features = features
         self._edges = edges_of(features.start_seconds, features.end_seconds)
+        self._segments = features.record.get("source", {}).get("segments")
 
     def draw(
         self, most: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
@@ -60,7 +61,15 @@ class Lanes:
         first = self._row_at(start)
         stop = max(first + 1, min(len(self._edges) - 1, int(np.searchsorted(self._edges, end, "left"))))
         bounds = np.linspace(first, stop, min(most, stop - first) + 1).astype(np.intp)
-        return [*self._drawn(bounds, {} if palettes is None else palettes), *self._windows(first, stop)]
+        features = self._features
+        if SHOTS in features.values:
+            return [self._parts(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
+        lanes = [*self._drawn(bounds, {} if palettes is None else palettes), *self._windows(first, stop)]
+        return [*lanes, self._parts("segments", np.array(self._segments))] if self._segments else lanes
+
+    def _parts(self, key: str, times: npt.NDArray[np.float64]) -> Lane:
+        """Return parts of the video in two layers by turns, so that each cut is a step."""
+        return Lane(key, self._edges[[0, -1]], layers=[times[::2], times[1::2]])
 
     def around(self, seconds: float, rows: int) -> Iterator[Lane]:
         """Yield the lanes of curves for so many rows before and after a time, exactly, and with all their classes."""
@@ -182,7 +191,7 @@ def layers_of(windows: npt.NDArray[np.float64]) -> list[npt.NDArray[np.float64]]
 def edges_of(starts: npt.NDArray[np.float64], ends: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
     """Return where each row begins in a picture, and the end of the last one: (N + 1,).
 
-    Where windows overlap or leave gaps, that is half-way between their middles.
+    Where windows overlap or leave gaps, that is in the middle of the overlap or the gap.
     """
     if not len(starts):
         raise ValueError("there are no rows")
@@ -191,8 +200,7 @@ def edges_of(starts: npt.NDArray[np.float64], ends: npt.NDArray[np.float64]) -> 
     if np.isnan(ends).any():  # the reference tool saves no ends
         last = float(np.median(np.diff(starts))) if len(starts) > 1 else 1.0
         ends = np.append(starts[1:], starts[-1] + last)
-    middles = (starts + ends) / 2
-    return np.concatenate([starts[:1], (middles[:-1] + middles[1:]) / 2, ends[-1:]])
+    return np.maximum.accumulate(np.concatenate([starts[:1], (ends[:-1] + starts[1:]) / 2, ends[-1:]]))
 
 
 def _lengths(flow: Floats, rows: npt.NDArray[np.intp]) -> npt.NDArray[np.float32]:

@@ -98,6 +98,7 @@ class SourceRecord:
     sample_rate, channels: sample rate in Hz and number of channels, for sound
     stream: the index of the stream that was read from a file
     reader: READER when the source was read; None for 1
+    segments: the start and the end of each part that no row crosses, in seconds; None without that setting
     width, height: of the first frame that was read, in pixels as they are stored: before rotation and resizing. None
         for sound, and in the records of earlier versions
     """
@@ -112,6 +113,7 @@ class SourceRecord:
     channels: int | None = None
     stream: int | None = None
     reader: int | None = None
+    segments: list[list[float]] | None = None
     width: int | None = None
     height: int | None = None
 
@@ -141,7 +143,7 @@ class SourceRecord:
         return replace(found, duration_seconds=None if end is None else float(end), reader=READER, **known)
 
     def as_json(self) -> dict[str, Any]:
-        names = ("fps", "width", "height", "sample_rate", "channels", "stream", "reader")
+        names = ("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments")
         track = {name: getattr(self, name) for name in names}
         segment = {} if self.segment is None else {"segment": segment_as_json(self.segment)}
         return {

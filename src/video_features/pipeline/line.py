@@ -10,29 +10,27 @@ from __future__ import annotations
 import ctypes
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 from typing import Any, Protocol
 
 from ..errors import MediaError, reason_of
 from ..media import Frame, MediaSource, Sound, Track
 from ..runtimes.base import Array
-from ..runtimes.memory import memory
 from ..runtimes.timing import spent
 from .batches import Batches
-from .chunks import Item, bytes_until_prepared
 from .finite import FiniteCheck
-from .rows import JoinedSteps, Row, Span
+from .rows import Span
+from .segments import Division, Stretches
 from .select.base import Sampler
 from .select.frames import wants_of
 from .select.with_sound import share_resamplers
-from .stages import Chain
-from .streams import Stream, check_length
+from .streams import Stream, check_length, rows_of
+from .stretch import Rows, Stretch
 
 REPORT_EVERY_SECONDS = 0.1
 RELEASE_EVERY_SECONDS = 10.0  # each release takes milliseconds
 HEADER_TOLERANCE_SECONDS = 1  # a video may end this much later than its header states
-LARGE_FRAMES = 16  # chunks of frames take at most this part of the memory limit
 
 
 def read(
@@ -55,7 +53,8 @@ def read(
     wanted, reached, decoding = set(takers), 0.0, 0.0
     now = reported = released = time.monotonic()
     try:
-        samples = source.samples(wanted, wants_of(samplers), in_step=in_step)
+        wants = None if any(line.division for line in lines) else wants_of(samplers)  # each segment has its own ticks
+        samples = source.samples(wanted, wants, in_step=in_step)
         for track, sample in samples:
             decoding += time.monotonic() - now
             for line in tuple(takers[track]):
@@ -111,6 +110,7 @@ class Line:
     batch_size: rows in a network pass; None for the default
     settings: those that change the values, for messages
     show: called with each frame before its row comes, for a preview
+    division: the segments that no window crosses; None if there are none
     spans: {key of a stream: the time of each row so far}
     is_done: True if the line needs no more samples: it failed, or has sampled the whole segment
     source_size: the `size` of the first frame; None without frames
@@ -128,6 +128,7 @@ class Line:
         batch_size: int | None,
         settings: Mapping[str, Any],
         show: Callable[[Any], object] | None = None,
+        division: Division | None = None,
     ) -> None:
         self.sampler = sampler
         self.spans: dict[str, list[Span]] = {stream.key: [] for stream in streams}
@@ -138,15 +139,14 @@ class Line:
         self._streams = streams
         self._stores = stores
         self._source = source
-        self._chains = {stream.key: Chain(stream, batch_size, batches) for stream in streams}
-        self._steps = {stream.key: JoinedSteps() for stream in streams if stream.steps is not None}
+        self.division = division
+        self._stretch = (
+            Stretch(streams, sampler, batches, batch_size, show)
+            if division is None
+            else Stretches(streams, division, batches, batch_size)
+        )
+        self._tail = settings.get("tail")
         self._checks = {stream.key: FiniteCheck(stream, settings) for stream in streams}
-        self._show = show
-        self._items: list[Item] = []  # selected, and not enough for a chunk
-        self._frame_size: tuple[int, int] | None = None
-        # Frames that are far apart come slowly: none waits for the next one.
-        most = 1 if wants_of([sampler]) else max(stream.chain()[0].network.chunk_size for stream in streams)
-        self._chunk_size = self._most = most
         self._last_end: Fraction | None = None  # end of the last sample, in seconds
         # Fail before decoding if the segment clearly starts after the end. `end` checks again with the decoded end,
         # as the header may be missing or slightly wrong.
@@ -161,14 +161,8 @@ class Line:
             self._last_end = sample.end_seconds
             if self.source_size is None and isinstance(sample, Frame):
                 self.source_size = sample.size
-            for item in self.sampler.take(sample):
-                if isinstance(item, Frame) and item.size != self._frame_size:
-                    self._push_items(self._items)
-                    self._choose_chunk_size(item)
-                self._items.append(item)
-                if len(self._items) >= self._chunk_size:
-                    self._push_items(self._items)
-            self.is_done = self.sampler.has_enough
+            self._append(self._stretch.push(sample))
+            self.is_done = self._stretch.has_enough
         except Exception as error:  # fails this feature only, not the other features of the video
             self.fail(error)
 
@@ -179,29 +173,25 @@ class Line:
         self._check_start(self._last_end)
         if self.error is None:
             try:
-                self._push_items([*self._items, *self.sampler.finish()], is_last=True)
-                check_length(self._feature, self._streams, self.sampler, self.sampler.taken)
+                self._append(self._stretch.end())
+                self._check_length()
             except Exception as error:
                 self.fail(error)
 
     @property
     def is_ready(self) -> bool:
         """True if `wait` would not wait for a network."""
-        return self.error is not None or all(chain.is_ready for chain in self._chains.values())
+        return self.error is not None or self._stretch.is_ready
 
     def wait(self) -> None:
         """Wait for the rows in flight. Raises the error that prevents one of them."""
-        for key, chain in self._chains.items():
-            self._append_rows(key, chain.rest())
-            if key in self._steps:
-                self._append(key, self._steps[key].finish())
-            self._checks[key].finish()
-        self._drop_unmatched_padded_row()
+        self._append(self._stretch.rest())
+        for check in self._checks.values():
+            check.finish()
 
     def cancel(self) -> None:
         """Cancel the work that has not started."""
-        for chain in self._chains.values():
-            chain.cancel()
+        self._stretch.cancel()
 
     def fail(self, error: Exception) -> Exception:
         """End the line with an error, which names the source."""
@@ -210,20 +200,19 @@ class Line:
         self.error = MediaError(reason_of(error, self._source.location)) if isinstance(error, MediaError) else error
         return self.error
 
-    def _choose_chunk_size(self, frame: Frame) -> None:
-        """Take smaller chunks of large frames, as the frames of a chunk are decoded before their memory is counted."""
-        self._frame_size = frame.size
-        that_fit = memory().limit // (LARGE_FRAMES * max(1, bytes_until_prepared([frame])))
-        self._chunk_size = max(1, min(self._most, that_fit))
-
-    def _push_items(self, items: list[Item], *, is_last: bool = False) -> None:
-        """Hand on the items of a chunk, which may be empty."""
-        self._items = []
-        if self._show is not None:
-            for item in items:
-                self._show(item)
-        for key, chain in self._chains.items():
-            self._append_rows(key, chain.end(items) if is_last else chain.push(items))
+    def _check_length(self) -> None:
+        if isinstance(self._stretch, Stretch):
+            return check_length(self._feature, self._streams, self.sampler, self.sampler.taken)
+        assert self.division is not None
+        taken, count = self._stretch.taken, len(self.division.segments)
+        check_length(self._feature, self._streams, self.sampler, max(taken, default=0), " in the longest segment")
+        for warning in self._stretch.warnings:
+            self._source.warnings.add(warning)
+        if short := sum(not rows_of(self._streams, self.sampler, own) for own in taken):
+            hint = f"; tail=pad (--tail pad) {self.sampler.padding_hint}" if self._tail == "drop" else ""
+            self._source.warnings.add(f"too short for a row of {self._feature}: {short} of {count} segments{hint}")
+        if late := count - len(taken):
+            self._source.warnings.add(f"after the end of the {self.sampler.kind}: {late} of {count} segments")
 
     def _check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
         try:
@@ -231,25 +220,8 @@ class Line:
         except MediaError as error:
             self.error = self.error or self.fail(error)
 
-    def _append_rows(self, key: str, rows: Iterable[Row]) -> None:
-        """Add the rows of the next windows."""
-        if key in self._steps:
-            rows = (step for row in rows for step in self._steps[key].push(row))
-        self._append(key, rows)
-
-    def _append(self, key: str, rows: Iterable[Row]) -> None:
-        spans, store, check = self.spans[key], self._stores[key], self._checks[key]
-        for row in rows:
-            if check.is_finite(len(spans), row):
-                store.append(row.value)
-            spans.append(row.span)
-
-    def _drop_unmatched_padded_row(self) -> None:
-        """Drop the padded last row of a stream if another stream has no such row.
-
-        A tail of one frame can fill a padded window of frames, but gives no row of flow, which needs pairs of frames.
-        """
-        row_count = min(map(len, self.spans.values()))
-        for spans in self.spans.values():
-            if len(spans) > row_count and spans[-1].padding:
-                spans.pop()
+    def _append(self, rows: Rows) -> None:
+        for key, row in rows:
+            if self._checks[key].is_finite(len(self.spans[key]), row):
+                self._stores[key].append(row.value)
+            self.spans[key].append(row.span)

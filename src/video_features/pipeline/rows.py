@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
+from typing import Protocol
 
 from ..features import Class
 from ..runtimes.base import Array
@@ -76,6 +77,13 @@ class Steps:
             return 0
         last = min(window.size, frames - (windows - 1) * window.step)  # frames in the last window
         return (windows - 1) * min(window.step, window.size) // self.frames + -(-last // self.frames)
+
+
+class Joiner(Protocol):
+    """Makes the rows of a video of the time steps of its windows."""
+
+    def push(self, row: Row) -> Iterator[Row]: ...
+    def finish(self) -> Iterator[Row]: ...
 
 
 @dataclass

@@ -38,12 +38,16 @@ class Chain:
         following = [*(None if other.window == Window() else other.window for other in links[1:]), None]
         self._stages = [_Stage(*pair, batch_size, batches) for pair in zip(links, following, strict=True)]
         self._stream = stream
+        self._last: list[Item] = []  # the last item, if it comes again
         if stream.window.tail == "cycle":
             self._stages[0].kept = stream.frames_per_row
 
     def push(self, items: Sequence[Item]) -> Sequence[Row]:
         """Add frames or excerpts, and return the rows that are ready. Raises KeyboardInterrupt if told to stop."""
         check_stop()  # here, because one picture of a video may be pushed many thousand times
+        if self._stream.margin and items:
+            before = [] if self._last else [items[0]] * self._stream.margin
+            items, self._last = [*before, *items], [items[-1]]
         for stage in self._stages:
             stage.push(items)
             items = list(stage.ready())
@@ -59,6 +63,8 @@ class Chain:
             or self._windows(before + len(items)) > self._windows(before)
         ):
             yield from self.push(items)
+        if self._last:
+            yield from self.push(self._last * stream.margin)
         if count := stream.cycled(first.windows.offered):
             first.repeat(count, stream.frames_per_row - count)
         for stage, following in pairwise(self._stages):

@@ -23,7 +23,7 @@ from ..timeline.windows import Window
 from ..weights import LocalWeights, Weights
 from ..weights.obtain import FETCH, obtain, verify
 from .prepare.transforms import repeat_last, single
-from .rows import Steps
+from .rows import Joiner, Steps
 from .select.base import Sampler
 from .select.sound import SoundSampler
 
@@ -91,8 +91,10 @@ class Stream:
     encodes: True if the network has a method `encode`, batch (B, …) → one or several tensors (B, …). The method is then
         applied once to every preprocessed item, and windows hold its results
     window: the window of items for each row
+    margin: how many more times the first and the last item come, for a network that looks back and ahead
     steps: the time steps of a window, if each is to be a row. The first axis of the features is then time, and
         `row_shape` is the shape without it
+    join: with `steps`, returns what makes the rows of a video of those of its windows; None for `JoinedSteps`
     usual_length: see `NetworkSpec`
     collate: items of a window → one input of the network: an array or a list of arrays
     collate_at: if `collate` depends on the video: its average frame rate → its `collate`
@@ -117,7 +119,9 @@ class Stream:
     crops: int = 1
     encodes: bool = False
     window: Window = field(default_factory=Window)
+    margin: int = 0
     steps: Steps | None = None
+    join: Callable[[], Joiner] | None = None
     usual_length: int | None = None
     collate: Callable[[Sequence[Any]], Any] = single
     collate_at: Callable[[Fraction], Callable[[Sequence[Any]], Any]] | None = None
@@ -153,7 +157,8 @@ class Stream:
     @property
     def rows_are_large(self) -> bool:
         """True if the rows of a long video may not fit in memory, because they are large or many."""
-        return callable(self.row_shape) or self.steps is not None or math.prod(self.row_shape) > LARGE_ROW
+        are_many = self.steps is not None and self.join is None
+        return callable(self.row_shape) or are_many or math.prod(self.row_shape) > LARGE_ROW
 
     @property
     def run(self) -> Runner:
@@ -284,7 +289,9 @@ class Stream:
         return Window(self.frames_per_row, step, self.window.tail).cycled(frames)
 
     def rows(self, items: int) -> int:
-        """Return the number of rows for `items` frames or excerpts."""
+        """Return the number of rows for `items` frames or excerpts; with `join`, the least there can be."""
+        if self.join is not None:
+            return min(items, 1)
         if cycled := self.cycled(items):
             items += self.frames_per_row - cycled
         for stream in self.chain():
@@ -316,10 +323,11 @@ def rows_of(streams: Sequence[Stream], sampler: Sampler, taken: int) -> int:
     return min(stream.rows(items) for stream in streams)
 
 
-def check_length(feature: str, streams: Sequence[Stream], sampler: Sampler, taken: int) -> None:
+def check_length(feature: str, streams: Sequence[Stream], sampler: Sampler, taken: int, where: str = "") -> None:
     """Raise MediaError, stating the required length, if the selected frames or samples give no row.
 
     taken: number of frames, or samples of sound, that the sampler selected
+    where: for the message, instead of the segment of the sampler
     """
     if rows_of(streams, sampler, taken):
         return
@@ -332,7 +340,8 @@ def check_length(feature: str, streams: Sequence[Stream], sampler: Sampler, take
     hint = f"; {sampler.rate_hint}" if sampler.rate_hint else ""
     if taken >= required(padded=True):
         hint = f"; tail=pad (--tail pad) {sampler.padding_hint}"
-    where = "" if sampler.segment == Segment() else f" {sampler.segment.in_words()}"
+    if not where and sampler.segment != Segment():
+        where = f" {sampler.segment.in_words()}"
     raise MediaError(
         f"too short for {feature}: {sampler.describe(taken)}{where}, "
         f"and one row needs at least {sampler.describe(required(padded=False))}{hint}"

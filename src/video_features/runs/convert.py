@@ -15,11 +15,13 @@ from ..outputs.base import Saved, Sink
 from ..outputs.choose import choose_sink
 from ..outputs.datasets.sink import DatasetSink
 from ..outputs.find import Output, outputs_in
+from ..outputs.formats import known_formats
 from ..outputs.layout import Extras
 from ..outputs.provenance import OutputRecord
 from ..outputs.unrecorded import InTheWay
 from ..settings import RunSettings
 from ..settings.parse import check_not_empty
+from .cut_lists import CUT_LISTS, shots_among, write_cut_lists
 from .lazy import not_to_be_thrown_away
 from .packing import Packing, packing_of
 
@@ -36,7 +38,8 @@ def convert(
 
     output_path: the `output_path` of a run, or a folder in it; a local path or a URL. It may be that of the reference
         tool, v-iashin/video_features
-    to: `parquet`, `lance`, `hdf5`, `webdataset`, `safetensors`, `npy` or `pickle`
+    to: `parquet`, `lance`, `hdf5`, `webdataset`, `safetensors`, `npy` or `pickle`; for shots alone, `csv`, `edl` or
+        `otio`, whose files are written anew each time
     into: the folder or URL to write to. The outputs in `output_path` stay as they are
     overwrite: replace outputs that were converted before from features with other settings, or of another video
 
@@ -50,6 +53,8 @@ def convert(
     if _are_nested(source, target):
         raise SettingsError(f"{public(target)}: give a folder outside of {public(source)}, which stays as it is")
     outputs = outputs_in(source)
+    if to in CUT_LISTS and f"save_{to}" not in known_formats():  # a plug-in may have the name
+        return not_to_be_thrown_away(write_cut_lists(shots_among(outputs, to), to, target), "convert")
     run = RunSettings(output_path=target, on_extraction=f"save_{NAMES.get(to, to)}", overwrite=overwrite)
     return not_to_be_thrown_away(_converted(outputs, choose_sink(run, lists=True), run.claim_seconds), "convert")
 

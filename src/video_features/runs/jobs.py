@@ -14,6 +14,7 @@ from ..engines.choose import check_root, choose_executor, devices_of, libraries_
 from ..errors import SettingsError, WriteError, counted, printable
 from ..extraction import Extractor
 from ..features import Features, Outcome
+from ..features.vectors import SHOTS
 from ..locations import Location, absolute, public
 from ..outputs.choose import choose_sink
 from ..outputs.datasets.sink import DatasetSink
@@ -21,8 +22,10 @@ from ..outputs.provenance import Provenance, value_settings
 from ..runtimes.devices import Device, choose_device
 from ..settings import FeatureSettings, RunSettings
 from ..settings.config import UsedSettings
+from ..settings.declare import segmentation_of
 from ..settings.parse import network_name
 from ..signals import raise_when_interrupted
+from ..tasks.segments import with_shots
 from ..tasks.videos import Video, each_video, tasks, videos_of
 from ..tasks.work import Work, WorkerConfig, check_before_download
 from .benchmark_files import recipe_for, write_benchmark_files
@@ -44,11 +47,16 @@ def loaded(request: Request) -> Extractor:
         raise SettingsError(
             "load writes no files, so it cannot write a preview: use extract with preview and an output_path"
         )
-    return extractor.on(choose_device(request.run.device))
+    device = choose_device(request.run.device)
+    if extractor.shots is not None:
+        extractor.shots.on(device)
+    return extractor.on(device)
 
 
 def _repeatable(settings: FeatureSettings, given: FeatureSettings) -> FeatureSettings:
     """Return settings as another command can give them: records name the folder of a checkpoint without its path."""
+    if (table := segmentation_of(settings)[0]) and table != SHOTS:
+        settings = replace(settings, segments=str(absolute(Path(table).expanduser())))
     model = getattr(given, "model_name", None)
     if not model or not Path(model).expanduser().is_dir():
         return settings
@@ -67,6 +75,7 @@ class Job:
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
+        request = replace(request, features=with_shots(request.features))
         self._request, self._run, self._checks_paths = request, request.run, checks_paths
         self.features = list(request.features)
         self._config = WorkerConfig(request.features, request.run)
@@ -232,7 +241,7 @@ def _files_only(videos: Iterable[Video]) -> Iterator[Video]:
 
 def _warn_without_classes(run: RunSettings, extractors: Iterable[Extractor]) -> None:
     for extractor in extractors:
-        if run.show_pred and not extractor.predicts:
+        if run.show_pred and not extractor.predicts and extractor.feature != SHOTS:
             can_preview = any(field.name == "preview" for field in fields(extractor.settings))
             instead = "; preview=true (--preview) writes a video to look at" if can_preview else ""
             log.warning("%s has no classes: show_pred has nothing to show%s", extractor.feature, instead)

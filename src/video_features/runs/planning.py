@@ -9,11 +9,13 @@ from functools import cache, partial
 
 from ..errors import MediaError, NotApplicableError, WeightsError, reason_of
 from ..extraction import Extractor, Stream
+from ..features.vectors import SHOTS
 from ..locations import Location, joined
 from ..media import MediaSource, ReadOptions, open_source, samples_of
 from ..pipeline.streams import check_length, rows_of
 from ..recipes import Recipe
-from ..registry import family
+from ..settings.declare import segmentation_of
+from ..tasks.segments import extractors, with_shots
 from ..tasks.videos import Video, videos_of
 from .benchmark_files import recipe_for
 from .request import Request
@@ -31,7 +33,7 @@ class Plan:
     seconds: the length that the file states; None if it states none or cannot be read
     fps: the average frame rate; None if no feature needs frames
     is_estimate: whether the numbers are estimates, because the file does not state its number of frames or the length
-        of its sound, or because its rate varies and frames are taken at a rate
+        of its sound, or because its rate varies and frames are taken at a rate, or because there are shots or segments
     frames: {feature: the number of frames that it would use}
     sound_seconds: {feature: the seconds of sound that it would use}
     shapes: {feature: {key: (N, …)}}, the shapes of its values
@@ -58,15 +60,17 @@ def plans(request: Request) -> Iterator[Plan]:
     run = request.run
     built: list[Extractor] = []
     without: dict[str, str] = {}  # {feature: why it cannot be planned}
-    for name, settings in request.features.items():
+    for name, settings in with_shots(request.features).items():
         try:
-            extractor = family(name).build(settings, predict=run.show_pred)
+            (extractor,) = extractors({name: settings}, predict=run.show_pred)
             extractor.check_files()
             built.append(extractor)
         except WeightsError as error:
             without[name] = str(error)
             if len(without) == len(request.features):
                 raise
+    if any(extractor.feature == SHOTS for extractor in built):
+        log.info("Only a run finds the shots: rows are counted as if each video were one shot")
     recipe = recipe_for(request, built)
     files = None if recipe is None else partial(_files, recipe, run.output_path)
     planned = (
@@ -115,18 +119,21 @@ def _plan_opened(name: str, source: MediaSource, extractors: list[Extractor]) ->
         feature = extractor.feature
         try:
             track, sampler = extractor.track(source), extractor.sampler(source)
-            count = sampler.expected()  # of frames, or of samples of sound
+            division = extractor.division(source)
+            counts = [one.expected() for one in (map(division.sampler, division.segments) if division else [sampler])]
+            count, (segments, per) = sum(counts), segmentation_of(extractor.settings)  # of frames, or samples of sound
             seconds = max(filter(None, (seconds, track.end_seconds)), default=None)
-            is_estimate = is_estimate or not sampler.is_exact
+            is_estimate = is_estimate or not sampler.is_exact or feature == SHOTS or segments is not None
             if extractor.sound is None:
                 fps, found.frames[feature] = track.describe().fps, count
             else:
                 found.sound_seconds[feature] = count / extractor.sound.rate
             if not count:
                 sampler.check_start(track.end_seconds)
-            check_length(feature, extractor.streams, sampler, count)
+            check_length(feature, extractor.streams, sampler, max(counts, default=0))
             size = partial(frame_size, ReadOptions.of(extractor.settings))
-            rows = rows_of(extractor.streams, sampler, count)
+            each = [rows_of(extractor.streams, sampler, own) for own in counts]
+            rows = sum(map(bool, each) if per else each)
             found.shapes[feature] = {stream.key: (rows, *_row_shape(stream, size)) for stream in extractor.streams}
         except NotApplicableError as error:
             found.not_applicable[feature] = reason_of(error, name)

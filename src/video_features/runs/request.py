@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from ..errors import SettingsError
 from ..outputs.formats import check_format
 from ..recipes import Recipe, find_recipe
-from ..registry import extractors, family, names, split
+from ..registry import family, names, split
 from ..settings import FeatureSettings, RunSettings, unknown
 from ..settings.parse import from_mapping, names_of, without_empty
 
@@ -68,6 +68,8 @@ class Request:
 
     def extractors(self) -> list[Extractor]:
         """Build an extractor for each feature. Needs no weights, but what is not known of a network is found out."""
+        from ..tasks.segments import extractors  # the help needs none of this
+
         return extractors(self.features, predict=self.run.show_pred)
 
 

@@ -14,7 +14,7 @@ import numpy as np
 
 from ..errors import OutputError, SettingsError
 from ..features import Features
-from ..features.vectors import Vectors, are_vectors, vectors_of, width_of
+from ..features.vectors import SHOTS, Vectors, are_vectors, vectors_of, width_of
 from ..locations import Location, location_of, public
 from ..outputs.find import Output, outputs_in
 from ..outputs.provenance import OutputRecord, Provenance
@@ -140,6 +140,10 @@ def settings_of(made_by: Provenance) -> dict[str, Any]:
     Raises SettingsError if such a checkpoint has changed, and WeightsError if it is gone.
     """
     settings = {name: value for name, value in made_by.settings.items() if name != "configuration"}  # a digest
+    if str(settings.get("segments")).startswith((SHOTS, "table ")):
+        settings = {
+            name: value for name, value in settings.items() if name.partition(".")[0] not in ("segments", "per", SHOTS)
+        }
     own: dict[str, str] = {}
     for key, weights in made_by.weights.items():
         # The source is the path as it was given, perhaps a relative one, or else an address.

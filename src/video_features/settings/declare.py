@@ -20,6 +20,7 @@ RUNTIMES = ("auto", "torch", "compile", "openvino")
 PRECISIONS = ("fp32", "bf16", "fp16")
 DTYPES = ("float32", "float16", "int8")
 CHANNELS = ("mean", "left", "right", "loudest", "downmix")
+PER = ("shot", "shot-middle")
 
 
 def setting(
@@ -110,10 +111,41 @@ class FeatureSettings:
         changes_network=False,
         is_recorded_by_default=False,
     )
+    segments: str | None = setting(
+        None,
+        "Parts of each video that no row crosses: shots, or a table of path, start_seconds and end_seconds. "
+        "Windows and rates begin anew in each.",
+        metavar="shots|FILE",
+        changes_network=False,
+        is_recorded_by_default=False,
+    )
+    per: str | None = setting(
+        None,
+        "One row for each shot, or each of the segments: the mean of its rows (shot), or the middle one (shot-middle).",
+        metavar="|".join(PER),
+        changes_network=False,
+        is_recorded_by_default=False,
+    )
 
     def __post_init__(self) -> None:
         check_bounds(self)
         check_known(self, runtime=RUNTIMES, precision=PRECISIONS, dtype=DTYPES)
+        segments, per = segmentation_of(self)
+        if per is not None:
+            check_known(self, per=PER)
+        if segments is not None and getattr(self, "preview", False):
+            raise SettingsError("preview shows a whole video: leave it out, or segments and per")
+
+
+def segmentation_of(settings: FeatureSettings) -> tuple[str | None, str | None]:
+    """Return `segments` and `per`. A plug-in may have settings of these names that mean something else."""
+    segments, per = (
+        getattr(settings, name)
+        if settings.__dataclass_fields__.get(name) is FeatureSettings.__dataclass_fields__[name]
+        else None
+        for name in ("segments", "per")
+    )
+    return segments or (per and "shots"), per
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

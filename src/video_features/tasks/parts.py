@@ -1,12 +1,16 @@
-"""Writes selected parts of videos as a list that `extract` reads, as JSON, or as an edit decision list (EDL)."""
+"""Writes selected parts of videos as a list that `extract` reads, as JSON, or for video editors."""
 
 from __future__ import annotations
 
 import csv
 import io
 import json
+import math
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from ..errors import SettingsError, printable
 
 EDL_FPS = 25.0  # frames per second of the timecodes, if no video tells its own
 
@@ -26,8 +30,13 @@ def as_csv(spans: Sequence[Selected]) -> str:
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(["path", "start_seconds", "end_seconds"])
-    writer.writerows([span.path, f"{span.start_seconds:.3f}", f"{span.end_seconds:.3f}"] for span in spans)
+    writer.writerows([span.path, _rounded_down(span.start_seconds), _rounded_down(span.end_seconds)] for span in spans)
     return text.getvalue()
+
+
+def _rounded_down(seconds: float) -> str:
+    """A part has the frames that begin in it: a later time would lose its first one, or add one of the next part."""
+    return f"{math.floor(round(1000 * seconds, 6)) / 1000:.3f}"
 
 
 def as_paths(spans: Sequence[Selected]) -> str:
@@ -57,6 +66,21 @@ def as_edl(spans: Sequence[Selected]) -> str:
         lines += [f"* SOURCE FILE: {span.path}", f"* FRAME RATE: {fps}", ""]  # for `read_list`
         position += last - first
     return "\n".join(lines)
+
+
+def as_otio(spans: Sequence[Selected]) -> str:
+    """Return a timeline of OpenTimelineIO with one track. Raises SettingsError without that library."""
+    try:
+        from opentimelineio import opentime, schema
+    except ImportError:
+        raise SettingsError('otio needs an extra: pip install "video_features[otio]"') from None
+    track = schema.Track()
+    for span in spans:
+        path, fps = Path(span.path), span.fps or EDL_FPS
+        times = (opentime.RationalTime(round(seconds * fps), fps) for seconds in (span.start_seconds, span.end_seconds))
+        media = schema.ExternalReference(path.as_uri() if path.is_absolute() else span.path)
+        track.append(schema.Clip(printable(path.name), media, opentime.range_from_start_end_time(*times)))
+    return schema.Timeline("video_features", [track]).to_json_string()
 
 
 def _timecode(frames: int, fps: int) -> str:

@@ -10,11 +10,13 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
+from functools import partial
 
 from ..errors import MediaError, NotApplicableError, OutputError
 from ..extraction import Extractor
 from ..extraction.line import FeatureLine
 from ..features import Features, Outcome
+from ..features.vectors import SHOTS
 from ..locations import URL
 from ..media import MediaSource, identify, open_source
 from ..outputs.base import Sink
@@ -22,7 +24,6 @@ from ..outputs.choose import choose_sink
 from ..outputs.rows import Staging
 from ..pipeline.batches import Batches
 from ..pipeline.line import read
-from ..registry import extractors
 from ..runtimes.choose import in_words as runtime_in_words
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, in_words, is_device_failure
 from ..runtimes.memory import limit_memory
@@ -32,6 +33,7 @@ from ..settings import FeatureSettings, RunSettings
 from ..weights import LocalWeights
 from ..weights.obtain import find
 from .bookkeeping import Bookkeeping, failed
+from .segments import extractors
 from .videos import Paths, Task
 
 log = logging.getLogger(__name__)
@@ -182,17 +184,43 @@ class Work:
         end = max((float(end) for end in track_ends if end is not None), default=until)
         length = None if end is None else max(0.0, (end if until is None else min(end, until)) - start)
 
-        def report(seconds: float) -> None:
-            video.read_seconds = max(video.read_seconds, seconds - start)  # the tracks are not read in step
-            on_progress(video.read_seconds, length)
+        first, second = ([one for one in readable if (one.shots is not None) == waits] for waits in (False, True))
+        reached = dict.fromkeys((number for number, some in enumerate((first, second)) if some), 0.0)
 
-        for extractor in readable:
+        def report(number: int, seconds: float) -> None:
+            reached[number] = max(reached[number], seconds - start)  # the tracks are not read in step
+            video.read_seconds = max(reached.values())
+            on_progress(sum(reached.values()) / len(reached), length)
+
+        self._read_once(video, source, first, partial(report, 0))
+        if second:  # a shot is known only long after its first frame, so the video is read again
+            self.batches.run_all()
+            if (shots := video.outcome(SHOTS)).features:
+                self._read_once(video, source, second, partial(report, 1), shots.features)
+            else:
+                problem = MediaError(f"{shots.reason} (for segments={SHOTS})")
+                video.outcomes |= {one.feature: failed(task, one.feature, problem) for one in second}
+
+    def _read_once(
+        self,
+        video: VideoInProgress,
+        source: MediaSource,
+        extractors: Sequence[Extractor],
+        report: Callable[[float], None],
+        shots: Features | None = None,
+    ) -> None:
+        lines = []
+        for extractor in extractors:
             feature, sink = extractor.feature, self.bookkeeping.sink
-            staging = sink.stage(task.name, self.bookkeeping.provenance[feature], extractor.extras)
+            staging = sink.stage(video.task.name, self.bookkeeping.provenance[feature], extractor.extras)
             video.staging[feature] = staging
-            video.lines[feature] = extractor.line(source, staging, self.batches)
-        if readable:
-            read(source, list(video.lines.values()), report)
+            try:
+                video.lines[feature] = extractor.line(source, staging, self.batches, shots)
+                lines.append(video.lines[feature])
+            except MediaError as error:  # a table has no segments of this video
+                video.outcomes[feature] = failed(video.task, feature, error)
+        if lines:
+            read(source, lines, report)
         video.warnings = source.warnings.texts()
 
 
@@ -224,15 +252,21 @@ class VideoInProgress:
     def finish(self) -> list[Outcome]:
         """Wait for the remaining rows, write the features, and return an outcome per feature, in their order."""
         try:
-            for feature, line in self.lines.items():
-                outcome = self._written(feature, line)
-                elapsed = time.monotonic() - self._began
-                self.outcomes[feature] = replace(
-                    outcome, elapsed_seconds=elapsed, video_seconds=self.read_seconds, warnings=self.warnings
-                )
+            for feature in self.lines:
+                self.outcome(feature)
         finally:
             self.abandon()
         return [self.outcomes[extractor.feature] for extractor in self._bookkeeping.extractors]
+
+    def outcome(self, feature: str) -> Outcome:
+        """Return the outcome of a feature. If it has none yet, wait for its rows and write them."""
+        if feature not in self.outcomes:
+            outcome = self._written(feature, self.lines[feature])
+            elapsed = time.monotonic() - self._began
+            self.outcomes[feature] = replace(
+                outcome, elapsed_seconds=elapsed, video_seconds=self.read_seconds, warnings=self.warnings
+            )
+        return self.outcomes[feature]
 
     def abandon(self) -> None:
         """Cancel pending computations, and remove partially written files."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib.metadata
 import logging
 import re
 import shlex
@@ -283,3 +284,13 @@ def _download_url(weights: Weights) -> Path:
     path = _hub_cache_path(weights.url)
     download(weights.url, path, check=check, resume=is_digest_published(path, weights))
     return path
+
+
+def packaged(name: str, file: str) -> Path | None:
+    """Return the path of a checkpoint in a package, or None if the package is not installed."""
+    try:
+        package = importlib.metadata.distribution(name)
+    except importlib.metadata.PackageNotFoundError:
+        return None
+    path = Path(str(package.locate_file(file)))
+    return path if path.is_file() else None

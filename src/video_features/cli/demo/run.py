@@ -14,7 +14,6 @@ from ...features import Outcome
 from ..report import FAILED, print_outcome
 from .findings import CONFIDENT, best_of_each, most_alike
 from .picture import draw
-from .shots import shot_finder
 from .timeline import Timeline, timeline
 from .videos import INSTALL, PACKAGES, PACKAGES_OF_PICTURE, VIDEOS, missing, packaged_video, provide
 from .watch import watch
@@ -44,21 +43,25 @@ def show(output_path: Path) -> int:
     """
     provide(PACKAGES, cache_folder() / "demo")
     has_picture = not missing(PACKAGES_OF_PICTURE)
-    then = ", then TransNetV2 for shots" if has_picture else ""
+    then = ", and TransNetV2 for shots" if has_picture else ""
     click.echo(f"Features of {counted(len(VIDEOS), 'short video')}: {MODEL} on every frame{then}")
     timelines = []
     paths = [packaged_video(video.name) for video in VIDEOS]
-    outcomes = list(extract(paths, "timm", model_name=MODEL, show_pred=True, output_path=output_path, progress=True))
-    if has_picture:
-        click.echo("Looking for shots", err=True)
-        find_shots = shot_finder()
-    for video, path, outcome in zip(VIDEOS, paths, outcomes, strict=True):
-        if outcome.features is None or outcome.features.predictions is None:
+    features = ["timm", "shots"] if has_picture else ["timm"]
+    outcomes = list(
+        extract(paths, features, timm={"model_name": MODEL}, show_pred=True, output_path=output_path, progress=True)
+    )
+    extracted = {}
+    for outcome in outcomes:
+        if outcome.features is None:
             print_outcome(outcome)
             return FAILED
-        rows, predictions = outcome.features.values["timm"], outcome.features.predictions["timm"]
-        watched = watch(path)
-        shots = find_shots(watched.tiny) if has_picture else [0]
+        extracted[outcome.location, outcome.feature] = outcome.features
+    for video, path in zip(VIDEOS, paths, strict=True):
+        frames, watched = extracted[str(path), "timm"], watch(path)
+        rows, predictions = frames.values["timm"], (frames.predictions or {})["timm"]
+        starts = extracted[str(path), "shots"].timestamps_ms if has_picture else frames.timestamps_ms[:1]
+        shots = frames.timestamps_ms.searchsorted(starts).tolist()
         found = timeline(path, watched, shots, rows, predictions, has_labels=not video.is_animation)
         timelines.append(found)
         click.echo("\n".join(["", *describe(found, knows_shots=has_picture)]))

@@ -11,7 +11,7 @@ import numpy.typing as npt
 from ...errors import MediaError
 from ...media import RGB, MediaSource, frames_of, open_source, samples_of
 
-TINY = (48, 27)  # width and height in pixels: the input of TransNetV2
+TINY = (48, 27)  # width and height in pixels: enough to see how much changes
 THUMBNAIL_WIDTH = 480
 LOUDNESS_SECONDS = 0.04
 SILENCE_DBFS = -60.0  # quieter sound counts as silence

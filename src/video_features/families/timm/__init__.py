@@ -22,6 +22,7 @@ from ...errors import SettingsError
 from ...extraction import Card, Extractor, Paper, Stream, from_pil
 from ...settings import setting, unknown
 from ...weights import Weights, own_or_published, remembered
+from ...weights.obtain import packaged
 from .._libraries import described, picture_transform
 from .._patches import PatchSettings
 from . import lite0
@@ -80,8 +81,8 @@ def published_weights(model_name: str) -> Weights:
         )
     published = _published(model_name)
     known = Weights(licence=published["licence"], paper=published["paper"], trained_on=published["tag"])
-    if published["architecture"] == "tf_efficientnet_lite0" and (packaged := lite0.packaged()):
-        return replace(known, path=packaged, sha256=lite0.SHA256)
+    if published["architecture"] == "tf_efficientnet_lite0" and (path := packaged(lite0.PACKAGE, lite0.FILE)):
+        return replace(known, path=path, sha256=lite0.SHA256)
     if published["repository"]:
         return replace(known, repository=published["repository"], filenames=tuple(published["filenames"]))
     return replace(known, url=published["url"])

@@ -25,6 +25,7 @@ class FrameSampler(Sampler):
 
     shown: returns when the video shows frames, and may read all of it; called for extraction_total only. Without it,
         the header is relied on
+    origin: the time of a tick of `extraction_fps`, in seconds
     limit: the number of frames after which no more are selected
     """
 
@@ -36,6 +37,7 @@ class FrameSampler(Sampler):
         track: FrameTrack,
         segment: Segment | None = None,
         shown: Callable[[], Shown] | None = None,
+        origin: Fraction = Fraction(0),
         limit: int = sys.maxsize,
     ) -> None:
         super().__init__(segment)
@@ -48,6 +50,7 @@ class FrameSampler(Sampler):
         rate = settings.extraction_fps
         self._own_fps = None if rate is None or track.is_picture else as_fraction(rate)
         self._shown = shown
+        self._origin = origin
         self._limit = limit
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
@@ -75,7 +78,7 @@ class FrameSampler(Sampler):
     def _rate(self) -> ConstantRate | None:
         """The rate at which frames are selected; None if every frame is. With extraction_total, the file is read."""
         if self._own_fps is not None:
-            return ConstantRate(self._own_fps)
+            return ConstantRate(self._own_fps, self._origin)
         return None if self._total is None else self._rate_for(self._total)
 
     @cached_property
@@ -150,6 +153,13 @@ class FrameSampler(Sampler):
                 return
             self.taken += 1
             yield sample.shown(origin + tick / rate.fps, origin + (tick + 1) / rate.fps)
+
+    def held(self, last: Frame) -> Frame | None:
+        """Return the last frame again, for a tick before its end that would select a later one; None without such."""
+        if (rate := self._rate) is None:
+            return None
+        end = rate.origin + math.ceil((last.end_seconds - rate.origin) * rate.fps) / rate.fps
+        return last.shown(last.end_seconds, end) if end > last.end_seconds else None
 
     def expected(self) -> int:
         return min(self._expected_without_limit(), self._limit)

@@ -11,7 +11,8 @@ class Lane {
     this.element = h("div", { class: "lane" });
     if (!this.curves.length) {
       const [start, end] = this.layers?.[0][0] ?? [];
-      const what = this.layers ? `Each row sees ${(end - start).toFixed(2)} s` : `${this.key}: similar moments have similar colours`;
+      const bars = () => (this.key === "windows" ? `Each row sees ${(end - start).toFixed(2)} s` : counted(this.layers.flat().length, this.key.slice(0, -1)));
+      const what = this.layers ? bars() : `${this.key}: similar moments have similar colours`;
       this.element.append(legend(h("small", {}, what)), (this.canvas = canvas(what)));
     }
     for (const curve of this.curves) {

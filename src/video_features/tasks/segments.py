@@ -1,0 +1,68 @@
+"""Tells extractors where the segments of a video come from: its shots, or a user's table."""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from collections.abc import Mapping
+from pathlib import PurePath
+
+from .. import registry
+from ..errors import MediaError, SettingsError
+from ..extraction import Extractor
+from ..features.vectors import SHOTS
+from ..locations import is_remote, local_path, public
+from ..media import MediaSource
+from ..settings import FeatureSettings
+from ..settings.declare import segmentation_of
+from ..storage.whole import digest
+from ..timeline.segments import Segment
+from .lists import read_list
+
+INHERITED = ("runtime", "video_stream", "decoder")  # by shots that nobody has named, from the feature that needs them
+
+
+def with_shots(features: Mapping[str, FeatureSettings]) -> dict[str, FeatureSettings]:
+    """Return the features of a run, and before them `shots` if one needs these."""
+    for settings in features.values():
+        if segmentation_of(settings)[0] == SHOTS and SHOTS not in features:
+            inherited = {name: getattr(settings, name) for name in INHERITED if hasattr(settings, name)}
+            return {SHOTS: registry.family(SHOTS).Settings(**inherited), **features}
+    return dict(features)
+
+
+def extractors(features: Mapping[str, FeatureSettings], *, predict: bool) -> list[Extractor]:
+    """Build the extractor of each feature, without weights. Raises SettingsError if a table cannot be read."""
+    built = {name: registry.family(name).build(own, predict=predict) for name, own in with_shots(features).items()}
+    for extractor in built.values():
+        if (segments := segmentation_of(extractor.settings)[0]) == SHOTS:
+            extractor.shots = built[SHOTS]
+        elif segments is not None:
+            extractor.table = Table(segments)
+    return [built[name] for name in features]
+
+
+class Table:
+    """The parts of videos in a file. See `SegmentTable`."""
+
+    def __init__(self, file: str) -> None:
+        try:
+            videos = read_list(file)
+        except SettingsError as error:
+            reason = str(error).replace("file_with_video_paths=", "segments=", 1)
+            raise SettingsError(
+                f"{reason}; expected {SHOTS}, or a table of path, start_seconds and end_seconds"
+            ) from None
+        self._file, self._segments = file, defaultdict[str, list[Segment]](list)
+        for video in videos:
+            is_name = PurePath(video.path).name == video.path and not os.path.lexists(video.path)
+            address = video.shown if is_name or is_remote(video.path) else str(local_path(video.path).resolve())
+            self._segments[address].append(video.segment or Segment())
+        self.name = f"table {digest(str(sorted(video.location for video in videos)), 16)}"
+
+    def of(self, source: MediaSource) -> list[Segment]:
+        path = PurePath(source.location)
+        for name in (public(source.identity.address), path.name, path.stem):
+            if name in self._segments:
+                return self._segments[name]
+        raise MediaError(f"{source.location}: segments={self._file} has no row with its path, or with its name alone")

@@ -1,0 +1,87 @@
+"""With `segments`, no row gets anything from beyond its segment."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from conftest import write_sound
+from plugins import colour
+from video_features import MediaError, SettingsError, extract, load, load_features, plan
+from video_features.extraction import Window
+from video_features.settings import FrameSettings, setting
+
+pytestmark = pytest.mark.usefixtures("installed_families")
+FRAMES = np.arange(40, dtype=np.uint8)[:, None, None, None].repeat(3, axis=3)  # at 10 fps; the level is the index
+CUTS = [(0, 1.2), (1.2, 1.4), (1.4, 4)]
+
+
+def table(folder: Path, parts: Any = CUTS, video: str = "array") -> Path:
+    (file := folder / "parts.csv").write_text(
+        "path,start_seconds,end_seconds\n" + "".join(f"{video},{start},{end}\n" for start, end in parts)
+    )
+    return file
+
+
+@pytest.mark.parametrize(
+    ("parts", "settings", "levels", "ends"),
+    [
+        # FFmpeg's rule takes the last frame before the middle of a tick: for that at 1 s, one of the third segment.
+        (CUTS, {"extraction_fps": 1}, [4, 11, 13, 18, 28, 38], [1, 1.2, 1.4, 2.4, 3.4, 4]),
+        (CUTS, {"extraction_total": 1}, [5, 12, 26], [1.2, 1.4, 4]),
+        (CUTS, {"per": "shot"}, [5.5, 12.5, 26.5], [1.2, 1.4, 4]),
+        ([(3.5, ""), (1, 1.3), (0, 3.1)], {"per": "shot-middle"}, [15, 11, 37], [3.1, 1.3, 4]),
+        ([(k / 10, (k + 1) / 10) for k in range(40)], {"batch_size": 32}, range(40), np.arange(1, 41) / 10),
+    ],
+)
+def test_frames(parts: Any, settings: dict[str, Any], levels: Any, ends: Any, tmp_path: Path) -> None:
+    settings = {"segments": table(tmp_path, parts), "source_fps": 10, **settings}
+    ((outcome,), (planned,)) = extract(FRAMES, "colour", **settings), plan(FRAMES, "colour", **settings)
+    assert outcome.features.values["colour"][:, 0].tolist() == list(levels)
+    assert outcome.features.end_seconds == pytest.approx(ends) and planned.shapes["colour"] == outcome.features.shapes
+
+
+@pytest.mark.parametrize(
+    ("tail", "last"), [("drop", [4, 9, 18, 23, 28, 33, 38]), ("pad", [4, 9, 11, 13, 18, 23, 28, 33, 38, 39])]
+)
+def test_windows_begin_anew(tail: str, last: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    colour.change_stream(monkeypatch, window=Window(5, 5, tail), collate=lambda items: np.stack(items)[:, 0])
+    (outcome,) = extract(FRAMES, "colour", segments=table(tmp_path, [*CUTS, (9, 10)]), source_fps=10)
+    assert outcome.features.values["colour"][:, -1].tolist() == last
+    short = ["too short for a row of colour: 1 of 4 segments"] if tail == "drop" else []
+    assert outcome.warnings == (*short, "after the end of the video: 1 of 4 segments")
+
+
+@pytest.mark.parametrize("format", ["pickle", "hdf5", "webdataset", "safetensors", "lance"])
+def test_sound_and_its_record(format: str, tmp_path: Path) -> None:
+    samples = np.repeat(np.array([0, 8192, 16384], np.int16), [4000, 2400, 3600])[:, None]
+    sound, parts = write_sound(tmp_path / "a.wav", samples), [[0, 0.25], [0.25, 0.4], [0.4, 0.625]]
+    run: dict[str, Any] = {"output_path": tmp_path / "out", "on_extraction": f"save_{format}"}
+    list(extract(sound, "loudness", segments=table(tmp_path, parts, str(sound)), **run))
+    saved = load_features(tmp_path / "out")
+    assert saved.values["loudness"].ravel().tolist() == [0, 0, 0.25, 0.5, 0.5]
+    assert saved.start_seconds.tolist() == [0, 0.1, 0.25, 0.4, 0.5] and saved.record["source"]["segments"] == parts
+    (again,) = extract(sound, "loudness", segments=table(tmp_path, parts[:2], "a"), **run)
+    assert "segments was table" in again.reason
+
+
+def test_what_is_missing_is_told(tmp_path: Path) -> None:
+    with pytest.raises(SettingsError, match=r"segments=shot: cannot be read .*expected shots, or a table"):
+        load("colour", segments="shot")
+    with pytest.raises(MediaError, match="has no row with its path"):
+        load("colour", segments=table(tmp_path, video="other.mp4")).extract(FRAMES, source_fps=10)
+
+
+def test_a_plug_in_keeps_its_own_setting_of_that_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    @dataclass(frozen=True, kw_only=True)
+    class Settings(FrameSettings):
+        segments: int = setting(3, "Segments of a temporal segment network.")
+
+    colour.change_stream(monkeypatch)
+    monkeypatch.setattr(colour, "Settings", Settings)
+    features = load("colour", segments=8).extract(FRAMES, source_fps=10)
+    assert len(features) == 40 and features.record["settings"]["segments"] == 8
