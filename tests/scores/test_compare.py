@@ -174,3 +174,33 @@ def test_only_the_rows_of_a_standard_get_its_name() -> None:
     assert [score.name for score in compare("recipe", "recipe").scores.values()] == ["fad-vggish", "kad-vggish"]
     for other in (compare("plain", "plain"), compare("plain", "recipe", force=True)):
         assert other.scores["fd"].name == "fd-vggish" and other.scores["fd"].deviations
+    write_run(
+        Path("rounded"),
+        VIDEOS,
+        "vggish",
+        "10086976",
+        settings={"hop_seconds": 0.96, "before_relu": True, "precision": "bf16"},
+    )
+    assert compare("rounded", "recipe").scores["fd"].deviations == ("precision is bf16, not fp32",)
+
+
+def test_what_the_folders_of_another_tool_tell_is_compared() -> None:
+    for model in ("ViT-B_32", "ViT-B_16"):
+        (folder := Path(model, "clip", model)).mkdir(parents=True)
+        np.save(folder / "a_clip.npy", VIDEOS[0])
+    with pytest.raises(SettingsError, match="model_name: ViT-B_32 in ViT-B_32, ViT-B_16 in ViT-B_16"):
+        compare("ViT-B_32", "ViT-B_16")
+
+
+def test_what_misleads_is_told() -> None:
+    said = " ".join(compare("real", write_run(Path("few"), VIDEOS[:2])).warnings)
+    assert "rows of a video are alike" in said and "with only 6" in said and "the same 2 videos" in said
+
+
+@pytest.mark.parametrize(
+    "content", ['{"id": "v0", "text": ["a", "b"]}', "video,text\nv0,a dog, a cat", "a dog", 'video,text\nv0,"a\nv1,b']
+)
+def test_texts_that_may_mean_two_things(content: str) -> None:
+    Path("texts").write_text(content)
+    with pytest.raises(SettingsError, match="expected the columns video and text"):
+        compare("made", texts="texts")

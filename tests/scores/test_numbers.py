@@ -98,7 +98,8 @@ def test_the_distance_of_each_video(tmp_path: Path) -> None:
     score = compare(*runs, "per_video").scores["per_video"]
     expected = {"v1": first("unequal sizes", "frechet"), "v0": first("usual", "frechet"), "v2": 0}
     assert score.per_video == pytest.approx(expected, rel=1e-6) and list(score.per_video) == list(expected)
-    assert 0 < score.floor < expected["v0"]
+    itself = compare(runs[1], runs[1], "per_video").scores["per_video"]
+    assert score.floor == 0 and itself.floor == pytest.approx(itself.value)
 
 
 def test_the_floor_is_between_whole_videos() -> None:

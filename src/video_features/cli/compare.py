@@ -82,6 +82,8 @@ def _lines(comparison: Comparison) -> Iterator[str]:
     yield from table(("score", "value", "95 % interval", "floor", "rows", "videos"), list(map(_cells, scores)), WHOLE)
     if any(score.floor is not None for score in scores):
         yield "The floor is what the reference itself scores. Rows and videos: reference / generated."
+    if any(score.interval is None for score in scores):
+        yield "An interval needs four videos, and in each half of them enough rows for the score."
     for score in scores:
         yield f"\n{score.sentence}"
         if videos := [f"{printable(name)} {in_digits(value)}" for name, value in score.per_video.items()]:

@@ -69,7 +69,7 @@ def networks_in(path: str | PathLike[str], feature: str | None = None) -> dict[s
     if not found:
         raise OutputError(
             f"{public(root)}: no saved features with a vector for each row; if these are videos, first run "
-            f"`video-features extract` on them, and give its --output-path here"
+            f"`video-features extract` on them (for FVD with --recipe fvd), and give its --output-path here"
         )
     runs = {name: SavedRun(root, list(videos.values())) for name, videos in found.items()}
     if not (chosen := {name: run for name, run in runs.items() if feature in (None, name, name.partition(" ")[0])}):

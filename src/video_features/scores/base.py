@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, ClassVar
@@ -36,6 +36,7 @@ class Inputs:
     texts: Mapping[SavedVideo, str]
     ddof: int | None
     reference: Groups = field(default_factory=list)
+    reference_videos: Sequence[SavedVideo] = ()
     generated: Groups = field(default_factory=list)
 
     @cached_property

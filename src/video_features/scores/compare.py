@@ -4,27 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from os import PathLike, fspath
+from dataclasses import replace
+from os import fspath
 
 import numpy as np
 
 from ..errors import SettingsError, counted
 from ..locations import location_of
-from ..runs.saved import SavedRun, SavedVideo, networks_in, only
+from ..runs.saved import SavedVideo
 from . import choose, sets
 from .base import Inputs, MeanOfVideos, Method, Values
-from .frechet import Frechet
-from .interval import STUDENT, margins
+from .caveats import warnings
+from .interval import margins
 from .moments import TooFewRowsError
-from .origin import Origin, conflicts, differences
+from .origin import Origin, conflicts, differences, standard_of_all
 from .results import Comparison, Score
-from .sentence import rows_in_words, sentence
+from .sentence import sentence
+from .sides import SUMMARY, Place, Side, sides_of
 from .texts import read_texts, texts_of
-
-Place = str | PathLike[str]
-SUMMARY = ".npz"
-ROWS_FOR_NUMBER = 10  # with fewer rows for each number of a row, a Fréchet distance is far too high
 
 
 def compare(
@@ -61,8 +58,6 @@ def compare(
 
     Raises SettingsError if the runs may not be compared or a score does not apply, OutputError if they cannot be read.
     """
-    from ..recipes.standards import standard_of  # imports families, which other functions do not need
-
     wanted = choose.named(scores or ())
     if ddof not in (None, 0, 1):
         raise SettingsError(f"ddof must be 0 or 1, got {ddof}")
@@ -70,7 +65,7 @@ def compare(
         raise SettingsError(f"sample_rows must be at least 2, got {sample_rows}")
     if save_summary is not None and not fspath(save_summary).endswith(SUMMARY):
         raise SettingsError(f"save_summary: expected a name that ends with {SUMMARY}, got {fspath(save_summary)!r}")
-    sides = _sides([reference] if generated is None else [reference, generated], feature, key)
+    sides = sides_of([reference] if generated is None else [reference, generated], feature, key)
     real, fake = sides[0] if generated is not None else None, sides[-1]
     origins, made_by = [side.origin for side in sides], fake.origin.made_by[0]
     forced = _checked(origins, force)
@@ -84,62 +79,19 @@ def compare(
     for kind in wanted:
         if obstacle := _obstacle(kind, real, fake):
             raise SettingsError(f"{kind.name} needs {obstacle}")
-    if (standard := standard_of(made_by)) and forced:
-        standard = replace(standard, deviations=(*standard.deviations, "the sets were made differently"))
+    standard = standard_of_all(origins, forced)
     inputs = Inputs(made_by, fake.origin.key, standard, {} if texts is None else _texts(texts, sides), ddof)
     methods = [kind(inputs) for kind in wanted]
     rows = sample_rows if any(method.sampled for method in methods) else 0
-    try:
-        if real is not None:
-            inputs.reference = real.read([method for method in methods if not method.is_distance], rows, progress)
-        inputs.generated = fake.read(methods, rows, progress)
-        if save_summary is not None:
-            sets.save_summary(location_of(save_summary), sides[0].origin, sides[0].groups)
-        found = dict(score for method in methods for score in _scores(method, real, fake, forced, progress))
-    except TooFewRowsError as error:
-        sizes = " and ".join(f"{side.origin.location} has {counted(side.rows(), 'row')}" for side in sides)
-        raise SettingsError(
-            f"too few rows for {', '.join(kind.name for kind in wanted)}: expected {error}, but {sizes}"
-        ) from None
+    if real is not None:
+        inputs.reference = real.read([method for method in methods if not method.is_distance], rows, progress)
+        inputs.reference_videos = real.run.videos if real.run else ()
+    inputs.generated = fake.read(methods, rows, progress)
+    if save_summary is not None:
+        sets.save_summary(location_of(save_summary), sides[0].origin, sides[0].groups)
+    found = dict(score for method in methods for score in _scores(method, real, fake, forced, progress))
     differing = tuple(differences(*origins)) if real else ()
-    return Comparison(found, forced, differing, tuple(_warnings(sides, methods, rows)), made_by.as_json())
-
-
-@dataclass
-class Side:
-    """One of the two sets. run: None for a summary"""
-
-    origin: Origin
-    groups: sets.Groups = ()
-    run: SavedRun | None = None
-
-    def read(self, methods: Sequence[Method], sample_rows: int, progress: bool) -> sets.Groups:
-        if self.run is not None:
-            asked = [method.of_video for method in methods if isinstance(method, MeanOfVideos)]
-            self.groups = sets.read(self.run, self.origin.key, sample_rows, asked, progress=progress)
-        return self.groups
-
-    def rows(self, *, sampled: bool = False) -> int:
-        if sampled:
-            return sum(len(block) for group in self.groups for block in group.sample)
-        return sum(part.count for group in self.groups for part in group.parts)
-
-
-def _sides(places: Sequence[Place], feature: str | None, key: str | None) -> list[Side]:
-    """Find the sets. Of several networks in a folder, take the one that the other set has, too."""
-    summaries = {
-        place: Side(*sets.load_summary(location_of(place))) for place in places if fspath(place).endswith(SUMMARY)
-    }
-    folders = {place: networks_in(place, feature) for place in places if place not in summaries}
-    common = set.intersection(
-        *map(set, folders.values()), *({side.origin.made_by[0].network} for side in summaries.values())
-    )
-
-    def side_of(networks: dict[str, SavedRun]) -> Side:
-        run = only({name: run for name, run in networks.items() if name in common} or networks)
-        return Side(Origin.of(run, key), run=run)
-
-    return [summaries.get(place) or side_of(folders[place]) for place in places]
+    return Comparison(found, forced, differing, tuple(warnings(sides, methods, rows)), made_by.as_json())
 
 
 def _checked(origins: Sequence[Origin], force: bool) -> tuple[str, ...]:
@@ -184,7 +136,13 @@ def _scores(
     method: Method, real: Side | None, fake: Side, forced: Sequence[str], progress: bool
 ) -> Iterator[tuple[str, Score]]:
     inputs = method.inputs
-    values, floors, widths = method(inputs.reference, inputs.generated), Values(), Values()
+    try:
+        values, floors, widths = method(inputs.reference, inputs.generated), Values(), Values()
+    except TooFewRowsError as error:
+        sizes = " and ".join(
+            f"{side.origin.location} has {counted(side.rows(), 'row')}" for side in (real, fake) if side
+        )
+        raise SettingsError(f"too few rows for {method.name}: expected {error}, but {sizes}") from None
     with suppress(TooFewRowsError):
         floors = method.floor()
     with suppress(TooFewRowsError):
@@ -207,20 +165,4 @@ def _scores(
             per_video={video: own for video, (own, _) in sorted(by_video.items(), key=lambda item: -item[1][0])},
             sentence="",
         )
-        rows = standard.rows if standard else rows_in_words(fake.origin)
-        yield name, replace(score, sentence=sentence(score, method, rows, forced))
-
-
-def _warnings(sides: Sequence[Side], methods: Sequence[Method], sample_rows: int) -> Iterator[str]:
-    yield from (f"{side.origin.location}: {remark}" for side in sides for remark in side.origin.remarks)
-    counts, width = [side.rows() for side in sides], sides[0].origin.width
-    if min(counts) < ROWS_FOR_NUMBER * width and any(isinstance(method, Frechet) for method in methods):
-        yield (
-            f"{min(counts):,} rows are few for {width} numbers: below {ROWS_FOR_NUMBER * width:,}, the Fréchet "
-            "distance is too high. Read it beside its floor, and compare it only with scores of as many rows"
-        )
-    if 0 < sample_rows < max(counts):
-        names = ", ".join(method.name for method in methods if method.sampled)
-        yield f"{names}: of {sample_rows:,} rows drawn at random; --sample-rows takes more"
-    if len(sides[0].groups) < min(STUDENT) <= len(sides[-1].groups):
-        yield f"intervals take {sides[0].origin.location} as it is: they leave out that another reference would differ"
+        yield name, replace(score, sentence=sentence(score, method, real, fake, forced))

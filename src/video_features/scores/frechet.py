@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import reduce
-from statistics import fmean, median_low
+from statistics import fmean
 from typing import TYPE_CHECKING
 
 import numpy as np
 
 from ..features.vectors import Vectors
-from ..runs.saved import SavedVideo
+from ..runs.saved import SavedVideo, blocks
+from ..storage.whole import digest
 from .base import Inputs, MeanOfVideos, Method, Values
 from .moments import Moments, frechet, need
 from .sets import Groups, moments_of, sample_of
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from ..recipes.standards import Standard
 
 SIZES, SMALLEST = 25, 500  # of the draws of FAD∞
-DRAWS, LONGEST_DRAW = 20, 10_000  # for the floor of single videos
+FLOOR_VIDEOS = 200
 
 
 class Frechet(Method):
@@ -71,20 +72,15 @@ class PerVideo(MeanOfVideos):
     name = "per_video"
     formula = "the mean of the Fréchet distances between the rows of each video and the whole reference"
 
-    def __init__(self, inputs: Inputs) -> None:
-        super().__init__(inputs)
-        self._lengths: list[int] = []
-
     def of_video(self, video: SavedVideo, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
-        if video.rows < 2:
+        if min(video.rows, self.inputs.moments.count) < 2:
             return None
-        self._lengths.append(video.rows)
         own = reduce(lambda *parts: Moments.joined(parts), map(Moments.of, blocks))
         return frechet(self.inputs.moments, own), 1
 
     def floor(self) -> Values:
-        """Return the distance of as many rows as a usual video has, drawn from the reference's own Gaussian."""
-        whole, random = self.inputs.moments, np.random.default_rng(0)
-        shape = min(median_low(self._lengths), LONGEST_DRAW), len(whole.factor)
-        draws = (random.standard_normal(shape) @ whole.factor / np.sqrt(whole.count - 1) for _ in range(DRAWS))
-        return {self.name: fmean(frechet(whole, Moments.of(whole.mean + rows)) for rows in draws)}
+        """Return the same of some of the reference's own videos. They are read again for it."""
+        videos = sorted(self.inputs.reference_videos, key=lambda video: digest(video.name))[:FLOOR_VIDEOS]
+        found = (self.of_video(video, blocks(video.output.load(), self.inputs.key)) for video in videos)
+        distances = [distance for distance, _ in filter(None, found)]
+        return {self.name: fmean(distances)} if distances else {}

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from statistics import median
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..errors import counted
 from ..locations import public
+from ..outputs.layout import Paths
 from ..outputs.provenance import OutputRecord, Provenance
 from ..runs.saved import SavedRun
+
+if TYPE_CHECKING:
+    from ..recipes.standards import Standard
 
 # Settings that change only the last digits, or say where in a file the video is, with their defaults.
 HARMLESS = {
@@ -50,7 +54,7 @@ class Origin:
     @classmethod
     def of(cls, run: SavedRun, key: str | None) -> Origin:
         records, chosen = [video.record for video in run.videos], run.key(key)
-        kinds = {str(sorted(_decisive(record.provenance).items())): record.provenance for record in records}
+        kinds = {str(sorted(record.provenance.compared().items())): record.provenance for record in records}
         circumstances: dict[str, dict[str, int]] = {}
         for record in records:
             for what, value in _circumstances(record).items():
@@ -58,7 +62,7 @@ class Origin:
         lengths = list(filter(None, map(_seconds, records)))
         remarks = []
         if failed := run.failed():
-            remarks.append(f"{counted(failed, 'video')} failed and cannot count; `video-features status` says why")
+            remarks.append(f"{counted(failed, 'video')} failed; `video-features status {public(run.root)}` says why")
         if not all(made_by.weights for made_by in kinds.values()):
             remarks.append("no record names the weights and settings, so they were not checked")
         if len(shape := records[0].shapes[chosen]) > 2:
@@ -113,8 +117,13 @@ def conflicts(*origins: Origin) -> list[str]:
     found: dict[str, str] = {}
     for there, other in others:
         ours, theirs = {**_decisive(first), "key": here.key}, {**_decisive(other), "key": there.key}
-        is_known = first.weights and other.weights and first.feature == other.feature
-        for name in {**ours, **theirs} if is_known else ["feature"]:
+        names = list({**ours, **theirs})
+        if first.feature != other.feature:
+            names = ["feature"]
+        elif not (first.weights and other.weights):  # only the names of files and folders are known
+            is_other = first.model_name and other.model_name and Paths.of("", first) != Paths.of("", other)
+            names = ["key", "model_name"] if is_other else ["key"]
+        for name in names:
             if ours.get(name) != theirs.get(name):
                 one, two = (
                     str(side.get(name, "the default"))[: 12 if "weights" in name else None] for side in (ours, theirs)
@@ -122,6 +131,17 @@ def conflicts(*origins: Origin) -> list[str]:
                 where = "for other videos there" if there is here else f"in {there.location}"
                 found.setdefault(name, f"{name}: {one} in {here.location}, {two} {where}")
     return list(found.values())
+
+
+def standard_of_all(origins: Sequence[Origin], forced: Sequence[str]) -> Standard | None:
+    """Return the standard that the last set meets or resembles, with the deviations of all sets."""
+    from ..recipes.standards import standard_of  # imports families, which nothing else here needs
+
+    deviations, standard = ["the sets were made differently"] if forced else [], None
+    for made_by in (made_by for origin in origins for made_by in origin.made_by):
+        if standard := standard_of(made_by):
+            deviations += standard.deviations if made_by.weights else ["no record tells how some rows were made"]
+    return standard and replace(standard, deviations=tuple(dict.fromkeys(deviations)))
 
 
 def differences(one: Origin, other: Origin) -> Iterator[str]:

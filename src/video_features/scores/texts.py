@@ -5,23 +5,22 @@ CLIPScore: Hessel et al., 2021, https://arxiv.org/abs/2104.08718, scaled as in t
 
 from __future__ import annotations
 
-import csv
 import io
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import product
 from pathlib import PureWindowsPath
-from typing import Any
 from unicodedata import normalize
 
 import numpy as np
 
-from ..errors import SettingsError
+from ..errors import SettingsError, abbreviated
 from ..features.vectors import Vectors, unit
 from ..runs.request import Request
 from ..runs.saved import SavedVideo, settings_of
 from ..runs.texts import QUERIES_AT_ONCE, load_text_encoder
+from ..tasks.tables.cells import text_of
+from ..tasks.tables.rows import rows_of_text
 from ..text_files import read_text
 from .base import Inputs, MeanOfVideos
 
@@ -40,6 +39,10 @@ class ClapScore(MeanOfVideos):
             raise SettingsError(
                 f"{self.name} needs a text for each video: give --texts FILE, with the columns video and text"
             )
+        if not inputs.made_by.weights:
+            raise SettingsError(
+                f"{self.name}: no record tells with which network the rows were made; extract them anew"
+            )
         encode = load_text_encoder(Request.of(inputs.made_by.feature, settings_of(inputs.made_by)))
         texts = sorted(set(inputs.texts.values()))
         batches = [encode(texts[start : start + QUERIES_AT_ONCE]) for start in range(0, len(texts), QUERIES_AT_ONCE)]
@@ -50,6 +53,10 @@ class ClapScore(MeanOfVideos):
             return None
         direction = self._directions[self.inputs.texts[video]]
         return self.bounds[1] * sum(float((unit(block) @ direction).sum()) for block in blocks) / video.rows, 1
+
+    def deviations(self) -> tuple[str, ...]:
+        kind = self.name.removesuffix("_score")
+        return () if kind in self.inputs.made_by.network.lower() else (f"the network is not called {kind.upper()}",)
 
 
 class ClipScore(ClapScore):
@@ -75,35 +82,23 @@ def _parts(name: str) -> tuple[str, ...]:
 
 def read_texts(file: str) -> dict[str, str]:
     """Read {video: text} from CSV, JSON or JSON Lines. Raises SettingsError."""
-    for rows in _readings(read_text(file, file).strip()):
-        found: dict[str, str] = {}
-        for number, row in enumerate(rows, 1):
-            cells = {str(name).strip().lower(): "" if cell is None else str(cell).strip() for name, cell in row.items()}
-            columns = next((pair for pair in product(VIDEO_COLUMNS, TEXT_COLUMNS) if cells.keys() >= {*pair}), None)
-            if columns is None:
-                break
-            video, text = (cells[column] for column in columns)
-            if any(row.get(None, ())):
-                raise SettingsError(f"{file}, row {number}: more cells than columns; put a text with commas in quotes")
-            if found.setdefault(video, text) != text:
-                raise SettingsError(f"{file}, row {number}: {video} has another text before; give each video one")
-        if found:
-            return found
-    raise SettingsError(
-        f'{file}: expected a table with the columns video and text, or JSON such as {{"a.mp4": "a dog"}}'
-    )
-
-
-def _readings(content: str) -> Iterator[list[dict[Any, Any]]]:
-    """Yield the rows of a text, for each form that it may have."""
-    lines = [line for line in content.split("\n") if line.strip()]
-    for text in (f"[{','.join(lines)}]", content):
-        with suppress(ValueError, RecursionError):
-            found = json.loads(text)
-            if isinstance(found, dict):
-                yield [{"video": video, "text": own} for video, own in found.items() if isinstance(own, str)]
-            elif isinstance(found, list):
-                yield [row for row in found if isinstance(row, dict)]
-    for separator in ",\t;|":
-        with suppress(csv.Error):
-            yield list(csv.DictReader(io.StringIO(content), delimiter=separator, skipinitialspace=True))
+    content, found = read_text(file, file), dict[str, str]()
+    with suppress(ValueError, RecursionError, AttributeError):
+        named = json.loads(content)
+        if all(isinstance(text, str) for text in named.values()) and not named.keys() & set(TEXT_COLUMNS):
+            return named
+    try:
+        for row in rows_of_text(io.StringIO(content), is_name=lambda text: False):
+            cells = {name.strip().lower(): cell for name, cell in row.cells.items()}
+            video, text = (
+                next((cells[name] for name in names if name in cells), None) for names in (VIDEO_COLUMNS, TEXT_COLUMNS)
+            )
+            if video is None or not isinstance(text, str):
+                raise SettingsError(f"{row.place}: found {abbreviated(row.cells)}")
+            if found.setdefault(text_of(video), text) != text:
+                raise SettingsError(f"{row.place}: {video} has another text before")
+    except SettingsError as error:
+        raise SettingsError(
+            f"{file}: expected the columns video and text, and one text for each video ({error})"
+        ) from None
+    return found
