@@ -100,8 +100,8 @@ def test_a_run_of_shots_and_its_files(film: Path, tmp_path: Path, monkeypatch: p
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_a_row_for_each_shot(format: str, film: Path, tmp_path: Path) -> None:
     run: dict[str, Any] = {"per": "shot", "output_path": tmp_path / "out", "on_extraction": f"save_{format}"}
-    if format == "parquet":  # shots that are there are used
-        list(extract(film, "shots", output_path=tmp_path / "out", on_extraction="save_parquet"))
+    if format == "parquet":  # shots that are there are used, whatever their settings
+        list(extract(film, "shots", min_seconds=0.1, output_path=tmp_path / "out", on_extraction="save_parquet"))
     shots, _ = extract(film, "colour", **run)
     assert (shots.feature, shots.status) == ("shots", "done" if format == "numpy" else "skipped")
     saved, frames = load_features(tmp_path / "out", feature="colour"), load("colour").extract(film).values["colour"]
@@ -114,6 +114,7 @@ def test_a_row_for_each_shot(format: str, film: Path, tmp_path: Path) -> None:
     assert "shots.threshold was 0.5 and is 0.4" in other.reason
     (planned,) = plan(film, "colour", per="shot")
     assert planned.is_estimate and planned.shapes == {"shots": {"shots": (1, 2)}, "colour": {"colour": (1, 5)}}
+    assert next(plan(film, "colour", **run)).shapes == {"shots": {"shots": (2, 2)}, "colour": {"colour": (2, 5)}}
 
 
 def test_a_loaded_network_finds_shots_by_itself(film: Path) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from conftest import write_sound
+from conftest import grey_levels, write_sound, write_video
 from plugins import colour
 from video_features import MediaError, SettingsError, extract, load, load_features, plan
 from video_features.extraction import Window
@@ -33,6 +33,8 @@ def table(folder: Path, parts: Any = CUTS, video: str = "array") -> Path:
         # FFmpeg's rule takes the last frame before the middle of a tick: for that at 1 s, one of the third segment.
         (CUTS, {"extraction_fps": 1}, [4, 11, 13, 18, 28, 38], [1, 1.2, 1.4, 2.4, 3.4, 4]),
         (CUTS, {"extraction_total": 1}, [5, 12, 26], [1.2, 1.4, 4]),
+        ([(0, 0.15), (0.15, 0.4)], {}, range(4), [0.1, 0.15, 0.3, 0.4]),
+        ([(3.5, 100)], {"per": "shot-middle"}, [37], [4]),
         (CUTS, {"per": "shot"}, [5.5, 12.5, 26.5], [1.2, 1.4, 4]),
         ([(3.5, ""), (1, 1.3), (0, 3.1)], {"per": "shot-middle"}, [15, 11, 37], [3.1, 1.3, 4]),
         ([(k / 10, (k + 1) / 10) for k in range(40)], {"batch_size": 32}, range(40), np.arange(1, 41) / 10),
@@ -85,3 +87,11 @@ def test_a_plug_in_keeps_its_own_setting_of_that_name(monkeypatch: pytest.Monkey
     monkeypatch.setattr(colour, "Settings", Settings)
     features = load("colour", segments=8).extract(FRAMES, source_fps=10)
     assert len(features) == 40 and features.record["settings"]["segments"] == 8
+
+
+@pytest.mark.parametrize("name", ["a.mp4", "a.mkv", "a.ts", "a.h264"])
+def test_a_number_of_frames_from_each_segment_of_a_file(name: str, tmp_path: Path) -> None:
+    video = write_video(tmp_path / name, grey_levels(25))
+    (tmp_path / "parts.csv").write_text(f"path,start,end\na,0,0.4\n{video},0.4,0.8\n")
+    features = load("colour", segments=tmp_path / "parts.csv", extraction_total=2).extract(video)
+    assert features.start_seconds == pytest.approx([0, 0.2, 0.4, 0.6])

@@ -161,7 +161,9 @@ class Extractor:
         else:
             return None
         within = filter(None, (segment.within(source.segment or Segment()) for segment in segments))
-        shown = cache(source.shown)  # may read the whole file
+        shown = cache(source.shown)
+        if getattr(self.settings, "extraction_total", None):
+            shown(ReadOptions.of(self.settings))  # reads the whole file, which cannot be done while it is decoded
         return Division(
             sorted(within, key=lambda segment: segment.start),
             lambda segment: self._sampler(source, segment, shown, segment.start),

@@ -28,6 +28,7 @@ from .streams import Stream, unit_vectors
 from .stretch import Rows, Stretch
 
 IN_FLIGHT = 8  # segments that have ended, and whose rows are not there yet
+ROUNDING = Fraction(1, 100_000)  # seconds: the times of shots have been floats
 
 
 @dataclass(frozen=True)
@@ -130,7 +131,10 @@ class _Part:
         self.has_ended = False
         self._last: dict[type, Frame | Sound] = {}  # of each track
         self._over: set[type] = set()
-        start, end = self._segment.start, self._segment.end or stretch.sampler.track.end_seconds or 0
+        start, end = (
+            self._segment.start,
+            min(filter(None, (self._segment.end, stretch.sampler.track.end_seconds)), default=0),
+        )
         self._end = start  # of what it has got
         self._pools = {stream.key: _Pool(stream, (start + end) / 2, per) for stream in streams if per}
 
@@ -170,13 +174,14 @@ class _Part:
 
 
 def _cut(sample: Frame | Sound, segment: Segment) -> Frame | Sound | None:
-    """Return what of a sample lies in a segment. A frame does if most of it does, or it fills most of that."""
+    """Return what of a sample lies in a segment. A frame does if it begins there, or fills most of it."""
     start, end = segment.overlap(sample.seconds, sample.end_seconds)
     if (start, end) == (sample.seconds, sample.end_seconds):
         return sample
     if isinstance(sample, Frame):
-        shorter = min(sample.end_seconds - sample.seconds, (segment.end or math.inf) - segment.start)
-        return sample.shown(start, end) if 2 * (end - start) >= shorter else None
+        until = segment.end or math.inf
+        belongs = segment.start <= sample.seconds + ROUNDING < until or 2 * (end - start) > until - segment.start
+        return sample.shown(start, end) if belongs else None
     within = segment.cut(range(len(sample.waveform)), sample.rate, sample.seconds)
     waveform = sample.waveform[within.start : within.stop]
     return (

@@ -75,7 +75,7 @@ class Job:
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
-        request = replace(request, features=with_shots(request.features))
+        request = replace(request, features=with_shots(request.features, request.run.output_path))
         self._request, self._run, self._checks_paths = request, request.run, checks_paths
         self.features = list(request.features)
         self._config = WorkerConfig(request.features, request.run)

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 
-from ..errors import MediaError, NotApplicableError, WeightsError, reason_of
+from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, reason_of
 from ..extraction import Extractor, Stream
+from ..features import Features
 from ..features.vectors import SHOTS
 from ..locations import Location, joined
 from ..media import MediaSource, ReadOptions, open_source, samples_of
+from ..outputs.read import load_features
 from ..pipeline.streams import check_length, rows_of
 from ..recipes import Recipe
+from ..settings import RunSettings
 from ..settings.declare import segmentation_of
 from ..tasks.segments import extractors, with_shots
-from ..tasks.videos import Video, videos_of
+from ..tasks.videos import Video, tasks, videos_of
 from .benchmark_files import recipe_for
 from .request import Request
 
@@ -60,33 +64,41 @@ def plans(request: Request) -> Iterator[Plan]:
     run = request.run
     built: list[Extractor] = []
     without: dict[str, str] = {}  # {feature: why it cannot be planned}
-    for name, settings in with_shots(request.features).items():
+    features = with_shots(request.features, run.output_path)
+    for name, settings in features.items():
         try:
             (extractor,) = extractors({name: settings}, predict=run.show_pred)
             extractor.check_files()
             built.append(extractor)
         except WeightsError as error:
             without[name] = str(error)
-            if len(without) == len(request.features):
+            if len(without) == len(features):
                 raise
     if any(extractor.feature == SHOTS for extractor in built):
-        log.info("Only a run finds the shots: rows are counted as if each video were one shot")
+        log.info("Only a run finds the shots: a video whose shots are not saved yet counts as one shot")
     recipe = recipe_for(request, built)
     files = None if recipe is None else partial(_files, recipe, run.output_path)
-    planned = (
-        _plan(video, built, run.source_fps, files) for video in videos_of(request.videos, run.pattern, run.output_path)
-    )
+    planned = (_plan(video, built, run, files) for video in videos_of(request.videos, run.pattern, run.output_path))
     return (replace(found, reasons={**without, **found.reasons}) for found in planned)
 
 
-def _plan(video: Video, extractors: list[Extractor], source_fps: float | None, files: Files | None) -> Plan:
+def _plan(video: Video, extractors: list[Extractor], run: RunSettings, files: Files | None) -> Plan:
     name = video.location
     try:
-        with open_source(video.source, fps=source_fps, array_name=video.path, segment=video.segment) as opened:
-            found = _plan_opened(name, opened, extractors)
+        with open_source(video.source, fps=run.source_fps, array_name=video.path, segment=video.segment) as opened:
+            shots = _saved_shots(video, run) if any(one.feature == SHOTS for one in extractors) else None
+            found = _plan_opened(name, opened, extractors, shots)
             return found if files is None else replace(found, files=files(video, opened, found))
     except Exception as error:  # any error fails this video only
         return Plan(name, reasons={extractor.feature: reason_of(error, name) for extractor in extractors})
+
+
+def _saved_shots(video: Video, run: RunSettings) -> Features | None:
+    with suppress(OutputError):
+        for task in tasks([video], run):
+            if run.output_path is not None and task.problem is None:
+                return load_features(joined(run.output_path, SHOTS), video=task.name, feature=SHOTS)
+    return None
 
 
 def _files(recipe: Recipe, root: Location | None, video: Video, source: MediaSource, found: Plan) -> Arrays:
@@ -107,7 +119,7 @@ def _files(recipe: Recipe, root: Location | None, video: Video, source: MediaSou
     return files
 
 
-def _plan_opened(name: str, source: MediaSource, extractors: list[Extractor]) -> Plan:
+def _plan_opened(name: str, source: MediaSource, extractors: list[Extractor], shots: Features | None) -> Plan:
     @cache
     def frame_size(options: ReadOptions) -> tuple[int, int]:
         height, width, _ = next(samples_of(source, source.frame_track(options))).rgb.shape
@@ -119,7 +131,7 @@ def _plan_opened(name: str, source: MediaSource, extractors: list[Extractor]) ->
         feature = extractor.feature
         try:
             track, sampler = extractor.track(source), extractor.sampler(source)
-            division = extractor.division(source)
+            division = extractor.division(source, shots if extractor.shots else None)
             counts = [one.expected() for one in (map(division.sampler, division.segments) if division else [sampler])]
             count, (segments, per) = sum(counts), segmentation_of(extractor.settings)  # of frames, or samples of sound
             seconds = max(filter(None, (seconds, track.end_seconds)), default=None)
@@ -133,7 +145,7 @@ def _plan_opened(name: str, source: MediaSource, extractors: list[Extractor]) ->
             check_length(feature, extractor.streams, sampler, max(counts, default=0))
             size = partial(frame_size, ReadOptions.of(extractor.settings))
             each = [rows_of(extractor.streams, sampler, own) for own in counts]
-            rows = sum(map(bool, each) if per else each)
+            rows = len(shots) if shots and feature == SHOTS else sum(map(bool, each) if per else each)
             found.shapes[feature] = {stream.key: (rows, *_row_shape(stream, size)) for stream in extractor.streams}
         except NotApplicableError as error:
             found.not_applicable[feature] = reason_of(error, name)

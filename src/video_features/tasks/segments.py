@@ -5,14 +5,17 @@ from __future__ import annotations
 import os
 from collections import defaultdict
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import PurePath
+from typing import Any
 
 from .. import registry
-from ..errors import MediaError, SettingsError
+from ..errors import MediaError, OutputError, SettingsError
 from ..extraction import Extractor
 from ..features.vectors import SHOTS
-from ..locations import is_remote, local_path, public
+from ..locations import Location, is_remote, joined, local_path, public
 from ..media import MediaSource
+from ..outputs.find import outputs_in
 from ..settings import FeatureSettings
 from ..settings.declare import segmentation_of
 from ..storage.whole import digest
@@ -22,13 +25,24 @@ from .lists import read_list
 INHERITED = ("runtime", "video_stream", "decoder")  # by shots that nobody has named, from the feature that needs them
 
 
-def with_shots(features: Mapping[str, FeatureSettings]) -> dict[str, FeatureSettings]:
-    """Return the features of a run, and before them `shots` if one needs these."""
+def with_shots(features: Mapping[str, FeatureSettings], root: Location | None = None) -> dict[str, FeatureSettings]:
+    """Return the features of a run, and before them `shots` if one needs these.
+
+    root: the output folder. Shots that are there keep their settings
+    """
     for settings in features.values():
         if segmentation_of(settings)[0] == SHOTS and SHOTS not in features:
             inherited = {name: getattr(settings, name) for name in INHERITED if hasattr(settings, name)}
-            return {SHOTS: registry.family(SHOTS).Settings(**inherited), **features}
+            return {SHOTS: registry.family(SHOTS).Settings(**inherited | _saved_settings(root)), **features}
     return dict(features)
+
+
+def _saved_settings(root: Location | None) -> dict[str, Any]:
+    with suppress(OutputError):
+        for output in outputs_in(joined(root, SHOTS)) if root is not None else ():
+            if output.feature == SHOTS:
+                return {"decoder": "cpu", **output.known["settings"]}  # the default is not recorded
+    return {}
 
 
 def extractors(features: Mapping[str, FeatureSettings], *, predict: bool) -> list[Extractor]:
@@ -62,7 +76,7 @@ class Table:
 
     def of(self, source: MediaSource) -> list[Segment]:
         path = PurePath(source.location)
-        for name in (public(source.identity.address), path.name, path.stem):
-            if name in self._segments:
-                return self._segments[name]
+        names = dict.fromkeys((public(source.identity.address), path.name, path.stem))
+        if found := [segment for name in names for segment in self._segments.get(name, ())]:
+            return found
         raise MediaError(f"{source.location}: segments={self._file} has no row with its path, or with its name alone")
