@@ -48,6 +48,7 @@ PARTS = {
     "synchformer": 90,
     "i3d_resnet50": 90,
     "torchvision_video": 90,
+    "sscd": 90,
     "dinov2": 90,
     "lite0": 90,
     "resnet18": 90,

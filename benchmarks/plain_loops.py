@@ -78,6 +78,13 @@ def resnet_loop(network: Encoder, settings: Any) -> Loop:
     return loop_over_frames(network, settings, weights.IMAGENET1K_V1.transforms())
 
 
+def sscd_loop(network: Encoder, settings: Any) -> Loop:
+    from torchvision.transforms import Compose, Normalize, Resize, ToTensor
+
+    steps = [Resize((320, 320)), ToTensor(), Normalize((0.485, 0.456, 0.406), (0.229, 0.224, 0.225))]
+    return loop_over_frames(network, settings, Compose(steps))
+
+
 def timm_loop(network: Encoder, settings: Any) -> Loop:
     import timm
     import timm.data
@@ -337,6 +344,7 @@ LOOPS: dict[str, Callable[..., Loop]] = {
     "resnet": resnet_loop,
     "s3d": s3d_loop,
     "slowfast": slowfast_loop,
+    "sscd": sscd_loop,
     "synchformer": synchformer_loop,
     "timm": timm_loop,
     "torchvision_video": torchvision_video_loop,

@@ -36,6 +36,7 @@ SECONDS = {
     "lite0": 4.0,
     "resnet18": 4.0,
     "resnet50": 2.0,
+    "sscd": 1.0,
     "clip": 2.0,
     "r21d": 5.2,
     "s3d": 10.0,

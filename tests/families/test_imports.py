@@ -24,6 +24,7 @@ BUILT = {
     "resnet": {"model_name": "resnet18"},
     "timm": {"model_name": "tf_efficientnet_lite0"},
     "clip": {"model_name": "ViT-B/32"},
+    "sscd": {},
     "r21d": {},
     "s3d": {},
     "i3d": {},

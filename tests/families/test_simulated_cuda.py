@@ -47,6 +47,7 @@ PUBLISHED: list[tuple[str, dict[str, Any], dict[str, tuple[str, str]]]] = [
     ("resnet", {"model_name": "resnet18", **LABELS}, {"": ("resnet", "resnet18")}),
     ("s3d", {**LABELS}, {"": ("s3d", "s3d")}),
     ("slowfast", {**LABELS}, {"": ("slowfast", "slowfast_r50")}),
+    ("sscd", {}, {"": ("sscd", "disc_mixup")}),
     ("synchformer", {}, {"": ("synchformer", "visual_encoder")}),
     ("timm", {"model_name": "tf_efficientnet_lite0", **LABELS}, {}),
     ("torchvision_video", {"model_name": "swin3d_t", **LABELS}, {"": ("torchvision", "swin3d_t")}),

@@ -1,0 +1,43 @@
+"""SSCD's network: torchvision's ResNet-50 with generalised mean pooling, whose last layer gives the descriptor."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+from torch import Tensor, nn
+from torch.nn.functional import normalize
+from torchvision.models import resnet50
+
+from ...extraction.heads import WithHead
+from ...weights import load_strictly, read
+from ...weights.appearance import is_torchscript
+from ...weights.skeletons import built
+from ...weights.torchscript import read_torchscript
+
+
+def load(path: Path, width: int) -> nn.Module:
+    """Raises WeightsError for another checkpoint, also for one with the backbone of Classy Vision."""
+    network = built(partial(Descriptor, width))
+    load_strictly(network, read_torchscript(path) if is_torchscript(path) else read(path), path)
+    return WithHead(network, head=None)
+
+
+class Descriptor(nn.Module):
+    """Pictures (B, 3, H, W) → (B, width), of length 1."""
+
+    def __init__(self, width: int) -> None:
+        super().__init__()
+        self.backbone = resnet50(num_classes=width)
+        self.backbone.avgpool = CubicMean()
+
+    def forward(self, pictures: Tensor) -> Tensor:
+        return normalize(self.backbone(pictures))
+
+
+class CubicMean(nn.Module):
+    """(B, C, H, W) → (B, C)"""
+
+    def forward(self, maps: Tensor) -> Tensor:
+        cubes = maps.float().clamp_min(1e-6) ** 3  # too large and too small for float16
+        return cubes.mean(dim=(2, 3)).pow(1 / 3).to(maps.dtype)

@@ -1,0 +1,18 @@
+"""SSCD against its authors' code, see `golden/make_sscd.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+
+from standin import GOLDEN
+from video_features import load
+
+
+def test_rows_equal_those_of_the_authors(standin_file: Callable[[str, str], Path], bikes: Path) -> None:
+    extractor = load("sscd", weights=standin_file("sscd", "disc_mixup"), device="cpu", batch_size=2)
+    rows, expected = extractor.extract(bikes, end_seconds=0.08).values["sscd"], np.load(GOLDEN / "sscd.npy")
+    allowed = 1e-4 * np.abs(expected).max()
+    assert np.abs(rows - expected).max() < allowed < np.abs(expected[0] - expected[1]).max()
