@@ -18,6 +18,7 @@ LAYERS = [
     "__init__",
     "viewer",
     "api",
+    "duplicates",
     "scores",
     "runs",
     "engines",

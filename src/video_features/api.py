@@ -9,6 +9,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from .duplicates.find import find_duplicates
+from .duplicates.results import Duplicates, Pair
 from .errors import SettingsError
 from .extraction import Extractor
 from .features import Features, Outcome, Prediction
@@ -30,9 +32,11 @@ from .tasks.videos import Paths, Video
 
 __all__ = [
     "Comparison",
+    "Duplicates",
     "Extractor",
     "Features",
     "Outcome",
+    "Pair",
     "Plan",
     "Prediction",
     "Score",
@@ -42,6 +46,7 @@ __all__ = [
     "convert",
     "embed_text",
     "extract",
+    "find_duplicates",
     "iter_features",
     "list_models",
     "load",

@@ -18,6 +18,7 @@ from ..signals import exit_when_interrupted
 from . import completion, config
 from .compare import compare
 from .datasets import convert, push
+from .duplicates import duplicates
 from .extract import CONTEXT, DEFAULTS, extract
 from .report import explain_errors, report_status
 from .texts import embed_text
@@ -48,6 +49,7 @@ def cli() -> None:
 cli.add_command(extract)
 cli.add_command(embed_text)
 cli.add_command(compare)
+cli.add_command(duplicates)
 cli.add_command(convert)
 cli.add_command(push)
 

@@ -1,0 +1,46 @@
+"""Writes the table of pairs, and the list of videos to keep."""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections.abc import Iterable, Sequence
+from dataclasses import astuple, fields
+
+from ..errors import printable
+from ..locations import Location, public
+from ..storage import storage_of
+from .results import Duplicates, Pair
+
+FORMATS = ("csv", "parquet")
+COLUMNS = [column.name for column in fields(Pair)]
+
+
+def save(found: Duplicates, folder: Location, format: str) -> tuple[str, ...]:
+    """Write both files, and return where they are."""
+    # Not `tasks.parts.as_csv`: it has no open ends and no names, which outputs need to be found again.
+    kept = [(video.path, video.start_seconds, video.end_seconds, video.id) for video in found.keep]
+    files = {
+        f"pairs.{format}": _parquet(found.pairs) if format == "parquet" else _csv(COLUMNS, map(astuple, found.pairs)),
+        "keep.csv": _csv(["path", "start_seconds", "end_seconds", "id"], kept),
+    }
+    storage = storage_of(folder)
+    for name, content in files.items():
+        storage.write(name, content)
+    return tuple(public(storage.location(name)) for name in files)
+
+
+def _csv(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> bytes:
+    csv.writer(text := io.StringIO(), lineterminator="\n").writerows([columns, *rows])
+    return text.getvalue().encode("utf-8", "surrogateescape")  # names of files as they are
+
+
+def _parquet(pairs: Sequence[Pair]) -> bytes:
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    types = {"video": pa.string(), "twin": pa.string(), "group": pa.int64()}
+    schema = pa.schema({name: types.get(name, pa.float64()) for name in COLUMNS})
+    rows = [{**vars(pair), "video": printable(pair.video), "twin": printable(pair.twin)} for pair in pairs]
+    pq.write_table(pa.Table.from_pylist(rows, schema), content := io.BytesIO())
+    return content.getvalue()

@@ -1,0 +1,80 @@
+"""Reads the rows of a run once, into a temporary file, and puts first the videos that are best kept."""
+
+from __future__ import annotations
+
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+
+from ..errors import OutputError
+from ..features.vectors import Vectors, unit
+from ..locations import public
+from ..runs.saved import SavedRun, SavedVideo, blocks
+from ..scores.sets import shown
+from ..storage.whole import writing
+from .clusters import Indices
+from .flat import FLAT
+
+CHANGE = 0.005  # of 1 − cosine, summed from row to row, after which a row is new
+
+
+@dataclass(frozen=True)
+class VideoRows:
+    """The rows of a video that are not flat.
+
+    rows: where they are among all vectors
+    times: (n, 2) their starts and ends in seconds
+    new: the rows that are searched for, among all vectors. A still video has one
+    """
+
+    saved: SavedVideo
+    rows: slice
+    times: npt.NDArray[np.float64]
+    new: Indices
+
+
+def read(run: SavedRun, key: str, flat: Vectors, *, progress: bool) -> tuple[Vectors, list[VideoRows]]:
+    """Return all vectors (N, D) of length 1, and the videos. flat: (n, D), see `flat_rows`"""
+    videos, count = [], 0
+    with writing(Path(tempfile.gettempdir())), tempfile.TemporaryFile() as file:
+        for video in shown(run.videos, f"Reading {public(run.root)}", progress):
+            features, shows, changes = video.output.load(), [], []
+            for block in map(unit, blocks(features, key)):
+                shows.append(block.any(axis=1) & (block @ flat.T < FLAT).all(axis=1))
+                vectors = block[shows[-1]]
+                changes.append(1 - np.einsum("nd,nd->n", vectors, np.roll(vectors, 1, axis=0)))
+                file.write(vectors.tobytes())
+            times = np.stack([features.start_seconds, features.end_seconds], axis=1)[np.concatenate(shows)]
+            _, new = np.unique(np.concatenate(changes).clip(0).cumsum(dtype=float) // CHANGE, return_index=True)
+            videos.append(VideoRows(video, slice(count, count + len(times)), times, count + new))
+            count += len(times)
+        file.flush()
+        shape = count, flat.shape[1]
+        mapped = np.memmap(file, np.float32, "r", shape=shape) if count else np.empty(shape, np.float32)
+    return np.asarray(mapped), sorted(videos, key=lambda video: _rank(video.saved))
+
+
+def check_comparable(run: SavedRun) -> None:
+    """Raise OutputError if the rows are of several checkpoints or layers. Rates and sizes may differ."""
+    first = run.provenance.compared()
+    for video in run.videos:
+        own = video.record.provenance.compared()
+        for name in first.keys() | own.keys():
+            if name.startswith(("weights", "pool", "layer")) and first.get(name) != own.get(name):
+                raise OutputError(
+                    f"{public(run.root)}: {run.videos[0].name} and {video.name} differ in their {name}, so their rows "
+                    "cannot be compared; give a folder of one run"
+                )
+
+
+def _rank(video: SavedVideo) -> tuple[float, int, int, str, str]:
+    """The longer video comes first, in whole seconds; then the one with more pixels, then the larger file."""
+    source = video.record.source
+    seconds = source.duration_seconds or video.output.load().end_seconds[-1]
+    if source.segment:
+        seconds = min(seconds, float(source.segment.end or seconds)) - float(source.segment.start)
+    length = video.rows if np.isnan(seconds) else round(seconds)
+    return -length, -(source.width or 0) * (source.height or 0), -(source.size_bytes or 0), video.source, video.name

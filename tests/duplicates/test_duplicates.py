@@ -1,0 +1,191 @@
+"""Duplicates among runs whose rows are given: a letter is a direction, and lasts a second."""
+
+from __future__ import annotations
+
+import io
+import shutil
+import sys
+from dataclasses import astuple
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from click.testing import CliRunner
+
+from conftest import tones, write_sound, write_video
+from plugins.colour import change_stream
+from stores import s3
+from video_features import OutputError, SettingsError, Video, convert, extract, find_duplicates, read_list
+from video_features.cli.main import cli
+from video_features.duplicates.clusters import Clusters
+from video_features.locations import location_of
+from video_features.storage import storage_of
+from viewed import write_features
+
+sys.path.append(str(Path(__file__).parents[2] / "benchmarks"))
+from many_duplicates import share_that_meets
+
+__all__ = ["s3"]
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def write(name: str, rows: Any, **more: Any) -> None:
+    if isinstance(rows, str):
+        rows = np.eye(128)[list(rows.encode())]
+    values = np.array(rows, np.float32)
+    write_features(Path("out"), Path(f"/videos/{name}.mp4"), "net", values, **{"seconds": len(rows), **more})
+
+
+def twins(threshold: float = 0.9, **options: Any) -> dict[str, str]:
+    return {Path(pair.video).stem: Path(pair.twin).stem for pair in find_duplicates("out", threshold, **options).pairs}
+
+
+CASES = {
+    "a copy": ("abcde abcde vwxyz", {1: 0}),
+    "a part": ("cde abcdefg", {0: 1}),
+    "faster": ("abcdefgh aceg", {1: 0}),
+    "slower": ("abcd aabbccdd", {0: 1}),
+    "another order": ("abcdef fedcba", {}),
+    "a shared intro": ("ABCabc ABCxyz", {}),
+    "many with one intro": (" ".join(f"ABC{2 * body}" for body in "abcdefghijklj"), {12: 9}),
+    "a chain": ("abcdefg defgh efghi", {1: 0}),
+    "one row": ("a b a", {2: 0}),
+    "one video": ("aaa", {}),
+    "a still of a shorter video": ("aaaaaa abc", {}),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_what_is_a_duplicate(case: str) -> None:
+    videos, expected = CASES[case]
+    for number, rows in enumerate(videos.split()):
+        write(f"{number:02}", rows)
+    assert {int(video): int(twin) for video, twin in twins().items()} == expected
+
+
+def test_of_equal_lengths_the_larger_is_kept_at_any_rate() -> None:
+    write("a", "aabbcc", seconds=3.04, width=320, height=240)
+    write("b", "abc", width=640, height=480)
+    assert twins(1) == {"a": "b"}
+
+
+def test_the_share_is_one_of_time() -> None:
+    write("a", "ABCDxxxxxxx")
+    write("b", "ABCDy")
+    np.save("out/net/b_end_timestamps_ms.npy", [1000.0, 2000, 3000, 4000, 10_000])
+    assert (twins(), twins(share=0.4)) == ({}, {"b": "a"})
+
+
+@pytest.mark.parametrize(("kind", "least"), [("unstructured", 0.99), ("topics", 0.99), ("narrow", 0.97)])
+def test_near_rows_meet(kind: str, least: float) -> None:
+    assert share_that_meets(kind, 88, 250) >= least
+
+
+def test_equal_rows_are_not_all_compared() -> None:
+    clusters, rows = Clusters(np.full((40_000, 4), 0.5, np.float32)), np.arange(40_000)
+    assert (clusters.nearest(rows, rows)[1][1:] == 1).all() and clusters.products < len(rows) ** 2 / 100
+
+
+def test_one_of_many_still_videos_is_kept() -> None:
+    for number, row in enumerate(np.random.default_rng(0).normal(1, 0.05, (500, 64))):
+        write(f"{number:03}", [row] * 100)
+    found = find_duplicates("out", 0.9)
+    assert (len(found.keep), len(found.pairs)) == (1, 499) and found.products < found.rows**2 / 200
+
+
+def extracted(videos: Any) -> list[str]:
+    return [outcome.status for outcome in extract(videos, "colour", output_path="out", on_extraction="save_numpy")]
+
+
+@pytest.fixture
+def films(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two films that are black but for their last frames, and one that is all black. A row is a line of pixels."""
+    change_stream(monkeypatch, row_shape=(64,), preprocess=lambda rgb: rgb[0, :64, 1].astype(np.float32) - 100)
+    Path("films").mkdir()
+    for name, white in {"a": slice(32), "b": slice(32, 64), "black": slice(0)}.items():
+        pictures = np.zeros((25, 48, 64, 3), np.uint8)
+        pictures[22:, :, white] = 255
+        write_video(Path(f"films/{name}.mp4"), list(pictures))
+
+
+def test_black_frames_are_left_out_without_the_videos(films: None) -> None:
+    extracted("films")
+    shutil.rmtree("films")
+    found = find_duplicates("out", 0.9)
+    assert (found.pairs, found.flat_rows) == ((), 22 + 22 + 25) and "so kept: 1 video, such as black" in found.warnings[
+        0
+    ]
+    assert len(twins(with_flat=True)) == 2
+
+
+def test_silence_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("video_features.registry._modules", lambda: {"loudness": "plugins.loudness"})
+    monkeypatch.setattr("plugins.loudness.loudness", lambda samples: np.float32([np.abs(samples).max() - 0.01]))
+    write_sound(Path("a.wav"), 0 * tones(1))
+    write_sound(Path("b.wav"), tones(2))
+    list(extract(["a.wav", "b.wav"], "loudness", output_path="out", on_extraction="save_numpy"))
+    assert find_duplicates("out").flat_rows == 10
+
+
+def test_black_clips_are_left_out(films: None, small_r21d: Path) -> None:
+    list(extract("films/black.mp4", "r21d", weights=small_r21d, output_path="out", on_extraction="save_numpy"))
+    assert find_duplicates("out").flat_rows == 1
+
+
+def test_the_list_names_the_kept_parts_as_the_run_did(films: None) -> None:
+    parts = [Video("films/a.mp4", start_seconds=start) for start in (0.2, 0.8)]
+    extracted([*parts, Video("films/b.mp4", id="own"), "films/black.mp4"])
+    (pair,) = find_duplicates("out", 0.9, save_to="lists").pairs
+    kept = read_list("lists/keep.csv")
+    assert (pair.start, pair.end, kept[0].start_seconds) == (0.88, 1, 0.2)
+    assert extracted(kept) == ["skipped"] * 3
+
+
+def test_the_command_shows_samples_before_it_writes() -> None:
+    write("a", [[0, 0, 1], [1, 0, 0]])
+    write("b", [[0.96, 0.28, 0]])
+    shown = " ".join(CliRunner().invoke(cli, ["duplicates", "out", "--with-flat"]).stdout.split())
+    assert "0.97 0 0.95 1 0.960 videos/b.mp4 0.0–1.0 s videos/a.mp4 1.0–2.0 s 0.9 1 0.85" in shown
+    assert shown.endswith("duplicates out --with-flat --threshold COSINE") and not Path("out/duplicates").exists()
+    assert CliRunner().invoke(cli, ["duplicates", "out", "--threshold", "0.95"]).exit_code == 0
+    assert Path("out/duplicates/pairs.csv").read_text().splitlines() == [
+        "video,start,end,twin,twin_start,twin_end,similarity,group",
+        "/videos/b.mp4,0.0,1.0,/videos/a.mp4,1.0,2.0,0.96,0",
+    ]
+    assert [video.path for video in read_list("out/duplicates/keep.csv")] == ["/videos/a.mp4"]
+    assert "only the network recognises them" in find_duplicates("out").warnings[0]
+
+
+@pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.processes)])
+def test_parquet_beside_a_dataset(place: str, request: pytest.FixtureRequest) -> None:
+    parquet = pytest.importorskip("pyarrow.parquet")
+    root = "packed" if place == "disk" else f"{request.getfixturevalue('s3')}/twice"
+    write("a", "abcde")
+    write("b", "cd")
+    list(convert("out", "parquet", root))
+    assert CliRunner().invoke(cli, ["duplicates", root, "--threshold", "0.9", "--format", "parquet"]).exit_code == 0
+    (row,) = parquet.read_table(io.BytesIO(storage_of(location_of(root)).read("duplicates/pairs.parquet"))).to_pylist()
+    (pair,) = find_duplicates(root, 0.9).pairs  # the table is not taken for features
+    assert tuple(row.values()) == astuple(pair) == ("/videos/b.mp4", 0, 2, "/videos/a.mp4", 2, 4, 1, 0)
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"threshold": 95}, "threshold must be a number above 0 and at most 1, got 95"),
+        ({"share": float("nan")}, "share must be"),
+        ({"format": "xlsx"}, "unknown format"),
+        ({"save_to": "lists"}, "needs a threshold"),
+        ({}, "a and b differ in their weights of net"),
+    ],
+)
+def test_refusals(options: dict[str, Any], words: str) -> None:
+    for name in "ab":
+        write(name, "abc", weights={"net": {"sha256": name * 64}})
+    with pytest.raises(SettingsError if options else OutputError, match=words):
+        find_duplicates("out", **options)
