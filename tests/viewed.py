@@ -90,8 +90,10 @@ def served(folder: Path, port: int = 0, **options: Any) -> Iterator[str]:
     with prepared(folder, port=port, **options) as (address, server, listening):
         thread = threading.Thread(target=server.run, args=[[listening]])
         thread.start()
-        yield address
-        server.should_exit = True
+        try:
+            yield address
+        finally:  # or pytest never ends after a failure
+            server.should_exit = True
         thread.join(30)
         assert not thread.is_alive()
 

@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -65,6 +66,26 @@ def open_page(browser: Any, address: str) -> Iterator[Any]:
     for context in browser.contexts:
         context.close()
     assert problems == []
+
+
+def test_duplicates_play_side_by_side(open_page: Any, run: Path, tmp_path: Path) -> None:
+    rows = np.eye(8, dtype=np.float32)
+    write_features(tmp_path, run.parent / "videos" / "old.mkv", "net", rows)  # plays as a preview
+    write_features(tmp_path, run.parent / "videos" / HOSTILE, "net", rows[4:6], seconds=1)
+    write_features(tmp_path, tmp_path / "gone.mp4", "net", rows[:1], seconds=0.5)
+    with served(tmp_path) as other:
+        page = open_page(other)
+        page.get_by_role("link", name="Duplicates", exact=True).click()
+        page.get_by_role("heading", name="Threshold 0.99: 2 duplicates among 3 videos").wait_for()
+        captions = page.locator("figcaption").all_inner_texts()
+        assert captions[:2] == [f"Duplicate: {HOSTILE}\n0:00.0–0:01.0", "Kept: old.mkv\n0:02.0–0:03.0"]
+        left, right = page.locator("video").all()[:2]
+        for video, start in ((left, 0), (right, 2)):
+            wait_for(page, partial(video.evaluate, "video => video.played.length"))
+            assert video.evaluate("video => video.played.start(0)") == pytest.approx(start, abs=0.1)
+        assert left.bounding_box()["y"] == right.bounding_box()["y"]
+        page.get_by_text("The video is no longer at").wait_for()
+        page.close()
 
 
 def test_from_the_list_to_a_moment_and_back_as_a_list(open_page: Any, run: Path, tmp_path: Path) -> None:

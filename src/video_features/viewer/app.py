@@ -45,6 +45,7 @@ def application(page: Page, previews: Previews, token: str | None = None) -> Sta
         Route("/api/features/{id:int}/similarity", _answer(lambda request: Json(page.similarity(_id(request))))),
         Route("/api/features/{id:int}/values", _answer(site.values)),
         Route("/api/features/{id:int}/overview", _answer(lambda request: Json(page.overview(_id(request))))),
+        Route("/api/features/{id:int}/duplicates", _answer(site.duplicates)),
         Route("/api/features/{id:int}/region", _answer(site.region)),
         Route("/api/features/{id:int}/search", site.search, methods=["GET", "POST"]),
         Route("/api/spans.{format}", site.spans, methods=["POST"]),
@@ -77,6 +78,9 @@ class _Site:
 
     def values(self, request: Request) -> Response:
         return Json(self._page.values(_id(request), _number(request.query_params, "seconds")))
+
+    def duplicates(self, request: Request) -> Response:
+        return Json(self._page.duplicates(_id(request), anew="anew" in request.query_params))
 
     def region(self, request: Request) -> Response:
         left, bottom, right, top = map(float, request.query_params["corners"].split(","))

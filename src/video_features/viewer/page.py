@@ -19,6 +19,7 @@ from ..features.vectors import Vectors, is_flow
 from ..locations import is_remote, public
 from ..storage.whole import digest
 from . import overview, queries, search
+from .duplicates import Samples
 from .index import Space
 from .library import Library, SavedFeatures, ShownVideo
 from .pictures import has_sound, length_of
@@ -43,6 +44,7 @@ class Page:
         self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by space
         self._loading = threading.Lock()  # one network at a time
         self._overview = lru_cache(maxsize=2)(_overview)
+        self._samples = Samples()
         self.close = self._watch.close
 
     @property
@@ -80,6 +82,10 @@ class Page:
         index.wait(PATIENCE_SECONDS)
         share, space = index.share, index.space
         return {"indexed": share, **({} if space is None else self._overview(space))}
+
+    def duplicates(self, number: int, *, anew: bool) -> dict[str, Any]:
+        """Return sample pairs by a network's rows, once they are found. See `Samples.of`."""
+        return self._samples.of(self.library, self.library.saved(number).space, PATIENCE_SECONDS, anew=anew)
 
     def region(self, number: int, low: Sequence[float], high: Sequence[float]) -> list[dict[str, Any]]:
         """Return the moments between two corners of the map."""

@@ -5,6 +5,7 @@ class OverviewPage {
   title = "video_features";
   element = h("div");
   summary = h("p", { class: "faint" });
+  duplicates = h("a", { href: "#/duplicates" }, "Duplicates");
   region = h("section", { class: "region", "aria-label": "Moments selected on the map", hidden: true });
   map = new MomentMap((corners) => this.select(corners).catch(complain));
   list = new VideoList((videos) => this.map.highlight(videos));
@@ -18,13 +19,14 @@ class OverviewPage {
     await started;
     entitle(this, run.folder);
     this.noClasses.hidden = true;
-    this.element.replaceChildren(h("h1", {}, run.folder), this.summary, this.panels, this.region, this.list.element);
+    this.element.replaceChildren(h("h1", {}, run.folder), this.summary, this.duplicates, this.panels, this.region, this.list.element);
     this.update().catch(complain);
   }
 
   async update() {
     const request = (this.request = {});
     this.summary.textContent = summary();
+    this.duplicates.hidden = !run.searchable.length;
     this.list.update();
     this.panels.hidden = !run.searchable.length;
     while (run.is_whole && run.searchable.length && page === this) {
