@@ -14,6 +14,7 @@ nav:
   - Many videos and clusters: runs.md
   - Recipes: recipes.md
   - Scores: scores.md
+  - Duplicates: duplicates.md
   - Viewer: view.md
   - Python API: python.md
   - Coming from video_features, and parity: parity.md

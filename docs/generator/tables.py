@@ -164,7 +164,7 @@ def api() -> str:
 def fields() -> str:
     """Return the table of what results have: the lists `name: text` in the docstrings of their classes."""
     rows = []
-    for name in ("Outcome", "Features", "Plan", "Comparison", "Score"):
+    for name in ("Outcome", "Features", "Plan", "Comparison", "Score", "Duplicates", "Pair"):
         for paragraph in (inspect.getdoc(getattr(video_features, name)) or "").split("\n\n"):
             for names, text in entries(paragraph):
                 rows.append([f"`{name}`", ", ".join(f"`{each}`" for each in names), text])
