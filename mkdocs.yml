@@ -15,6 +15,7 @@ nav:
   - Recipes: recipes.md
   - Shots: shots.md
   - Scores: scores.md
+  - Duplicates: duplicates.md
   - Viewer: view.md
   - Python API: python.md
   - Coming from video_features, and parity: parity.md
