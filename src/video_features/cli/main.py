@@ -40,6 +40,7 @@ def cli() -> None:
       video-features extract clip *.mp4 --extraction-fps 1  one frame per second
       video-features status output                          the progress of a run
       video-features view output                            look at it and search it, in a browser
+      video-features compare --help                         FVD, FAD and other scores
       video-features models                                 the features, and the networks of each
 
     Exit status: 0 for success, 1 if a video failed, 2 for a usage error, 130 if interrupted.

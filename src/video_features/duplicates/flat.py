@@ -23,7 +23,7 @@ COLOURS = [*((level,) * 3 for level in (0, 8, 16, 32, 64, 128, 192, 255)), (255,
 FRAMES = (1, 17, 33, 65, 129, 513)  # tried until they are enough for a row
 SILENT_SECONDS, SAMPLE_RATE = 31, 16_000
 # Settings that need the videos, or the device, of the run.
-OF_THE_RUN = ("extraction_total", "video_stream", "audio_stream", "segments", "per", "precision", "tf32")
+OF_THE_RUN = ("extraction_total", "video_stream", "audio_stream", "precision", "tf32")
 
 
 def flat_rows(made_by: Provenance, key: str) -> Vectors:
