@@ -164,3 +164,8 @@ def parent_and_name(location: Location) -> tuple[Location, str]:
         return location.parent, location.name
     parent, _, name = location.rpartition("/")
     return parent, name
+
+
+def address_of(path: str) -> str:
+    """Return the location of a listed video as the records of its features tell it: without links on the way."""
+    return path.removesuffix(WITHHELD) if is_remote(path) else str(local_path(path).resolve())

@@ -189,3 +189,31 @@ def test_refusals(options: dict[str, Any], words: str) -> None:
         write(name, "abc", weights={"net": {"sha256": name * 64}})
     with pytest.raises(SettingsError if options else OutputError, match=words):
         find_duplicates("out", **options)
+
+
+def test_no_content_is_lost_with_the_duplicates() -> None:
+    rows, black = np.eye(128), np.zeros((15, 128))
+    write("film", rows[:20])
+    write("cut", [*rows[:17], *black])
+    write("podcast", [*rows[:2], *black])
+    write("annotated", rows[:2], seconds=10, segments=[[0, 2]])
+    assert twins() == {"cut": "film"}
+
+
+def test_a_file_that_is_there_is_kept_and_a_long_copy_matches_whole() -> None:
+    rows, there = np.random.default_rng(0).standard_normal((600, 64)), Path("renamed.mp4").absolute()
+    there.touch()
+    write("gone", rows, width=640, height=480)
+    write_features(Path("out"), there, "net", rows, seconds=600)
+    (pair,) = find_duplicates("out", 0.9).pairs
+    assert (pair.twin, pair.start, pair.end) == (str(there), 0, 600)
+
+
+def test_videos_without_rows_are_counted(films: None) -> None:
+    assert extracted([Video("films/a.mp4", 0, 0.1), Video("films/a.mp4", 90, 99), "films/b.mp4"]) == [
+        "done",
+        "failed",
+        "done",
+    ]
+    Path("out/colour/b_colour.npy").unlink()
+    assert "not in the list to keep: 2 videos" in find_duplicates("out", 0.9).warnings[-1]

@@ -151,7 +151,7 @@ def test_the_inception_score_takes_the_classifier_of_the_network() -> None:
     divergence = (classes * (classes / classes.mean(dim=0)).log()).sum(dim=1).mean().item()
     found = compare("out", scores="inception_score")
     assert np.log(found.scores["inception_score"].value) == pytest.approx(divergence, rel=1e-4)
-    assert "out: 1 video failed" in found.warnings[0]
+    assert "out: no rows of 1 video" in found.warnings[0]
 
 
 @pytest.mark.slow

@@ -40,7 +40,7 @@ def duplicates(output_path: str, save_to: str | None, **given: Any) -> None:
       video-features extract sscd videos/ --extraction-fps 2
       video-features duplicates output
     Then write the table of pairs, and the list of videos to keep:
-      video-features duplicates output --threshold 0.8
+      video-features duplicates output --threshold 0.95
     """
     with explain_errors():
         from ..duplicates.find import find_duplicates

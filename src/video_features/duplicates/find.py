@@ -93,8 +93,10 @@ def duplicates_in(
     vectors, videos = read(run, key, flat, progress=progress)
     if empty := [video.saved.name for video in videos if not len(video.times)]:
         warnings.append(f"all black, flat or silent, and so kept: {counted(len(empty), 'video')}, such as {empty[0]}")
-    if failed := run.failed():
-        warnings.append(f"failed in the run, and so not in the list to keep: {counted(failed, 'video')}")
+    if missing := run.missing():
+        warnings.append(f"failed or unfinished, and so not in the list to keep: {counted(missing, 'video')}")
+    if any(video.source == video.name for video in run.videos):
+        warnings.append("no record names the files of the videos, so the lists have only the names of their outputs")
 
     thresholds = THRESHOLDS if threshold is None else (threshold,)
     twins, samples = Twins(vectors, videos, share, thresholds[-1], progress=progress), []

@@ -23,7 +23,9 @@ def moments(times: npt.NDArray[np.float64]) -> tuple[Indices, Indices]:
     times: (n, 2) starts and ends; NaN if they are not known
     """
     ends = np.fmax(times[:, 1] - times[:, 0], 1e-3).cumsum()
-    return np.unique(ends.searchsorted((np.arange(MOMENTS) + 0.5) / MOMENTS * ends[-1]), return_counts=True)
+    rows = ends.searchsorted((np.arange(MOMENTS) + 0.5) / MOMENTS * ends[-1])
+    rows[[0, -1]] = 0, len(times) - 1  # a whole copy matches from its start to its end
+    return np.unique(rows, return_counts=True)
 
 
 def reached(cosines: Vectors, weights: Indices, share: float) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +12,7 @@ import numpy.typing as npt
 
 from ..errors import OutputError
 from ..features.vectors import Vectors, unit
-from ..locations import public
+from ..locations import is_remote, public
 from ..runs.saved import SavedRun, SavedVideo, blocks
 from ..scores.sets import shown
 from ..storage.whole import writing
@@ -28,12 +29,21 @@ class VideoRows:
     rows: where they are among all vectors
     times: (n, 2) their starts and ends in seconds
     new: the rows that are searched for, among all vectors. A still video has one
+    seconds: the length of the video; NaN if it is not known
     """
 
     saved: SavedVideo
     rows: slice
     times: npt.NDArray[np.float64]
     new: Indices
+    seconds: float
+
+    @property
+    def compared(self) -> float:
+        """The share of the video that these rows stand for: without what is flat, or lies in none of its segments."""
+        segments = self.saved.record.source.segments
+        covered = min(1.0, sum(end - start for start, end in segments) / self.seconds) if segments else 1.0
+        return covered * len(self.times) / self.saved.rows
 
 
 def read(run: SavedRun, key: str, flat: Vectors, *, progress: bool) -> tuple[Vectors, list[VideoRows]]:
@@ -49,12 +59,13 @@ def read(run: SavedRun, key: str, flat: Vectors, *, progress: bool) -> tuple[Vec
                 file.write(vectors.tobytes())
             times = np.stack([features.start_seconds, features.end_seconds], axis=1)[np.concatenate(shows)]
             _, new = np.unique(np.concatenate(changes).clip(0).cumsum(dtype=float) // CHANGE, return_index=True)
-            videos.append(VideoRows(video, slice(count, count + len(times)), times, count + new))
+            seconds = video.record.source.seconds or float(features.end_seconds[-1] - features.start_seconds[0])
+            videos.append(VideoRows(video, slice(count, count + len(times)), times, count + new, seconds))
             count += len(times)
         file.flush()
         shape = count, flat.shape[1]
         mapped = np.memmap(file, np.float32, "r", shape=shape) if count else np.empty(shape, np.float32)
-    return np.asarray(mapped), sorted(videos, key=lambda video: _rank(video.saved))
+    return np.asarray(mapped), sorted(videos, key=_rank)
 
 
 def check_comparable(run: SavedRun) -> None:
@@ -70,11 +81,16 @@ def check_comparable(run: SavedRun) -> None:
                 )
 
 
-def _rank(video: SavedVideo) -> tuple[float, int, int, str, str]:
-    """The longer video comes first, in whole seconds; then the one with more pixels, then the larger file."""
-    source = video.record.source
-    seconds = source.duration_seconds or video.output.load().end_seconds[-1]
-    if source.segment:
-        seconds = min(seconds, float(source.segment.end or seconds)) - float(source.segment.start)
-    length = video.rows if np.isnan(seconds) else round(seconds)
-    return -length, -(source.width or 0) * (source.height or 0), -(source.size_bytes or 0), video.source, video.name
+def _rank(video: VideoRows) -> tuple[bool, int, int, int, str, str]:
+    """Files that are still there come first; then more whole seconds of content, more pixels, the larger file."""
+    saved, source = video.saved, video.saved.record.source
+    is_gone = not is_remote(saved.source) and not os.path.exists(saved.source)  # noqa: PTH110
+    length = len(video.times) if np.isnan(video.seconds) else round(video.seconds * video.compared)
+    return (
+        is_gone,
+        -length,
+        -(source.width or 0) * (source.height or 0),
+        -(source.size_bytes or 0),
+        saved.source,
+        saved.name,
+    )

@@ -17,6 +17,7 @@ from .rows import VideoRows
 CANDIDATES = 6  # videos with which a video is compared row by row
 SHARPNESS = 16  # a row votes for a video with this power of the cosine: few equal rows outweigh many similar ones
 CROWD = 50  # duplicates of one video that may hide it from another in the clusters
+LEAST_COMPARED = 0.5  # of a video that is dropped: an intro before an hour of black may be that of a podcast
 SLACK = 0.05  # a row may be this much less alike than two videos, and still count as a part of their match
 
 
@@ -79,7 +80,7 @@ class Twins:
             # Only a kept video counts: the copy of a copy may have nothing of the original.
             kept = {found[twin].twin if twin in found else twin for twin in candidates}
             matches = [match for twin in sorted(kept) if (match := self.match(video, twin)).similarity >= threshold]
-            if matches:
+            if matches and self._videos[video].compared > LEAST_COMPARED:
                 found[video] = max(matches, key=lambda match: match.mean)
         return found
 

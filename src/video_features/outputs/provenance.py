@@ -117,6 +117,12 @@ class SourceRecord:
     width: int | None = None
     height: int | None = None
 
+    @property
+    def seconds(self) -> float | None:
+        """The length of what was read; None if the source states none."""
+        end, segment = self.duration_seconds, self.segment
+        return min(float(segment.end or end), end) - float(segment.start) if end and segment else end
+
     @classmethod
     def of(cls, identity: Identity, segment: Segment | None, stills_fps: float | None = None) -> SourceRecord:
         """Return the record of a source before it is opened.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from os import PathLike, fspath
@@ -15,7 +16,7 @@ import numpy as np
 from ..errors import OutputError, SettingsError
 from ..features import Features
 from ..features.vectors import SHOTS, Vectors, are_vectors, vectors_of, width_of
-from ..locations import Location, location_of, public
+from ..locations import Location, address_of, location_of, public
 from ..outputs.find import Output, outputs_in
 from ..outputs.provenance import OutputRecord, Provenance
 from ..outputs.unrecorded import Unrecorded
@@ -118,10 +119,16 @@ class SavedRun:
         counts = Counter(video.name for video in self.videos)
         return {video: video.name if counts[video.name] == 1 else video.source for video in self.videos}
 
-    def failed(self) -> int:
-        """Return how many videos have no rows because their extraction failed."""
-        ledger, done = Ledger(self.root), {video.record.source.path for video in self.videos}
-        return sum(video.path not in done for video in ledger.failed([self.provenance])) if ledger.exists() else 0
+    def missing(self) -> int:
+        """Return how many videos of the recorded runs have no rows: they failed, or are still to be done."""
+        ledger = Ledger(self.root)
+        listed = ledger.ended(self.provenance) if ledger.exists() else []
+        with suppress(OutputError):  # no run is recorded
+            for run in ledger.runs():
+                if any(made_by.network == self.provenance.network for made_by in run.features):
+                    listed += run.videos or []
+        done = {(video.source, video.record.source.segment) for video in self.videos}
+        return len({(public(address_of(video.path)), video.segment) for video in listed} - done)
 
 
 def blocks(features: Features, key: str) -> Iterator[Vectors]:

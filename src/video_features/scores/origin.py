@@ -59,10 +59,12 @@ class Origin:
         for record in records:
             for what, value in _circumstances(record).items():
                 circumstances.setdefault(what, Counter())[value] += 1
-        lengths = list(filter(None, map(_seconds, records)))
+        lengths = [record.source.seconds for record in records if record.source.seconds]
         remarks = []
-        if failed := run.failed():
-            remarks.append(f"{counted(failed, 'video')} failed; `video-features status {public(run.root)}` says why")
+        if missing := run.missing():
+            remarks.append(
+                f"no rows of {counted(missing, 'video')}; `video-features status {public(run.root)}` says why"
+            )
         if not all(made_by.weights for made_by in kinds.values()):
             remarks.append("no record names the weights and settings, so they were not checked")
         if len(shape := records[0].shapes[chosen]) > 2:
@@ -104,11 +106,6 @@ def _circumstances(record: OutputRecord) -> dict[str, str]:
         "picture size": source.width and f"{source.width}×{source.height}",
     }
     return {what: str(value) for what, value in found.items() if value}
-
-
-def _seconds(record: OutputRecord) -> float | None:
-    length, segment = record.source.duration_seconds, record.source.segment
-    return min(float(segment.end or length), length) - float(segment.start) if length and segment else length
 
 
 def conflicts(*origins: Origin) -> list[str]:

@@ -13,7 +13,7 @@ from .. import registry
 from ..errors import MediaError, OutputError, SettingsError
 from ..extraction import Extractor
 from ..features.vectors import SHOTS
-from ..locations import Location, is_remote, joined, local_path, public
+from ..locations import Location, address_of, joined, public
 from ..media import MediaSource
 from ..outputs.find import outputs_in
 from ..settings import FeatureSettings
@@ -70,7 +70,7 @@ class Table:
         self._file, self._segments = file, defaultdict[str, list[Segment]](list)
         for video in videos:
             is_name = PurePath(video.path).name == video.path and not os.path.lexists(video.path)
-            address = video.shown if is_name or is_remote(video.path) else str(local_path(video.path).resolve())
+            address = video.path if is_name else public(address_of(video.path))
             self._segments[address].append(video.segment or Segment())
         self.name = f"table {digest(str(sorted(video.location for video in videos)), 16)}"
 

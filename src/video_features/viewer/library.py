@@ -17,7 +17,7 @@ from ..errors import OutputError, SettingsError
 from ..features import NOT_APPLICABLE, Features
 from ..features.lanes import Lanes
 from ..features.vectors import are_vectors, width_of
-from ..locations import WITHHELD, Location, is_remote, local_path, location_of, public
+from ..locations import Location, address_of, is_remote, location_of, public
 from ..outputs.choose import choose_sink
 from ..outputs.find import Output, outputs_in
 from ..outputs.folders import Memory
@@ -239,13 +239,13 @@ class Library:
         for feature, model, path, outcome in ledger.latest():
             if outcome.status == "failed":
                 reason = outcome.reason.removeprefix(f"{outcome.location}: ")
-                _video_at(found, _address(path)).failures[f"{feature} {model}".rstrip()] = reason
+                _video_at(found, address_of(path)).failures[f"{feature} {model}".rstrip()] = reason
 
     def _add_unfinished(self, found: dict[str, ShownVideo], ledger: Ledger) -> None:
         """Add what the runs have not done yet."""
         done = {(video.location, saved.title) for video in found.values() for saved in video.features}
         ended = {(video.location, network) for video in found.values() for network in video.failures} | {
-            (_address(path), f"{feature} {model}".rstrip())
+            (address_of(path), f"{feature} {model}".rstrip())
             for feature, model, path, outcome in ledger.latest()
             if outcome.status == NOT_APPLICABLE
         }
@@ -254,7 +254,7 @@ class Library:
             for made_by in run.features:
                 network = made_by.network
                 for video in run.videos or []:
-                    address, title = _address(video.path), titled(network, video.segment)
+                    address, title = address_of(video.path), titled(network, video.segment)
                     if (address, title) not in done and (address, network) not in ended:
                         holder = holder_in(sink, run, made_by, video)
                         _video_at(found, address).unfinished[title] = "" if holder is None else str(holder)
@@ -263,11 +263,6 @@ class Library:
 def titled(network: str, segment: Segment | None) -> str:
     """Return the title of features: `clip ViT-B/32`, and the part of the video if it is not the whole."""
     return network if segment is None else f"{network} {segment.in_words()}"
-
-
-def _address(path: str) -> str:
-    """Return the location of a listed video as the records of its features tell it: without links on the way."""
-    return path.removesuffix(WITHHELD) if is_remote(path) else str(local_path(path).resolve())
 
 
 def _video_at(found: dict[str, ShownVideo], location: str, name: str = "") -> ShownVideo:
