@@ -78,6 +78,20 @@ def resnet_loop(network: Encoder, settings: Any) -> Loop:
     return loop_over_frames(network, settings, weights.IMAGENET1K_V1.transforms())
 
 
+def shots_loop(network: Encoder, settings: Any) -> Loop:
+    """For videos whose transitions are all cuts."""
+    from av import VideoFrame
+
+    def loop(video: Path, end_seconds: float | None) -> Rows:
+        whole = map(VideoFrame.from_ndarray, frames(video, end_seconds))
+        small = [torch.tensor(frame.reformat(48, 27, interpolation="BICUBIC").to_ndarray()) for frame in whole]
+        inputs = map(torch.stack, windows(small[:1] * 25 + small + small[-1:] * 74, 100, 50))
+        cuts = run_network(network, inputs, settings.batch_size)[:, 25:75, 0].ravel()[: len(small)]
+        return np.array([(probability, 0) for probability in (*cuts[cuts > 0.5], 0)], np.float32)
+
+    return loop
+
+
 def sscd_loop(network: Encoder, settings: Any) -> Loop:
     from torchvision.transforms import Compose, Normalize, Resize, ToTensor
 
@@ -344,6 +358,7 @@ LOOPS: dict[str, Callable[..., Loop]] = {
     "resnet": resnet_loop,
     "s3d": s3d_loop,
     "slowfast": slowfast_loop,
+    "shots": shots_loop,
     "sscd": sscd_loop,
     "synchformer": synchformer_loop,
     "timm": timm_loop,

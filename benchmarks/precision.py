@@ -36,6 +36,7 @@ SECONDS = {
     "lite0": 4.0,
     "resnet18": 4.0,
     "resnet50": 2.0,
+    "shots": 4.0,
     "sscd": 1.0,
     "clip": 2.0,
     "r21d": 5.2,
@@ -69,10 +70,11 @@ def errors(found: npt.NDArray[Any], exact: npt.NDArray[Any], *, is_flow: bool) -
         pixels = Pixels(float(distances.mean()), float(distances.max()), float(lengths.mean()))
     off, ours, theirs = (rows.reshape(len(rows), -1).astype(np.float64) for rows in (difference, found, exact))
     products = np.linalg.norm(ours, axis=1) * np.linalg.norm(theirs, axis=1)
+    has_direction = theirs.any(axis=1)  # the row of a last shot is 0
     spread = np.linalg.norm(theirs - theirs.mean(axis=0), axis=1).mean()
     return Errors(
         largest=float(np.abs(off).max() / np.abs(theirs).max()),
-        cosine=float(((ours * theirs).sum(axis=1) / products).min()),
+        cosine=float(((ours * theirs).sum(axis=1)[has_direction] / products[has_direction]).min()),
         of_spread=float(np.linalg.norm(off, axis=1).mean() / spread) if spread and not is_flow else None,
         pixels=pixels,
     )

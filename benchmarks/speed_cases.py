@@ -163,6 +163,7 @@ CASES = [
         end_seconds=1.28,
         allowed_difference=1e-2,  # PIL and PyTorch round resized levels differently
     ),
+    Case("shots", "shots", "shots", {"batch_size": 1}),
     Case("sscd", "sscd", "sscd", {"batch_size": 8}, checkpoints={"": ("sscd", "disc_mixup")}, end_seconds=2),
     Case("i3d_rgb", "i3d rgb", "i3d", {"streams": "rgb", "batch_size": 1}, 1.9, {"rgb": ("i3d", "i3d_rgb")}),
     Case(

@@ -487,7 +487,7 @@ FAULTS = [
         "viewer/index.py",
         "1 / np.maximum(np.linalg.norm(levels, axis=1), 1)",
         "1 / 127",
-        "viewer/test_app.py",
+        "viewer/test_index.py",
     ),
     Fault(
         "the page is served to other sites",

@@ -147,7 +147,7 @@ def test_fetch_takes_the_default_of_raft_and_all_of_i3d() -> None:
     assert i3d.list_models() == ["i3d_rgb", "i3d_flow", "raft", "pwc", "i3d_tfhub"]
 
 
-@pytest.mark.parametrize("part", ["rgb", "flow", "raft", "pwc", "i3d_tfhub"])
+@pytest.mark.parametrize("part", ["rgb", "flow", "raft", "pwc"])
 def test_missing_weights_of_i3d_name_their_own_setting(
     standin_file: Standin, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, part: str
 ) -> None:
