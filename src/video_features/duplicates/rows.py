@@ -13,8 +13,7 @@ import numpy.typing as npt
 from ..errors import OutputError
 from ..features.vectors import Vectors, unit
 from ..locations import is_remote, public
-from ..runs.saved import SavedRun, SavedVideo, blocks
-from ..scores.sets import shown
+from ..runs.saved import SavedRun, SavedVideo, blocks, shown
 from ..storage.whole import writing
 from .clusters import Indices
 from .flat import FLAT

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from ..features.vectors import Vectors
-from ..scores.sets import shown
+from ..runs.saved import shown
 from .clusters import ROUNDS, Clusters
 from .order import in_order, moments, reached
 from .rows import VideoRows

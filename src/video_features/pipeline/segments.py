@@ -114,7 +114,8 @@ class Stretches:
             key, row = part.rows.popleft()
             if self._shapes.setdefault(key, row.value.shape) != row.value.shape:
                 raise MediaError(
-                    f"the frame size changes at {in_seconds(row.span.seconds)}, and all rows of {key} need one size"
+                    f"the frame size changes at {in_seconds(row.span.seconds)}, and all rows of {key} need one size; "
+                    "split the video there"
                 )
             yield key, row
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from tqdm import tqdm
 
 from ..errors import OutputError, SettingsError
 from ..features import Features
@@ -165,3 +166,8 @@ def settings_of(made_by: Provenance) -> dict[str, Any]:
     if own:
         settings["weights"] = own if len(made_by.weights) > 1 else next(iter(own.values()))
     return settings
+
+
+def shown(items: Iterable[Any], title: str, progress: bool) -> Iterable[Any]:
+    """Show a bar on a terminal, if the items take more than a second."""
+    return tqdm(items, title, unit="", leave=False, delay=1, disable=None if progress else True)

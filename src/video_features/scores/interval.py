@@ -13,9 +13,10 @@ from __future__ import annotations
 
 import numpy as np
 
+from ..runs.saved import shown
 from .base import Method, Values
 from .moments import need
-from .sets import Groups, shown
+from .sets import Groups
 
 STUDENT = {4: 3.182, 8: 2.365, 16: 2.131}  # {groups: t for 95 %, with one degree of freedom less}
 

@@ -13,17 +13,15 @@ import json
 import zlib
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 from zipfile import BadZipFile
 
 import numpy as np
-from tqdm import tqdm
 
 from ..errors import OutputError, with_kind
 from ..features.vectors import Vectors
 from ..locations import Location, parent_and_name, public
 from ..outputs.provenance import Provenance
-from ..runs.saved import SavedRun, SavedVideo, blocks
+from ..runs.saved import SavedRun, SavedVideo, blocks, shown
 from ..storage import Storage, storage_of
 from ..storage.whole import digest
 from .moments import Matrix, Moments
@@ -95,11 +93,6 @@ def read(run: SavedRun, key: str, sample_rows: int, asked: Sequence[OfVideo], *,
     return groups
 
 
-def shown(items: Iterable[Any], title: str, progress: bool) -> Iterable[Any]:
-    """Show a bar on a terminal, if the items take more than a second."""
-    return tqdm(items, title, unit="", leave=False, delay=1, disable=None if progress else True)
-
-
 def save_summary(file: Location, origin: Origin, groups: Groups) -> None:
     """Write `count` (2,), `mean` (2, D) and `factor` (2, K, D) of the halves of a set, and `settings`, as JSON."""
     halves = [moments_of(half) for half in (groups[::2], groups[1::2]) if half]
@@ -127,7 +120,7 @@ def load_summary(file: Location) -> tuple[Origin, list[Group]]:
             settings = json.loads(str(arrays["settings"]))
             halves = map(Moments, arrays["count"].tolist(), arrays["mean"], arrays["factor"])
         if settings.pop("format") > SUMMARY_FORMAT:
-            raise OutputError(f"{public(file)}: written by a newer version of video_features")
+            raise OutputError(f"{public(file)}: written by a newer version of video_features; upgrade to read it")
         settings.update(location=public(file), made_by=list(map(Provenance.from_json, settings["made_by"])))
         return Origin(**settings), [Group([half]) for half in halves]
     except FileNotFoundError:

@@ -33,7 +33,10 @@ def with_shots(features: Mapping[str, FeatureSettings], root: Location | None = 
     for settings in features.values():
         if segmentation_of(settings)[0] == SHOTS and SHOTS not in features:
             inherited = {name: getattr(settings, name) for name in INHERITED if hasattr(settings, name)}
-            return {SHOTS: registry.family(SHOTS).Settings(**inherited | _saved_settings(root)), **features}
+            saved = _saved_settings(root)
+            if "video_stream" in inherited:  # another stream has other cuts
+                saved.pop("video_stream", None)
+            return {SHOTS: registry.family(SHOTS).Settings(**inherited | saved), **features}
     return dict(features)
 
 
@@ -79,4 +82,7 @@ class Table:
         names = dict.fromkeys((public(source.identity.address), path.name, path.stem))
         if found := [segment for name in names for segment in self._segments.get(name, ())]:
             return found
-        raise MediaError(f"{source.location}: segments={self._file} has no row with its path, or with its name alone")
+        raise MediaError(
+            f"{source.location}: segments={self._file} has no row with its path, or with its name alone; "
+            "add one, or leave the video out"
+        )
