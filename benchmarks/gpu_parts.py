@@ -148,17 +148,18 @@ def seconds_in_full_batch(call: Call) -> float:
 
 def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feeding]:
     """Yield how many frames a second several threads decode."""
-    video, in_use = long_video(folder, device), torch.zeros(1, device=device)  # videos are decoded on the GPU in use
+    video, chosen = long_video(folder, device), choose_device(device)
     for decoder, count in product(DECODERS, counts):
-        with ThreadPoolExecutor(count) as pool, sampled(in_use.device.type) as samples:
-            wall, frames = timed(partial(list, pool.map(decoded, [video] * count, [decoder] * count)))
+        options = ReadOptions(gpu=chosen.index if decoder == "nvdec" else None)
+        with ThreadPoolExecutor(count) as pool, sampled(chosen.type) as samples:
+            wall, frames = timed(partial(list, pool.map(decoded, [video] * count, [options] * count)))
         yield Feeding(decoder, count, sum(frames) / wall, use_of(samples))
 
 
-def decoded(video: Path, decoder: str) -> int:
+def decoded(video: Path, options: ReadOptions) -> int:
     """Decode a video, and return the number of its frames."""
     with open_source(video) as source:
-        return sum(1 for _ in samples_of(source, source.frame_track(ReadOptions(decoder=decoder))))
+        return sum(1 for _ in samples_of(source, source.frame_track(options)))
 
 
 def processes(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feeding]:

@@ -6,6 +6,7 @@ In all tests but one, the GPU is a stand-in: FFmpeg decodes on the CPU, and the 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -19,10 +20,14 @@ from test_planes import FULL, assert_converted_alike, read, write
 from test_segments import written
 from test_video import MATRICES, with_matrix
 
-from video_features import load
+from video_features import Extractor, load
 from video_features.cli.demo import packaged_video
 from video_features.media import Frame, ReadOptions, nvdec, open_source, samples_of
 from video_features.runtimes import pytorch
+from video_features.runtimes.base import Placement
+from video_features.runtimes.devices import CPU, Device
+
+GPU = 3
 
 
 class Picture:
@@ -65,13 +70,13 @@ def gpu(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
     def plug_in(fails_at: int | None = None) -> list[str]:
         codecs: list[str] = []
 
-        def opened_on(gpu: int, container: Any, stream: Any) -> nvdec.GpuDecoder:
+        def context_on(gpu: int, container: Any, stream: Any) -> StandIn:
+            assert gpu == GPU
             codecs.append(stream.codec_context.name)
             with container.reopened() as again:
-                return nvdec.GpuDecoder(StandIn(again.handle.streams[stream.index].codec_context, fails_at))
+                return StandIn(again.handle.streams[stream.index].codec_context, fails_at)
 
-        monkeypatch.setattr(nvdec, "gpu_in_use", lambda: 0)
-        monkeypatch.setattr(nvdec, "opened_on", opened_on)
+        monkeypatch.setattr(nvdec, "context_on", context_on)
         return codecs
 
     return plug_in
@@ -100,7 +105,7 @@ OPTIONS: list[dict[str, Any]] = [{}, {"colours": "tagged"}, {"deinterlace": True
 )
 def test_frames_are_equal(tmp_path: Path, gpu: Callable[..., list[str]], name: str, options: dict[str, Any]) -> None:
     path, codecs = FILES[name](tmp_path), gpu()
-    found = read(path, **options, decoder="nvdec")
+    found = read(path, **options, gpu=GPU)
     assert len(codecs) == 1
     if (planes := found[0].planes()) is not None:
         assert isinstance(planes.y, torch.Tensor) != ("deinterlace" in options)
@@ -119,8 +124,7 @@ def assert_equal(found: list[Frame], expected: list[Frame]) -> None:
 @pytest.mark.skipif(not torch.cuda.is_available(), reason="needs an NVIDIA GPU")
 @pytest.mark.parametrize("name", ["bikes", "carphone_pristine"])
 def test_a_real_gpu(name: str) -> None:
-    torch.zeros(1, device="cuda")  # the GPU is in use
-    found = read(packaged_video(name), decoder="nvdec")
+    found = read(packaged_video(name), gpu=0)
     assert all((planes := frame.planes()) is not None and planes.y.device.type == "cuda" for frame in found)
     assert_equal(found, read(packaged_video(name)))
 
@@ -139,16 +143,18 @@ def test_rows_are_equal(
     expected = load("resnet", device="cpu", **settings).extract(bikes, **part).values["resnet"]
     codecs = gpu()
     monkeypatch.setattr(pytorch, "PREPARING", ["cpu"])
-    found = load("resnet", device="cpu", decoder="nvdec", **settings).extract(bikes, **part).values["resnet"]
+    monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
+    extractor = load("resnet", device="cpu", decoder="nvdec", **settings).on(Device("cuda", GPU))
+    found = extractor.extract(bikes, **part).values["resnet"]
     assert codecs and len(found) and found.any() and np.array_equal(found, expected)
 
 
-@pytest.mark.parametrize("fails_at", [1, 60])
+@pytest.mark.parametrize("fails_at", [4, 60])
 def test_the_cpu_goes_on_where_the_gpu_fails(tmp_path: Path, gpu: Callable[..., list[str]], fails_at: int) -> None:
     path = written(tmp_path / "a.mp4")
     codecs = gpu(fails_at)
     with open_source(path) as source:
-        found = list(samples_of(source, source.frame_track(ReadOptions(decoder="nvdec"))))
+        found = list(samples_of(source, source.frame_track(ReadOptions(gpu=GPU))))
         warnings = source.warnings.texts()
     assert codecs == ["h264"]
     assert_equal(found, read(path))
@@ -161,7 +167,7 @@ def test_one_line_says_what_the_gpu_does_not_support(
     path = write(tmp_path / "a.mkv", (32, 48), "yuv420p10le", codec="ffv1")
     codecs = gpu()
     for _ in range(2):
-        assert_equal(read(path, decoder="nvdec"), read(path))
+        assert_equal(read(path, gpu=GPU), read(path))
     assert not codecs
     assert [record.getMessage() for record in caplog.records] == [
         "decoder=nvdec: the CPU decodes some videos in ffv1 (yuv420p10le): the GPU cannot, or not to the same values"
@@ -169,6 +175,18 @@ def test_one_line_says_what_the_gpu_does_not_support(
 
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="needs a machine without a GPU")
+def test_without_a_driver_one_line_says_so(
+    carphone: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(torch.cuda, "device", nullcontext)
+        patch.setattr(torch, "zeros", lambda size, device: None)
+        found = read(carphone, gpu=0)
+    assert_equal(found, read(carphone))
+    (line,) = caplog.messages
+    assert line.endswith("FFmpeg cannot use the GPU; update NVIDIA's driver")
+
+
 def test_without_a_gpu_one_line_says_so(
     bikes: Path, caplog: pytest.LogCaptureFixture, installed_families: None
 ) -> None:

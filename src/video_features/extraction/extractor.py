@@ -14,6 +14,7 @@ import numpy as np
 from ..cache import code_digest
 from ..features import Features
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
+from ..media.nvdec import log_once
 from ..media.timestamps import Shown
 from ..outputs.layout import Extras
 from ..outputs.provenance import Provenance, WeightsRecord, value_settings, versions
@@ -72,6 +73,7 @@ class Extractor:
     previews: InitVar[bool] = False
     shots: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentTable | None = field(default=None, init=False, repr=False)
+    _decoding_gpu: int | None = field(default=None, init=False, repr=False)
 
     def __post_init__(self, previews: bool) -> None:
         for stream in self.all_streams():
@@ -84,6 +86,10 @@ class Extractor:
         placement = self.placement(device)
         if device.type != "cpu":
             use_all_cores()
+        if isinstance(self.settings, PictureSettings) and self.settings.decoder == "nvdec":
+            self._decoding_gpu = device.index
+            if device.type != "cuda":
+                log_once("decoder=nvdec: the CPU decodes all videos, as no network runs on an NVIDIA GPU")
         for stream in self.all_streams():
             stream.on(placement, network_cache_key(self.settings))
         for stream in self.all_streams():
@@ -163,7 +169,7 @@ class Extractor:
         within = filter(None, (segment.within(source.segment or Segment()) for segment in segments))
         shown = cache(source.shown)
         if getattr(self.settings, "extraction_total", None):
-            shown(ReadOptions.of(self.settings))  # reads the whole file, which cannot be done while it is decoded
+            shown(self._read_options)  # reads the whole file, which cannot be done while it is decoded
         return Division(
             sorted(within, key=lambda segment: segment.start),
             lambda segment: self._sampler(source, segment, shown, segment.start),
@@ -200,10 +206,14 @@ class Extractor:
         """
         return self._sampler(source, source.segment, source.shown, Fraction(0))
 
+    @property
+    def _read_options(self) -> ReadOptions:
+        return ReadOptions.of(self.settings, self._decoding_gpu)
+
     def _sampler(
         self, source: MediaSource, segment: Segment | None, shown: Callable[[ReadOptions], Shown], origin: Fraction
     ) -> Sampler:
-        options = ReadOptions.of(self.settings)
+        options = self._read_options
         if self.sound is not None:
             return SoundSampler(self.sound, source.sound_track(options), segment, self.settings)
         assert isinstance(self.settings, PictureSettings)

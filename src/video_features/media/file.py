@@ -103,7 +103,7 @@ class MediaFile:
         damaged = {
             track: DamagedPictures(track, self.segment)
             for track in tracks
-            if isinstance(track, VideoTrack) and (track.options.damaged == "drop" or track.options.decoder != "cpu")
+            if isinstance(track, VideoTrack) and (track.options.damaged == "drop" or track.options.gpu is not None)
         }
         try:
             for samples in self._passes(tracks, wants, in_step=in_step):

@@ -1,56 +1,50 @@
-"""Decodes videos on an NVIDIA GPU, in whose memory the pictures stay. The CPU decodes what the GPU does not support.
-
-A picture has two planes there (NV12). PyTorch takes them as tensors; whoever needs the picture elsewhere gets a copy:
-
-    y  y  y  y      a level of light for each pixel
-    y  y  y  y
-    u  v  u  v      two colours, side by side, for each 2 × 2 pixels
-"""
+"""Decodes videos on an NVIDIA GPU, where the pictures stay. The CPU decodes what the GPU does not support."""
 
 from __future__ import annotations
 
 import logging
-import sys
-from contextlib import suppress
+from collections.abc import Iterable
 from functools import cache
+from itertools import tee
 from typing import TYPE_CHECKING, Any
 
+from av.codec.context import CodecContext
 from av.codec.hwaccel import HWAccel
 from av.video.frame import VideoFrame
 
 from ..errors import MediaError
 from .container import FFMPEG_ERRORS, Container, error_text, packets_of
+from .pictures import FORMATS, appearance, planes_on_gpu
 
 if TYPE_CHECKING:
     from av.packet import Packet
-    from torch import Tensor
 
 log = logging.getLogger(__name__)
 
-ON_GPU = "cuda"  # FFmpeg's name for the format of pictures in the memory of a GPU
-FORMATS = ("yuv420p", "yuvj420p")  # what becomes NV12: 8 bits, and two colours for each 2 × 2 pixels
 # In older codecs, such as MPEG-4, each decoder may round in its own way, and features would differ from the CPU's.
-EXACT_CODECS = ("h264", "hevc", "vp8", "vp9")
+EXACT_CODECS = ("h264", "hevc", "av1", "vp8", "vp9")
 
 
 class NotOnGpu(MediaError):
     """The GPU does not decode a video, or not to its end."""
 
 
-def gpu_decoder(container: Container, stream: Any) -> GpuDecoder | None:
-    """Return a decoder on the GPU that holds the networks, or None if the CPU has to decode the stream.
+def gpu_decoder(gpu: int, container: Container, stream: Any) -> GpuDecoder | None:
+    """Return a decoder on a GPU if its first picture is that of the CPU. Otherwise, log why not, once for each reason.
 
-    A log line then says why, once for all videos, or for all of a codec and format.
+    The first picture shows what would differ in all: on a GPU, FFmpeg crops only on the right and at the bottom, and
+    the decoder of AV1 does not know whether the container turns the video.
     """
-    if (gpu := gpu_in_use()) is None:
-        log_once("decoder=nvdec: the CPU decodes all videos, as no network runs on an NVIDIA GPU")
-        return None
-    codec = stream.codec_context.codec.canonical_name
-    with suppress(MediaError, *FFMPEG_ERRORS):  # the CPU tells what is wrong with the file, if anything is
-        if codec in EXACT_CODECS and stream.pix_fmt in FORMATS:
-            return opened_on(gpu, container, stream)
-    kind = f"{codec} ({stream.pix_fmt})"
-    log_once(f"decoder=nvdec: the CPU decodes some videos in {kind}: the GPU cannot, or not to the same values")
+    codec, reason = stream.codec_context.codec.canonical_name, "the GPU cannot, or not to the same values"
+    if codec in EXACT_CODECS and stream.pix_fmt in FORMATS:
+        try:
+            decoder = GpuDecoder(context_on(gpu, container, stream))
+        except (MediaError, *FFMPEG_ERRORS):
+            reason = "FFmpeg cannot use the GPU; update NVIDIA's driver"
+        else:
+            if _begins_alike(decoder, container, stream):
+                return decoder
+    log_once(f"decoder=nvdec: the CPU decodes some videos in {codec} ({stream.pix_fmt}): {reason}")
     return None
 
 
@@ -77,51 +71,45 @@ class GpuDecoder:
         return pictures
 
 
-def gpu_in_use() -> int | None:
-    """Return the index of the GPU that holds the networks of this process; None if PyTorch uses no GPU."""
-    torch: Any = sys.modules.get("torch")  # whoever uses a GPU has imported it
-    if torch is None or not torch.cuda.is_initialized():
-        return None
-    return max(range(torch.cuda.device_count()), key=torch.cuda.memory_allocated)
-
-
-def opened_on(gpu: int, container: Container, stream: Any) -> GpuDecoder:
-    """Return a decoder that has decoded the first picture of a stream. Raises MediaError if the GPU cannot."""
+def context_on(gpu: int, container: Container, stream: Any) -> Any:
+    """Return a codec context that decodes a stream on a GPU."""
     import torch
 
     # FFmpeg uses the CUDA context that is current in this thread. Make it PyTorch's, so that both see the same memory.
-    options: dict[str, object] = {"primary_ctx": "0", "current_ctx": "1"}
+    hardware = HWAccel("cuda", gpu, True, {"primary_ctx": "0", "current_ctx": "1"}, is_hw_owned=True)
+    context: Any
     with torch.cuda.device(gpu):
         torch.zeros(1, device="cuda")
-        with container.reopened(HWAccel("cuda", gpu, True, options, is_hw_owned=True)) as again:
+        if stream.codec_context.codec.canonical_name == "av1":  # a container would take dav1d, which knows no GPU
+            context = CodecContext.create("av1", "r", hardware)
+            # PyAV has set pix_fmt to `cuda`, with which FFmpeg would never start the GPU.
+            for name in ("extradata", "pix_fmt", "colorspace", "color_range"):
+                setattr(context, name, getattr(stream.codec_context, name))
+        else:
+            with container.reopened(hardware) as again:
+                context = again.handle.streams[stream.index].codec_context  # outlives the container
+    context.thread_count = 1
+    return context
+
+
+def _begins_alike(decoder: GpuDecoder, container: Container, stream: Any) -> bool:
+    try:
+        with container.reopened() as again:
             same = again.handle.streams[stream.index]
-            same.codec_context.thread_count = 1
-            decoder = GpuDecoder(same.codec_context)  # outlives the container
-            pictures = (each for packet in packets_of(again.handle, same) for each in decoder.decode(packet))
-            first = next(pictures, None)
-            # FFmpeg crops pictures on a GPU only on the right and at the bottom.
-            if first is None or (first.width, first.height) != (stream.width, stream.height):
-                raise NotOnGpu
-            decoder.flush_buffers()
-            return decoder
+            for_gpu, for_cpu = tee(packets_of(again.handle, same))
+            found, expected = _first_picture(decoder, for_gpu), _first_picture(same.codec_context, for_cpu)
+        decoder.flush_buffers()
+        return appearance(found) == appearance(expected)
+    except (MediaError, *FFMPEG_ERRORS):  # the CPU tells what is wrong with the file, if anything is
+        return False
 
 
-def planes_on_gpu(picture: VideoFrame) -> tuple[Tensor, Tensor, Tensor] | None:
-    """Return y (H, W), u and v (H / 2, W / 2) as tensors that show the decoder's memory; None if it is not on a GPU."""
-    if picture.format.name != ON_GPU or len(picture.planes) != 2:
-        return None
-    from torch.utils.dlpack import from_dlpack
-
-    # PyTorch gets a capsule, not the plane: it would name a CUDA stream, which PyAV refuses. FFmpeg and PyTorch use the
-    # same one, the default, so that neither reads or writes before the other has finished.
-    y, uv = (from_dlpack(plane.__dlpack__()) for plane in picture.planes)
-    return y, uv[..., 0], uv[..., 1]
-
-
-def on_cpu(picture: VideoFrame) -> VideoFrame:
-    """Return a picture as the CPU decodes it: a copy, unless it is there already."""
-    # FFmpeg would convert NV12 to RGB with other rounding.
-    return picture.reformat(format="yuv420p", threads=1) if picture.format.name == ON_GPU else picture
+def _first_picture(decoder: Any, packets: Iterable[Packet[Any]]) -> VideoFrame:
+    for packet in packets:
+        pictures: list[VideoFrame] = decoder.decode(packet)
+        if pictures:
+            return pictures[0]
+    raise NotOnGpu
 
 
 def _is_nv12(picture: VideoFrame) -> bool:

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Iterable
 from fractions import Fraction
 from itertools import pairwise
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 from av.filter import Graph
@@ -16,10 +16,14 @@ from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
 from .container import Container
-from .nvdec import FORMATS, ON_GPU, on_cpu, planes_on_gpu
 from .pixels import BT601, Deinterlacer, Scaler, scaler
 from .source import RGB, Layout, Picture, Planes, ReadOptions
 
+if TYPE_CHECKING:
+    from torch import Tensor
+
+ON_GPU = "cuda"  # FFmpeg's name for the format of pictures in the memory of a GPU
+FORMATS = ("yuv420p", "yuvj420p")  # 8 bits, and two colours for each 2 × 2 pixels
 # How players show a picture: whether its rows are columns, and which axes they mirror after that.
 Orientation = tuple[bool, tuple[int, ...]]
 SIDE_DATA_TYPES = 64  # an upper bound: FFmpeg 8 has 32 types
@@ -99,6 +103,37 @@ def planes_of(decoded: VideoFrame, scaler: Scaler | None, orientation: Orientati
     is_full_range = decoded.format.name == "yuvj420p" or decoded.color_range == ColorRange.JPEG
     matrix = BT601 if scaler is None else scaler.matrix_of(decoded)
     return Planes(y, u, v, Layout(matrix, is_full_range, *orientation))
+
+
+def planes_on_gpu(picture: VideoFrame) -> tuple[Tensor, Tensor, Tensor] | None:
+    """Return y (H, W), u and v (H / 2, W / 2) as tensors that show the decoder's memory; None if it is not on a GPU.
+
+    A picture has two planes there (NV12):
+
+        y  y  y  y      a level of light for each pixel
+        y  y  y  y
+        u  v  u  v      two colours, side by side, for each 2 × 2 pixels
+    """
+    if picture.format.name != ON_GPU or len(picture.planes) != 2:
+        return None
+    from torch.utils.dlpack import from_dlpack
+
+    # PyTorch gets a capsule, not the plane: it would name a CUDA stream, which PyAV refuses. FFmpeg and PyTorch use the
+    # same one, the default, so that neither reads or writes before the other has finished.
+    y, uv = (from_dlpack(plane.__dlpack__()) for plane in picture.planes)
+    return y, uv[..., 0], uv[..., 1]
+
+
+def on_cpu(picture: VideoFrame) -> VideoFrame:
+    """Return a picture as the CPU decodes it: a copy, unless it is there already."""
+    # FFmpeg would convert NV12 to RGB with other rounding.
+    return picture.reformat(format="yuv420p", threads=1) if picture.format.name == ON_GPU else picture
+
+
+def appearance(decoded: VideoFrame) -> object:
+    """Return what must be equal of two pictures to be shown alike. The pixels of a black one would not tell."""
+    rgb = as_bt601(on_cpu(decoded), VideoReformatter()).to_ndarray()
+    return rgb.shape, rgb.tobytes(), decoded.colorspace, decoded.color_range, _orientation(decoded)
 
 
 def _orientation(decoded: VideoFrame) -> Orientation:

@@ -49,7 +49,7 @@ class Planes:
     u, v: uint8 (H / 2, ⌈W / 2⌉). All three may show the decoder's memory: do not write to them
     layout: what it takes to show them
 
-    All three are tensors if a GPU has decoded the picture, see `ReadOptions.decoder`, and arrays otherwise.
+    All three are tensors if a GPU has decoded the picture, see `ReadOptions.gpu`, and arrays otherwise.
     """
 
     y: npt.NDArray[np.uint8] | Tensor
@@ -187,7 +187,7 @@ class Warnings:
 
 @dataclass(frozen=True)
 class ReadOptions:
-    """How to read a source. Each field is a setting, or a property of the settings, of the features that it applies to.
+    """How to read a source. Each field but `gpu` is a setting of a feature, or a property of the settings.
 
     video_stream, audio_stream: the stream to read: its index in the file, or its language, such as `eng`; None for the
         stream that the ffmpeg command selects
@@ -198,7 +198,7 @@ class ReadOptions:
     through_jpeg: resize them as where ffmpeg writes JPEG files, whose colours are always BT.601
     colours: how to convert them to RGB: `bt601`, or `tagged`, as the file states
     damaged: what to do about pictures that the decoder marks as damaged: keep, drop or fail
-    decoder: where to decode a video file: `cpu`, or `nvdec`, on the GPU of the networks where that is possible
+    gpu: the index of the NVIDIA GPU that decodes a video file where that is possible; None for the CPU
     """
 
     video_stream: str | None = None
@@ -209,13 +209,13 @@ class ReadOptions:
     through_jpeg: bool = False
     colours: str = "bt601"
     damaged: str = "keep"
-    decoder: str = "cpu"
+    gpu: int | None = None
 
     @classmethod
-    def of(cls, settings: object) -> ReadOptions:
+    def of(cls, settings: object, gpu: int | None = None) -> ReadOptions:
         """Return the options among the settings of a feature."""
-        names = [field.name for field in fields(cls)]
-        return cls(**{name: getattr(settings, name) for name in names if hasattr(settings, name)})
+        names = [field.name for field in fields(cls) if field.name != "gpu"]
+        return cls(**{name: getattr(settings, name) for name in names if hasattr(settings, name)}, gpu=gpu)
 
 
 BY_DEFAULT = ReadOptions()

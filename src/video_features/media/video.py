@@ -61,7 +61,7 @@ class VideoTrack(StatedVideo):
 
     @cached_property
     def decoder(self) -> Any:
-        on_gpu = gpu_decoder(self.container, self.stream) if self.options.decoder == "nvdec" else None
+        on_gpu = None if self.options.gpu is None else gpu_decoder(self.options.gpu, self.container, self.stream)
         return on_gpu or self.stream.codec_context
 
     def _decoded(self, packet: Packet[Any]) -> Iterable[VideoFrame]:
