@@ -58,10 +58,26 @@ def test_the_first_line_names_the_networks(tmp_path: Path, caplog: pytest.LogCap
     assert caplog.messages[0] == f"Extracting resnet (resnet50) and raft (sintel) into {tmp_path / 'out'}"
 
 
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        ("resnet,clip", True),
+        ("resnet,raft", False),
+        ("clip --model-name ViT-L/14", False),
+        ("i3d", False),
+        ("i3d --streams rgb", True),
+        ("colour", False),
+    ],
+)
+def test_only_small_networks_share_a_small_gpu(words: str, expected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("video_features.cli.extract.processes_on_gpus", lambda are_small: [f"small: {are_small}"])
+    assert f"'small: {expected}' is not available" in command("extract", *words.split(), "a.mp4", "--isolate").output
+
+
 def test_a_machine_with_several_gpus_uses_all_of_them(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("video_features.cli.extract.processes_on_gpus", lambda: ["cpu", "cpu"])  # as there is no GPU
+    monkeypatch.setattr("video_features.cli.extract.processes_on_gpus", lambda are_small: ["cpu", "cpu"])  # no GPU
     videos = [write_video(tmp_path / f"{name}.mp4", grey_levels(3)) for name in "abc"]
     words = ("extract", "colour", *videos, "--isolate", "--output-path")
     with caplog.at_level(logging.INFO):

@@ -219,3 +219,26 @@ def test_a_batch_that_does_not_fit_on_the_gpu_is_halved(
     recorder.before = lambda batch: refuse(torch.empty(9))
     (outcome,) = extract(videos(tmp_path, [20]), "colour", batch_size=8, device="cpu", runtime=runtime)
     assert outcome.status == "failed" and "CUDA out of memory" in outcome.reason
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "MPS backend out of memory (MPS allocated: 8.1 GB, other allocations: 1.2 GB, max allowed: 9.07 GB).",
+        "CUDA error: CUBLAS_STATUS_ALLOC_FAILED when calling `cublasCreate(handle)`",
+        "The following operation failed in the TorchScript interpreter.\nRuntimeError: CUDA out of memory.",
+    ],
+)
+def test_so_is_a_padded_batch_of_one_row_whichever_library_lacks_the_memory(
+    message: str, tmp_path: Path, recorder: Recorder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(torch, "compile", lambda network: lambda batch: network(batch))
+
+    def refuse(batch: Tensor) -> None:
+        if len(batch) > 3:
+            raise RuntimeError(message)
+
+    recorder.before = refuse
+    (outcome,) = extract(videos(tmp_path, [1]), "colour", batch_size=8, device="cpu", runtime="compile")
+    assert outcome.features is not None and len(outcome.features) == 1, outcome.reason
+    assert recorder.sizes == [8, 4, 2]

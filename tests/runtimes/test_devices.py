@@ -164,27 +164,40 @@ def test_the_default_batch_holds_many_frames_on_a_gpu(window: int, device: Devic
     assert default_batch_size(window, device, rows_are_pictures=True) == (1 if device.type == "cpu" else 4)
 
 
+# Gigabytes and compute capability.
+A100, RTX_4090, RTX_3060, RTX_3070, GTX_1080, T400 = (80, 80), (24, 89), (12, 86), (8, 86), (8, 61), (4, 75)
+
+
 @pytest.mark.parametrize(
-    ("gpus", "cores", "gigabytes", "expected"),
+    ("cards", "cores", "large", "small"),
     [
-        (0, 16, 0, []),
-        (1, 2, 80, ["cuda:0"]),
-        (1, 16, 80, ["cuda:0"] * 4),
-        (1, 16, 40, ["cuda:0"] * 2),
-        (1, 16, 8, ["cuda:0"]),
-        (2, 16, 80, ["cuda:0", "cuda:1"] * 2),
-        (8, 8, 80, None),
+        ([], 16, "", ""),
+        ([A100], 2, "0", "0"),
+        ([A100], 16, "0000", "0000"),
+        ([RTX_4090], 16, "0", "0000"),
+        ([RTX_3060], 16, "0", "00"),
+        ([RTX_3070], 16, "0", "0"),
+        ([A100] * 2, 16, "0101", "0101"),
+        ([A100] * 8, 8, "01234567", "01234567"),
+        ([RTX_4090, RTX_3060], 32, "01", "0101"),
+        ([T400] * 2, 8, "01", "01"),
+        ([T400, A100], 8, "11", "11"),
+        ([RTX_3060, GTX_1080], 8, "0", "00"),
+        ([GTX_1080], 8, "", ""),
     ],
 )
 def test_several_processes_read_for_each_gpu(
-    monkeypatch: pytest.MonkeyPatch, gpus: int, cores: int, gigabytes: int, expected: list[str] | None
+    monkeypatch: pytest.MonkeyPatch, cards: list[tuple[int, int]], cores: int, large: str, small: str
 ) -> None:
-    found = [Device("cuda", index) for index in range(gpus)]
-    properties = SimpleNamespace(total_memory=gigabytes * 10**9)
-    monkeypatch.setattr(torch.cuda, "get_device_properties", lambda index: properties)
+    """large, small: the GPU of each process, for such networks"""
+    found = [Device("cuda", index) for index in range(len(cards))]
+    properties = [SimpleNamespace(total_memory=size << 30, major=kind // 10, minor=kind % 10) for size, kind in cards]
+    monkeypatch.setattr(torch.cuda, "get_device_properties", properties.__getitem__)
+    monkeypatch.setattr(torch.cuda, "get_arch_list", lambda: ["sm_75", "sm_80", "sm_90a", "sm_100", "compute_120"])
     monkeypatch.setattr(devices, "available_devices", lambda: [*found, Device("cpu")])
     monkeypatch.setattr(devices, "cores_here", lambda: cores)
-    assert processes_on_gpus() == (list(map(str, found)) if expected is None else expected)
+    for are_small, expected in ((False, large), (True, small)):
+        assert processes_on_gpus(are_small=are_small) == [f"cuda:{index}" for index in expected]
 
 
 def test_processes_share_the_memory_of_a_gpu(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ from .report import explain_errors, report, report_plans
 from .usage import check_is_no_path
 
 if TYPE_CHECKING:
-    from ..tasks.videos import Paths
+    from ..runs.request import Request
 
 # Options can also be spelled like the settings: --output_path as well as --output-path.
 CONTEXT = {
@@ -212,18 +212,21 @@ def _run(features: list[str], given: dict[str, Any]) -> int:
             return report_plans(plans(request))
         from ..runs.jobs import Job
 
-        request = dataclasses.replace(request, run=_on_all_gpus(request.run, request.videos))
+        request = dataclasses.replace(request, run=_on_all_gpus(request))
         return report(lambda: Job(request, checks_paths=True), as_json=as_json, profile=profile, quiet=quiet)
 
 
-def _on_all_gpus(run: RunSettings, videos: Paths) -> RunSettings:
+def _on_all_gpus(request: Request) -> RunSettings:
     """Let a run that names no device use all GPUs of this machine, with at most one process for each video."""
+    run, videos = request.run, request.videos
     if run.engine != "local" or run.device is not None or run.devices is not None or not run.in_processes:
         return run
     if run.on_extraction == "print":  # printed features have no names, and only a single process keeps their order
         return run
-    gpus = processes_on_gpus()
+    gpus = processes_on_gpus(are_small=all(settings.is_small for settings in request.features.values()))
     # A process without a video would take its share of the cores, too. A folder may have many videos.
     if isinstance(videos, tuple) and videos and all(os.path.isfile(str(path)) for path in videos):  # noqa: PTH113
         gpus = gpus[: len(videos)]
-    return dataclasses.replace(run, devices=tuple(gpus)) if len(gpus) > 1 else run
+    if len(gpus) > 1:
+        return dataclasses.replace(run, devices=tuple(gpus))
+    return run if gpus in ([], ["cuda:0"]) else dataclasses.replace(run, device=gpus[0])

@@ -41,6 +41,7 @@ NAMES = ["resnet18", "resnet34", "resnet50", "resnet101", "resnet152"]
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(ResizeSettings, FrameSettings):
+    is_small = True
     model_name: str = setting("resnet50", f"Network: {', '.join(NAMES)}.", metavar="NAME")
 
 

@@ -71,6 +71,7 @@ preprocess = Frames(resize=(SIDE,), interpolation="", crop=(SIDE, SIDE))
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(ResizeSettings, ClipSettings):
+    is_small = True
     extraction_fps: float | None = setting(
         25.0,
         "Frames per second to sample, with the same result as FFmpeg's fps filter; null: every frame.",

@@ -64,14 +64,14 @@ class Runner:
         while start < len(rows):
             part = rows[start : start + self._most]
             full = len(part) if size is None or not self.runtime.pads else min(size, self._most)
-            padding = [part[-1]] * (full - len(part))
+            padded = [*part, *[part[-1]] * (full - len(part))]
             try:
-                result = run([*part, *padding])
+                result = run(padded)
             except Exception as error:
-                if len(part) == 1 or not is_out_of_memory(error):
+                if len(padded) == 1 or not is_out_of_memory(error):
                     raise
-                self._most = (len(part) + 1) // 2
-                log.info("%s: %d rows do not fit in the GPU's memory: takes %d", self._model, len(part), self._most)
+                self._most = (len(padded) + 1) // 2
+                log.info("%s: %d rows do not fit in the GPU's memory: takes %d", self._model, len(padded), self._most)
                 continue
             yield len(part), result
             start += len(part)

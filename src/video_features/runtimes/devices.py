@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import re
 import sys
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,12 +19,14 @@ LARGEST_DEFAULT_BATCH = max(FRAMES_PER_PASS.values())  # rows
 FLOW_PAIRS = 4  # in a pass on a GPU: the memory grows with the square of the frame's size
 MAX_PROCESSES = 4  # that read for one GPU
 BYTES_PER_PROCESS = 16 * 10**9  # of a GPU: each process has the networks, and room for a large pass
+BYTES_PER_SMALL_PROCESS = 5 * 10**9  # see `FeatureSettings.is_small`
 SHARED_MEMORY = 0.9  # of a GPU; the rest is for what PyTorch does not count, such as kernels and decoded frames
 CORES_PER_PROCESS = 4  # Python ends near 1,000 frames a second in a process, which needs cores to decode them
 # Device files of GPUs that PyTorch supports: NVIDIA's, those of its Jetson boards, AMD's, and any GPU in Windows' WSL.
 LINUX_FILES = ("nvidia[0-9]*", "nvhost*", "nvgpu*", "kfd", "dxg")
 NVIDIA, DISPLAY = "0x10de", "0x03"  # of a card on the PCI bus: its vendor, and its class
 WINDOWS_DRIVERS = ("nvcuda.dll", "amdhip64*.dll")
+OUT_OF_MEMORY = ("out of memory", "_STATUS_ALLOC_FAILED")  # in the errors of PyTorch, and of cuBLAS and cuDNN
 AMD_VARIABLES = {"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"}
 
 
@@ -145,7 +148,7 @@ def is_device_failure(error: BaseException | None) -> bool:
 
 def is_out_of_memory(error: BaseException) -> bool:
     """Whether an error says that the memory of a GPU is full. The process can go on with less."""
-    return type(error).__name__ == "OutOfMemoryError"  # of PyTorch, which may not be imported
+    return isinstance(error, RuntimeError) and any(words in str(error) for words in OUT_OF_MEMORY)
 
 
 def default_batch_size(window_size: int, device: Device, *, rows_are_pictures: bool = False) -> int:
@@ -154,24 +157,33 @@ def default_batch_size(window_size: int, device: Device, *, rows_are_pictures: b
     return min(frames, FLOW_PAIRS) if rows_are_pictures else max(1, frames // window_size)
 
 
-def processes_on_gpus() -> list[str]:
+def processes_on_gpus(*, are_small: bool) -> list[str]:
     """Return the GPU of each process of a run that takes all GPUs of this machine; empty without a GPU.
 
     Several processes read for a GPU, if there are cores and memory for that.
+
+    are_small: True if all networks are: see `FeatureSettings.is_small`
     """
-    gpus = [device for device in available_devices() if device.type == "cuda"]
-    most = min(MAX_PROCESSES, cores_here() // (CORES_PER_PROCESS * max(1, len(gpus))))
-    if gpus and most > 1:
-        most = min(most, _smallest_memory(gpus) // BYTES_PER_PROCESS)
-    return [str(gpu) for gpu in gpus] * max(1, most)
+    found = {str(device): _usable_bytes(device) for device in available_devices() if device.type == "cuda"}
+    usable = {name: size for name, size in found.items() if size}
+    # A tiny card beside a large one is there for the screen.
+    gpus = {name: size for name, size in usable.items() if size >= BYTES_PER_SMALL_PROCESS} or usable
+    if not gpus:
+        return []  # whoever uses the first GPU will say what is wrong with it
+    by_cores = cores_here() // (CORES_PER_PROCESS * len(gpus))
+    by_memory = min(gpus.values()) // (BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS)
+    return [*gpus] * max(1, min(MAX_PROCESSES, by_cores, by_memory))
 
 
-def _smallest_memory(gpus: list[Device]) -> int:
-    """Return the memory in bytes of the smallest GPU; 0 if one cannot be used, which whoever uses it will say."""
+def _usable_bytes(gpu: Device) -> int:
+    """Return the memory of a GPU; 0 if it does not answer, or is older than all that this PyTorch has kernels for."""
     import torch
 
     with suppress(RuntimeError, AssertionError):
-        return min(int(torch.cuda.get_device_properties(gpu.index).total_memory) for gpu in gpus)
+        properties = torch.cuda.get_device_properties(gpu.index)
+        built_for = re.findall(r"(?:sm|compute)_(\d+)", " ".join(torch.cuda.get_arch_list()))  # none for AMD's
+        if 10 * properties.major + properties.minor >= min(map(int, built_for), default=0):
+            return int(properties.total_memory)
     return 0
 
 

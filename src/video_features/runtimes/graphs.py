@@ -18,6 +18,7 @@ import torch
 
 from ..errors import in_one_line
 from .base import leaves_of, map_leaves
+from .devices import is_out_of_memory
 
 log = logging.getLogger(__name__)
 
@@ -48,8 +49,8 @@ class Graphs:
         """Run a batch as the network does with `function`."""
         try:
             return self._run(method, function, batch)
-        except torch.OutOfMemoryError:
-            if not self._most:
+        except RuntimeError as error:
+            if not self._most or not is_out_of_memory(error):
                 raise
         self._most, self._passes = 0, {}  # the pass needs the memory that graphs keep
         return function(batch)

@@ -136,6 +136,11 @@ class FeatureSettings:
         if segments is not None and getattr(self, "preview", False):
             raise SettingsError("preview shows a whole video: leave it out, or segments and per")
 
+    @property
+    def is_small(self) -> bool:
+        """True if the networks and a row need little of a GPU, under 2 GB. More processes then share the GPU."""
+        return False
+
 
 def segmentation_of(settings: FeatureSettings) -> tuple[str | None, str | None]:
     """Return `segments` and `per`. A plug-in may have settings of these names that mean something else."""

@@ -114,6 +114,10 @@ class Settings(PatchSettings):
     def shorter_side(self) -> int | None:  # see `_hero`
         return HERO_SIDES[self.model_name] if self.preprocessing == HERO else None
 
+    @property
+    def is_small(self) -> bool:
+        return self.model_name.startswith("ViT-B")
+
 
 @remembered("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
 def list_models() -> list[str]:

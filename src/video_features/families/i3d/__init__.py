@@ -176,6 +176,10 @@ class Settings(SizeSettings, FirstClipSettings):
         """How frames are resized, for the colours and for the flow: `resize` of a `PictureTransform`."""
         return self.resized or preprocess_rgb.resize
 
+    @property
+    def is_small(self) -> bool:
+        return self.streams == "rgb"
+
 
 def list_models() -> list[str]:
     return [*GIT_BLOBS, *FLOW_NETWORKS, CHECKPOINTS["tfhub"]]

@@ -72,6 +72,7 @@ preprocess = PictureTransform(
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(ResizeSettings, ClipSettings):
+    is_small = True
     model_name: str = setting("r2plus1d_18_16_kinetics", f"Network: {', '.join(CLIP_LENGTHS)}.", metavar="NAME")
     stack_size: int | None = setting(
         None, "Frames per clip; each clip gives one row.  [default: 16, 32 or 8, as in the model's name]", metavar="N"

@@ -53,6 +53,7 @@ TRANSITIONS = ("keep", "drop")
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(PictureSettings):
+    is_small = True
     threshold: float = setting(
         0.5,
         "Probability above which a frame ends its shot. Less finds more transitions, and more false ones.",

@@ -40,6 +40,7 @@ preprocess = PictureTransform(resize=(320, 320), mean=(0.485, 0.456, 0.406), std
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(FrameSettings):
+    is_small = True
     model_name: str = setting("disc_mixup", f"Network: {', '.join(NAMES)}.", metavar="NAME")
 
 

@@ -57,6 +57,7 @@ LOG_OFFSET = 0.01
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(SoundSettings):
+    is_small = True
     in_16_bits: ClassVar[bool] = True
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # two files with post_process
         None,

@@ -19,6 +19,7 @@ from torch import Tensor
 from ...errors import MediaError
 from ...media import RGB, Frame
 from ...media.source import Planes
+from ...runtimes.devices import is_out_of_memory
 from .colours import converts_colours, copied, to_rgb
 from .pictures import PictureTransform
 
@@ -40,8 +41,8 @@ class OnDevice:
             levels = to_rgb(pictures, self._device) if isinstance(pictures[0], Planes) else self._copied(pictures)
             prepared: Tensor = self._transform.prepared(levels)
             return prepared
-        except torch.OutOfMemoryError:
-            if len(pictures) == 1:
+        except RuntimeError as error:
+            if len(pictures) == 1 or not is_out_of_memory(error):
                 raise
         half = len(pictures) // 2
         return torch.cat([self._prepared(pictures[:half]), self._prepared(pictures[half:])])
