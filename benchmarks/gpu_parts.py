@@ -7,31 +7,33 @@ from __future__ import annotations
 
 import gc
 import json
+import logging
 import shutil
 import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from functools import partial
 from importlib import import_module
-from itertools import cycle, islice, product
+from itertools import product
 from pathlib import Path
 from statistics import fmean
 from threading import Event, Thread
 from typing import Any
 
 import torch
+from gpu_cases import CASES, loaded, settings_of, small
 from gpu_report import Failure, Feeding, Machine, Run, Use
-from limits import Call, network_alone, recorded_batches
+from limits import Workload, decode_alone, watched
 from memory import looped
-from precision import SECONDS, errors
+from precision import errors
 from speed import timed
-from speed_cases import BUNNY, CASES, Case
+from speed_cases import BUNNY, Case
 from speed_report import machine
 
-from video_features import Extractor, Features, Outcome, extract, load
-from video_features.cli.demo import MODEL, packaged_video
+from video_features import Extractor, Features, Outcome, extract
+from video_features.cli.demo import packaged_video
 from video_features.errors import in_one_line
 from video_features.media import open_source, samples_of
 from video_features.media.source import ReadOptions
@@ -48,8 +50,10 @@ MODES: dict[str, dict[str, Any]] = {
     "bf16, NVDEC": {"precision": "bf16", "decoder": "nvdec"},
 }
 DECODERS, COUNTS = ("cpu", "nvdec"), (1, 2, 4, 8)  # of threads, or of processes
-TIMES = 12  # 5.28 s of 720p
+BUNNY_SECONDS, TIMES = 5.28, 12  # of 720p
+TIMES_FOR_RUNS = {"video": 60, "audio": 600}
 RUN_SECONDS = 3  # about as long as an extraction is timed
+WARM_UPS = 3  # runs that grow to this length, while libraries choose their kernels and graphs are captured
 SAMPLE_SECONDS = 0.1
 PASSES = 4  # that are timed together, as one is prepared while another is computed
 # Activities of the thread that reads: it decodes, or waits for another step.
@@ -64,14 +68,17 @@ WAITS = {
 def results_of(part: str, folder: Path, device: str) -> Iterator[Machine | Run | Failure | Feeding]:
     """Measure a part. On a CPU, as little as possible."""
     is_small = device == "cpu"
+    if (gpu := choose_device(device).index) is not None:
+        torch.cuda.set_device(gpu)
     if part == "machine":
-        yield Machine(in_words(choose_device(device)), machine())
+        with sampled(choose_device(device).type):  # fails now without NVML, and not in each part
+            yield Machine(in_words(choose_device(device)), machine())
     elif part in ("decoding", "processes"):
         measure = {"decoding": decoding, "processes": processes}[part]
         yield from measure(folder, device, (1,) if is_small else COUNTS)
     else:
-        (case,) = (case for case in CASES if case.name == part)
-        yield from runs(case, folder, device, ("fp32",) if is_small else tuple(MODES))
+        case, modes = (small(CASES[part]), ["fp32"]) if is_small else (CASES[part], [*MODES])
+        yield from runs(case, folder, device, modes, run_seconds=0 if is_small else RUN_SECONDS)
 
 
 def long_video(folder: Path, device: str) -> Path:
@@ -80,70 +87,55 @@ def long_video(folder: Path, device: str) -> Path:
     return path if path.exists() else looped(packaged_video(BUNNY), path, TIMES, "video")
 
 
-def settings_of(case: Case, folder: Path, device: str) -> dict[str, Any]:
-    """Write the weights and the video of a case, and return its settings, without the size of batches.
-
-    By default, that depends on the device.
-    """
-    if case.feature == "timm":  # the package of the published weights is large
-        case = replace(case, checkpoints={"": ("timm", MODEL)})
-    case.prepare(folder)
-    runtime = "torch" if device == "cpu" else "auto"  # OpenVINO would first convert the network
-    return {name: value for name, value in case.all_settings(folder, runtime).items() if name != "batch_size"}
-
-
-def runs(case: Case, folder: Path, device: str, modes: Sequence[str]) -> Iterator[Run | Failure]:
-    """Yield the results of a feature in each of the modes that it has."""
-    settings, known = settings_of(case, folder, device), names_of(family(case.feature).Settings)
-    exact = load(case.feature, device="cpu", **settings).extract(case.source(folder), end_seconds=SECONDS[case.name])
+def runs(case: Case, folder: Path, device: str, modes: Sequence[str], run_seconds: float) -> Iterator[Run | Failure]:
+    """Yield the results of a feature in each of the modes that it has. run_seconds: see `run`"""
+    known = names_of(family(case.feature).Settings)
+    exact = loaded(case, folder, "cpu").extract(case.source(folder), end_seconds=case.end_seconds)
     for mode in modes:
         if not MODES[mode].keys() <= set(known):
             continue
         try:
-            yield run(mode, load(case.feature, device=device, **settings, **MODES[mode]), exact, case, folder)
+            yield run(mode, loaded(case, folder, device, **MODES[mode]), exact, case, folder, run_seconds)
         except Exception as error:  # the other modes may work
             yield Failure(in_one_line(error), mode)
         gc.collect()  # the network of this mode, before the next one is loaded
 
 
-def run(mode: str, extractor: Extractor, exact: Features, case: Case, folder: Path) -> Run:
-    """Compare the rows with those of the CPU, and time the networks alone and a whole run of a few seconds."""
-    seconds, device = SECONDS[case.name], extractor.streams[0].run.device.type
-    with recorded_batches(extractor) as batches:
-        found = extractor.extract(case.source(folder), end_seconds=seconds)
-    ((key, rows),) = found.values.items()
-    difference = errors(rows, exact.values[key], is_flow=False).largest
-    for _ in range(2):  # the first time, libraries choose their kernels
-        alone = len(found) / sum(map(seconds_in_full_batch, batches))
-    batches.clear()
+def run(mode: str, extractor: Extractor, exact: Features, case: Case, folder: Path, run_seconds: float) -> Run:
+    """Compare the rows with those of the CPU. Time a whole run, and then its decoding and its networks alone.
+
+    run_seconds: about how long the run takes; 0 for a single extraction, without warming up
+    """
+    video, end, device = case.source(folder), case.end_seconds, extractor.streams[0].run.device.type
+    compared = None
     if device == "cuda":
         torch.cuda.empty_cache()
         torch.cuda.reset_peak_memory_stats()
-    is_long = case.made != "audio" and device != "cpu"
-    video = long_video(folder, device) if is_long else case.source(folder)
-    first, _ = timed(partial(extractor.extract, video, end_seconds=seconds))
+    if run_seconds:
+        compared = extractor.extract(video, end_seconds=end)
+        kind = "video" if extractor.sound is None else "audio"
+        video = looped(packaged_video(BUNNY), folder / "run.mp4", TIMES_FOR_RUNS[kind], kind)
+        for _ in range(WARM_UPS):
+            wall, _ = timed(partial(extractor.extract, video, end_seconds=end))
+            end = min(end * max(1, run_seconds / wall), TIMES_FOR_RUNS[kind] * BUNNY_SECONDS)
+    workload = Workload()
     take_seconds()
-    with sampled(device) as samples:
-        end = seconds * max(1, RUN_SECONDS / first)
+    with sampled(device) as samples, watched(extractor, workload.add):
         wall, features = timed(partial(extractor.extract, video, end_seconds=end))
-    spent = take_seconds()
+    spent, megabytes = take_seconds(), torch.cuda.max_memory_reserved() / 1e6 if device == "cuda" else 0
+    alone = min(workload.seconds(PASSES) for _ in range(2)) if run_seconds else workload.seconds(1)
+    ((key, rows),) = (compared or features).values.items()
     return Run(
         mode=mode,
-        difference=difference,
-        alone=alone,
+        difference=errors(rows, exact.values[key], is_flow=False).largest,
+        alone=len(features) / alone,
+        decoding=len(features) / decode_alone(extractor, video, end)[0],
         rows=len(features) / wall,
         seconds=float(features.end_seconds[-1]) / wall,
         waits={name: spent.get(activity, 0) / wall for activity, name in WAITS.items()},
-        megabytes=torch.cuda.max_memory_reserved() / 1e6 if device == "cuda" else 0,
+        megabytes=megabytes,
         use=use_of(samples),
     )
-
-
-def seconds_in_full_batch(call: Call) -> float:
-    """Return the seconds that a network takes for a batch, as a part of a full one: small ones leave a GPU idle."""
-    run, (rows, size) = call
-    full = run, ([*islice(cycle(rows), size)], size)
-    return network_alone([full] * PASSES) / PASSES * len(rows) / size
 
 
 def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feeding]:
@@ -164,7 +156,7 @@ def decoded(video: Path, options: ReadOptions) -> int:
 
 def processes(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feeding]:
     """Yield how many rows of ResNet-50 a second several processes compute on one GPU."""
-    (case,) = (case for case in CASES if case.name == "resnet50")
+    case = CASES["resnet50"]
     settings = {**settings_of(case, folder, device), **({"extraction_fps": 1} if device == "cpu" else {})}
     for decoder, count in product(DECODERS, counts):
         names = [folder / f"{number}.mp4" for number in range(2 * count)]
@@ -184,14 +176,14 @@ def rows_in(outcome: Outcome) -> int:
 
 @contextmanager
 def sampled(device: str) -> Iterator[list[tuple[int, int]]]:
-    """Sample how busy the first GPU and its decoders are within the block, in per cent. device: cuda, or another"""
+    """Sample how busy the current GPU and its decoders are within the block, in per cent. device: cuda, or another"""
     samples: list[tuple[int, int]] = []
     if device != "cuda":
         yield samples
         return
     nvml, is_over = import_module("pynvml"), Event()
     nvml.nvmlInit()
-    gpu = nvml.nvmlDeviceGetHandleByIndex(0)
+    gpu = nvml.nvmlDeviceGetHandleByUUID(f"GPU-{torch.cuda.get_device_properties().uuid}")  # NVML has other indices
 
     def sample() -> None:
         while not is_over.wait(SAMPLE_SECONDS):
@@ -211,5 +203,7 @@ def use_of(samples: Sequence[tuple[int, int]]) -> Use:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # what the libraries made when they were imported is not garbage
+    logging.basicConfig()  # says if the CPU decodes in place of the GPU
     for result in results_of(sys.argv[1], Path(sys.argv[2]), sys.argv[3]):
         print(json.dumps(asdict(result)), flush=True)

@@ -7,17 +7,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from precision import SECONDS
-from speed_cases import CASES
+from gpu_cases import CASES
 from speed_report import DOCUMENT, heading, markers, write_section
 
 MARKERS = markers("gpu")
+GOAL = 0.8  # of the lower of two limits, decoding and the network
 COLUMNS = (
     "feature",
     "precision",
     "network alone, rows/s",
+    "decoding alone, rows/s",
     "whole run, rows/s",
     "video s/s",
+    "of the limit",
     "GPU busy",
     "decoders busy",
     "waits for",
@@ -64,7 +66,7 @@ class Run:
 
     mode: the precision, and NVDEC if the GPU also decodes
     difference: the largest difference from the rows of the CPU in fp32, relative to the largest value
-    alone: rows a second of the networks alone
+    alone, decoding: rows a second of the networks alone, and of decoding alone
     rows, seconds: rows, and seconds of video or sound, in a second of a whole run
     waits: {step: the part of the time that the thread that reads waits for it, or decodes}
     megabytes: the largest memory that PyTorch took on the GPU
@@ -73,6 +75,7 @@ class Run:
     mode: str
     difference: float
     alone: float
+    decoding: float
     rows: float
     seconds: float
     waits: dict[str, float]
@@ -82,9 +85,11 @@ class Run:
     def row(self, what: str) -> str:
         """Return the line of the table. what: the feature"""
         step = max(self.waits, key=lambda name: self.waits[name])
+        of_limit = self.rows / min(self.alone, self.decoding)
         cells = (
             *(what, self.mode),
-            *map(rate, (self.alone, self.rows, self.seconds)),
+            *map(rate, (self.alone, self.decoding, self.rows, self.seconds)),
+            f"{of_limit:.2f}" if of_limit >= GOAL else f"**{of_limit:.2f}**",
             *(share(self.use.gpu), share(self.use.decoders)),
             f"{step}, {self.waits[step]:.0%}",
             f"{self.megabytes / 1000:.1f} GB",
@@ -149,8 +154,10 @@ Not measured yet. `python benchmarks/gpu.py` measures every family on an NVIDIA 
 | column | |
 |---|---|
 | precision | that of the setting `precision`, or `tf32=true`; NVDEC: with `decoder=nvdec`, the GPU also decodes |
-| network alone | full batches that are ready run through the networks |
-| whole run | from a file to rows in memory, with default settings: 720p at 25 fps, or sound |
+| network alone | as many inputs as in the whole run, ready and in full batches |
+| decoding alone | the same part of the file, by one reader |
+| whole run | from a file to rows in memory, in one process: 720p at 25 fps, or sound |
+| of the limit | the whole run, in parts of the slower of these two; bold below {GOAL} |
 | waits for | what takes most of the time of the thread that reads: decoding, or waiting for another step |
 | memory | the largest that PyTorch took on the GPU |
 | difference | the largest from the rows of the CPU in fp32, in parts of the largest value |
@@ -170,5 +177,5 @@ All weights are stand-ins.
 def write(path: Path, document: Path = DOCUMENT) -> None:
     """Write the section from the results in a file, which may not exist yet."""
     results = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
-    names = {case.name: case.what.partition(",")[0] for case in CASES if case.name in SECONDS}
+    names = {case.name: case.what.partition(",")[0] for case in CASES.values()}
     write_section(section(results, names), document, MARKERS)

@@ -19,6 +19,7 @@ from video_features import Extractor
 from video_features.media import Frame, MediaSource, open_source
 from video_features.media.video import VideoTrack
 from video_features.pipeline.select.base import Excerpt
+from video_features.runtimes.base import leaves_of
 from video_features.runtimes.threads import thread_pools
 from video_features.timeline.segments import segment_of
 
@@ -28,19 +29,19 @@ Call = tuple[Callable[..., Any], tuple[Any, ...]]
 """A network or its `encode` method, and the arguments of the call: the batch and the size of a full batch"""
 
 
-class _Recorded:
-    """A wrapper of a stream's `run` that records each call."""
+class _Watched:
+    """A wrapper of a stream's `run` that reports each call."""
 
-    def __init__(self, run: Any, calls: list[Call]) -> None:
+    def __init__(self, run: Any, report: Callable[[Call], object]) -> None:
         self._run = run
-        self._calls = calls
+        self._report = report
 
     def __call__(self, *args: Any) -> Any:
-        self._calls.append((self._run, args))
+        self._report((self._run, args))
         return self._run(*args)
 
     def encode(self, *args: Any) -> Any:
-        self._calls.append((self._run.encode, args))
+        self._report((self._run.encode, args))
         return self._run.encode(*args)
 
     def __getattr__(self, name: str) -> Any:
@@ -48,18 +49,46 @@ class _Recorded:
 
 
 @contextmanager
-def recorded_batches(extractor: Extractor) -> Iterator[list[Call]]:
-    """Record the batches that pass through the extractor's networks inside the context, in order."""
-    calls: list[Call] = []
+def watched(extractor: Extractor, report: Callable[[Call], object]) -> Iterator[None]:
+    """Report the batches that pass through the extractor's networks inside the context, from several threads."""
     streams = extractor.all_streams()
     runs = [stream.run for stream in streams]
     for stream, run in zip(streams, runs, strict=True):
-        stream.network.run = _Recorded(run, calls)  # type: ignore[assignment]
+        stream.network.run = _Watched(run, report)  # type: ignore[assignment]
     try:
-        yield calls
+        yield
     finally:
         for stream, run in zip(streams, runs, strict=True):
             stream.network.run = run
+
+
+@contextmanager
+def recorded_batches(extractor: Extractor) -> Iterator[list[Call]]:
+    """Record the batches that pass through the extractor's networks inside the context, in order."""
+    calls: list[Call] = []
+    with watched(extractor, calls.append):
+        yield calls
+
+
+class Workload:
+    """Counts the inputs of networks, and keeps one of each shape: all those of a long run would not fit in memory."""
+
+    def __init__(self) -> None:
+        self._kinds: dict[object, tuple[Call, list[int]]] = {}  # a full batch, and the number of rows of each call
+
+    def add(self, call: Call) -> None:
+        run, (rows, size) = call
+        kind = run, *(leaf.shape for leaf in leaves_of(rows[0]))
+        _, counts = self._kinds.setdefault(kind, ((run, ([rows[0]] * size, size)), []))
+        counts.append(len(rows))
+
+    def seconds(self, passes: int) -> float:
+        """Seconds that the networks alone take for all inputs, in full batches. passes: how many are timed"""
+        total = 0.0
+        for full, counts in self._kinds.values():
+            _, (_, size) = full
+            total += network_alone([full] * passes) / (passes * size) * sum(counts)
+        return total
 
 
 def network_alone(batches: list[Call]) -> float:

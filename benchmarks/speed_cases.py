@@ -15,6 +15,7 @@ from torchvision.models import get_model
 
 from video_features import Extractor, load
 from video_features.cli.demo import MODEL, packaged_video
+from video_features.families.shots.network import TransNetV2
 from video_features.registry import family
 from video_features.settings.parse import names_of
 
@@ -24,6 +25,16 @@ import standin
 BIKES, BUNNY = "bikes", "bigbuckbunny"  # 640×272, 250 frames; 1280×720, 132 frames and 5.1 sound; both 25 fps
 CARPHONE = "carphone_pristine"  # 176×144, 120 frames, 30000/1001 fps
 SIDE = 144  # pixels, of the square video
+# What differs from the defaults of a processor. CLAP's is for its other network, which fuses several spectrograms.
+PROCESSORS: dict[str, dict[str, Any]] = {
+    "ClapFeatureExtractor": {"truncation": "rand_trunc"},
+    "PeVideoVideoProcessor": {
+        **dict.fromkeys(("do_resize", "do_rescale", "do_normalize"), True),
+        "size": {"height": 336, "width": 336},
+        "image_mean": [0.5] * 3,
+        "image_std": [0.5] * 3,
+    },
+}
 
 
 @dataclass(frozen=True)
@@ -39,8 +50,9 @@ class Case:
     target: the target ratio to the plain loop on two cores
     plain_warm_up_seconds: how much of the source warms up the plain loop; None: all of it. For slow cases
     limits_once: whether to measure the limits only in the first round. For slow cases
-    random: (network, processor): classes of transformers whose default configuration, with random weights, is the
-        checkpoint; empty for the other features
+    random: (network, *processors): classes of transformers that, with random weights, are the checkpoint; empty for
+        the other features
+    configuration: what differs from the default configuration of such a network
     allowed_difference: largest difference between the values and the plain loop's, relative to the largest value
     """
 
@@ -57,6 +69,7 @@ class Case:
     plain_warm_up_seconds: float | None = None
     limits_once: bool = False
     random: tuple[str, ...] = ()
+    configuration: dict[str, Any] = field(default_factory=dict)
     allowed_difference: float = 1e-3
 
     def prepare(self, folder: Path) -> None:
@@ -65,7 +78,7 @@ class Case:
             if not (path := self._weights(folder, key)).exists():
                 torch.save(state_dict(of, checkpoint), path)
         if self.random and not (folder / self.name).exists():
-            random_checkpoint(folder / self.name, *self.random)
+            random_checkpoint(folder / self.name, self.configuration, *self.random)
         if (source := self.source(folder)).parent == folder and not source.exists():
             if self.made == "square":
                 square(packaged_video(self.video), source)
@@ -257,25 +270,25 @@ THREE_OF = BUNNY
 
 
 def state_dict(of: str, checkpoint: str) -> dict[str, torch.Tensor]:
-    """Return stand-in weights, or seeded random ones for timm and for torchvision's video networks, which have none."""
+    """Return stand-in weights, or seeded random ones for networks that have none."""
     if of == "caffe2":
         return standin.converted(checkpoint)
-    if of not in ("timm", "torchvision"):
+    builders = {"timm": timm.create_model, "torchvision": get_model, "shots": lambda name: TransNetV2()}
+    if of not in builders:
         return standin.state_dict(of, checkpoint)
     torch.manual_seed(0)
-    return (timm.create_model if of == "timm" else get_model)(checkpoint).state_dict()
+    return builders[of](checkpoint).state_dict()
 
 
-def random_checkpoint(folder: Path, network: str, processor: str) -> None:
-    """Save a network of transformers with random weights, in its default size, and its processor."""
+def random_checkpoint(folder: Path, configuration: dict[str, Any], network: str, *processors: str) -> None:
+    """Save a network of transformers with random weights, and its processors."""
     import transformers
 
     torch.manual_seed(0)
     built = getattr(transformers, network)
-    built(built.config_class()).save_pretrained(folder)
-    # CLAP's default is for its other network, which fuses several spectrograms.
-    options = {"truncation": "rand_trunc"} if processor == "ClapFeatureExtractor" else {}
-    getattr(transformers, processor)(**options).save_pretrained(folder)
+    built(built.config_class(**configuration)).save_pretrained(folder)
+    for name in processors:
+        getattr(transformers, name)(**PROCESSORS.get(name, {})).save_pretrained(folder)
 
 
 def square(source: Path, target: Path) -> Path:

@@ -40,6 +40,7 @@ CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 # of test_pipelines.py stay together because they share flow, and those of Ray because they mostly wait: one process
 # does that while the others compute, and then the other tests of engines. Every other file runs in a single process.
 LONGEST = (
+    "test_gpu.py",
     "test_sources.py",
     "test_pipelines.py",
     "test_networks.py",

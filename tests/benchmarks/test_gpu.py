@@ -7,21 +7,30 @@ import os
 import subprocess
 import sys
 import time
+import venv
+from collections.abc import Iterable
 from dataclasses import asdict
+from importlib import metadata
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import numpy as np
 import pytest
+import torch
+from packaging.requirements import Requirement
 
 sys.path.append(str(Path(__file__).parents[2] / "benchmarks"))
 import gpu
 import gpu_parts
 import gpu_report
+import limits
 import speed_report
+from gpu_cases import CASES, small
 from gpu_report import COLUMNS, FEEDING, Failure, Feeding, Run, Use
-from precision import SECONDS
 from speed_report import heading
+
+from video_features import registry
 
 OFFLINE = """
 import socket, sys
@@ -41,24 +50,67 @@ if part == "raft":
     sys.exit(3)
 time.sleep(60 * (part == "pwc"))
 """
-RUN = Run("bf16", 0.0042, 8000, 1234, 49.4, {"decoding": 0.7, "the network": 0.2}, 1500, Use(0.15, 0))
+RUN = Run("bf16", 0.0042, 8000, 2468, 1234, 49.4, {"decoding": 0.7, "the network": 0.2}, 1500, Use(0.15, 0))
+
+
+def required(name: str, extras: Iterable[str] = ()) -> set[str]:
+    """Return a package, and all that pip installs with it."""
+    found = {name}
+    for each in map(Requirement, metadata.requires(name) or []):
+        if each.marker is None or any(each.marker.evaluate({"extra": extra}) for extra in ("", *extras)):
+            found |= required(each.name, each.extras)
+    return found
+
+
+def lent_machine(folder: Path) -> Path:
+    """Return a Python without a network that has PyTorch, transformers and the carried packages, and nothing else."""
+    venv.create(folder, symlinks=True)
+    (site,) = folder.glob("lib/*/site-packages")
+    names = {*required("torchvision"), *required("transformers"), *gpu.LACKING} - {"nvidia-ml-py"}
+    packages = map(metadata.distribution, names)
+    tops = {file.parts[0]: package for package in packages for file in package.files or []}
+    for top in tops.keys() - {"..", "__pycache__"}:
+        (site / top).symlink_to(str(tops[top].locate_file(top)))
+    (site / "offline.py").write_text(OFFLINE)
+    (site / "offline.pth").write_text("import offline")
+    return folder / "bin/python"
 
 
 @pytest.mark.processes
 @pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="the folder is for Linux")
 def test_a_carried_folder_is_all_that_a_machine_needs(tmp_path: Path) -> None:
     folder, results = tmp_path / "carried", tmp_path / "gpu.json"
     subprocess.run([sys.executable, gpu.__file__, "--pack", folder, "--packages", ""], check=True)
-    (tmp_path / "sitecustomize.py").write_text(OFFLINE)
-    environment = {**os.environ, "PYTHONPATH": str(tmp_path)}
-    options = ["--device", "cpu", "--minutes", "600", "--only", "decoding,processes,vggish", "--results", results]
-    command = [sys.executable, folder / "benchmarks/gpu.py", *options]
+    environment = {**os.environ, "PYTHONPATH": "", "TORCH_HOME": str(tmp_path), "HF_HOME": str(tmp_path)}
+    options = ["--device", "cpu", "--minutes", "600", "--results", results]
+    command = [lent_machine(tmp_path / "python"), folder / "benchmarks/gpu.py", *options]
     subprocess.run(command, env=environment, cwd=tmp_path, check=True)
     parts = json.loads(results.read_text())["parts"]
-    assert [line["decoder"] for kind in ("decoding", "processes") for line in parts[kind]] == ["cpu", "nvdec"] * 2
-    (run,) = parts["vggish"]
-    assert run["difference"] < 1e-5 and 0.5 < sum(run["waits"].values()) <= 1
+    assert [line["decoder"] for kind in FEEDING for line in parts[kind]] == ["cpu", "nvdec"] * 2
+    for name in CASES:
+        (run,) = parts[name]
+        assert run["difference"] < 1e-5 and min(run["alone"], run["decoding"], sum(run["waits"].values())) > 0, name
     assert min(line["rows"] for lines in parts.values() for line in lines) > 0
+
+
+@pytest.mark.slow
+def test_a_long_run_is_compared_with_exact_rows(tmp_path: Path) -> None:
+    exact, rounded = gpu_parts.runs(small(CASES["resnet18"]), tmp_path, "cpu", ["TF32", "bf16"], run_seconds=0.2)
+    assert isinstance(exact, Run) and isinstance(rounded, Run)
+    assert exact.difference == 0 and 1e-4 < rounded.difference < 0.05, "a CPU has no TF32, and bf16 has 8 bits"
+
+
+def test_the_limit_of_a_network_counts_each_input_as_a_part_of_a_full_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    def seconds(calls: list[limits.Call]) -> float:
+        """8 s a pass, and a second for each value."""
+        return sum(8 + np.size(rows) for _, (rows, _) in calls)
+
+    monkeypatch.setattr(limits, "network_alone", seconds)
+    workload = limits.Workload()
+    for rows, values in ((4, 10), (1, 10), (2, 3)):
+        workload.add((print, ([np.zeros(values)] * rows, 4)))
+    assert workload.seconds(passes=3) == 5 * (2 + 10) + 2 * (2 + 3)
 
 
 @pytest.mark.processes
@@ -73,7 +125,7 @@ def test_results_are_saved_at_once_and_the_same_command_goes_on(
     results = tmp_path / "gpu.json"
 
     def parts_after(only: list[str] | None, device: str) -> dict[str, Any]:
-        gpu.measure(only, results, device, minutes=1)
+        assert gpu.measure(only, results, device, minutes=1) == (only == ["clip"])
         parts: dict[str, Any] = json.loads(results.read_text())["parts"]
         return parts
 
@@ -83,19 +135,24 @@ def test_results_are_saved_at_once_and_the_same_command_goes_on(
         "raft": [{"rows": 1}, {"error": "ended with exit status 3"}],
         "pwc": [{"rows": 1}, {"error": "did not end within 1 s"}],
     }
-    assert "Not measured yet: r21d." in capfd.readouterr().out
+    printed = capfd.readouterr().out
+    assert "Not measured yet: r21d." in printed and "--only raft,pwc" in printed
     assert parts_after(["clip"], "cuda:1") == {"clip": [{"rows": 1}]}, "another machine begins anew"
 
 
 def test_every_family_has_a_part() -> None:
-    assert set(gpu.PARTS) == {*SECONDS, *FEEDING}
+    assert set(gpu.PARTS) == {*CASES, *FEEDING} and max(gpu.PARTS.values()) <= 600
+    assert {case.feature for case in CASES.values()} == set(registry.names())
     with pytest.raises(SystemExit, match="unknown part resnet19; known parts: resnet50, clip"):
         gpu.chosen("clip,resnet19")
 
 
 def test_rows_have_what_the_headings_say() -> None:
     row = RUN.row("resnet50")
-    assert row == "| resnet50 | bf16 | 8,000 | 1,234 | 49.4 | 15% | 0% | decoding, 70% | 1.5 GB | 4.2e-03 |"
+    assert (
+        row
+        == "| resnet50 | bf16 | 8,000 | 2,468 | 1,234 | 49.4 | **0.50** | 15% | 0% | decoding, 70% | 1.5 GB | 4.2e-03 |"
+    )
     assert row.count("|") == heading(COLUMNS).splitlines()[0].count("|")
     row = Feeding("nvdec", 4, 2345.6, Use(0.02, 0.97)).row()
     assert row == "| nvdec | 4 | 2,346 | 2% | 97% |"
@@ -121,11 +178,12 @@ def test_the_section_says_what_is_missing(tmp_path: Path) -> None:
 def test_the_use_of_a_gpu_is_sampled(monkeypatch: pytest.MonkeyPatch) -> None:
     nvml = SimpleNamespace(
         nvmlInit=lambda: None,
-        nvmlDeviceGetHandleByIndex=str,
+        nvmlDeviceGetHandleByUUID={"GPU-5e": 2}.__getitem__,
         nvmlDeviceGetUtilizationRates=lambda gpu: SimpleNamespace(gpu=75, memory=40),
         nvmlDeviceGetDecoderUtilization=lambda gpu: [15, 167_000],  # per cent, and the microseconds of a sample
     )
     monkeypatch.setitem(sys.modules, "pynvml", nvml)
+    monkeypatch.setattr(torch.cuda, "get_device_properties", lambda: SimpleNamespace(uuid="5e"))
     with gpu_parts.sampled("cuda") as samples:
         while len(samples) < 2:
             time.sleep(0.01)
