@@ -3,13 +3,14 @@
     python benchmarks/busy.py [--write]
 
 First the network takes no time: that is the rate at which this machine can feed a device. Then the network takes as
-long as one that computes half of that rate, the same rate, and twice that rate. `--write` writes the section "A busy
-device" of docs/measurements.md. Takes about a minute on two cores.
+long as on an H200, and as long as one that computes half of that first rate. `--write` writes the section "A busy
+device" of docs/measurements.md. Takes about ten minutes on two cores.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import tempfile
 import time
 from collections.abc import Sequence
@@ -18,84 +19,95 @@ from threading import Lock
 from typing import Any
 
 import numpy as np
+from gpu_cases import CASES, settings_of, small
 from memory import looped
 from speed_report import heading, machine, markers, write_section
 
 from video_features import Extractor
 from video_features.cli.demo import packaged_video
+from video_features.extraction import Stream
 from video_features.registry import family
-from video_features.runtimes.devices import CPU
+from video_features.runtimes.devices import Device
 from video_features.runtimes.threads import thread_pools
 from video_features.runtimes.timing import take_seconds
 from video_features.weights import LocalWeights, Weights
 
-VIDEO, TIMES = "bigbuckbunny", 6  # 1280×720, 132 frames each time
-FEATURES: dict[str, dict[str, Any]] = {  # {feature: settings}; batches are as large as on a GPU
-    "resnet": {"batch_size": 32},
-    "r21d": {"batch_size": 2},
-    "clip": {"batch_size": 8, "extraction_fps": 5},
+VIDEO, TIMES = "bigbuckbunny", 30  # 1280×720, 132 frames each time
+# {name: (feature, settings, rows a second on an H200 in fp32, estimated)}
+FEATURES: dict[str, tuple[str, dict[str, Any], float]] = {
+    "CLIP ViT-B/32 at 1 fps, 8 a pass": ("clip", {"extraction_fps": 1, "batch_size": 8}, 5000),  # there are 158 rows
+    "ResNet-50": ("resnet", {}, 3600),
+    "R(2+1)D": ("r21d", {}, 350),
+    "V-JEPA 2 ViT-L": ("hf_video", {"stack_size": 64, "extraction_fps": 15}, 4),
+    "I3D with RAFT": ("i3d", {"streams": "flow"}, 1.5),
 }
-SHARES = (0.5, 1, 2)  # the rate of the network, compared with that at which this machine feeds it
-COLUMNS = ("feature", "fed, rows/s", *(f"network at ×{share:g}: busy, waits for" for share in SHARES))
+BUSY = 0.9  # of the time; with less, the device waits for another step
+COLUMNS = ("feature", "fed, rows/s", "H200, rows/s", "H200: busy, waits for", "half as fast as fed: busy, waits for")
 
 
 class Sleeping:
-    """Stands in for a network on a device, and for its runtime: one pass at a time, and each takes its time."""
+    """Stands in for a network on a GPU, and for its runtime: one pass at a time, and each takes its time."""
 
-    device, name, pads, max_rows = CPU, "a device that sleeps", False, None
+    device, name, pads, max_rows = Device("cuda", 0), "a device that sleeps", False, None
+    _pass = Lock()
 
-    def __init__(self, row_shape: tuple[int, ...]) -> None:
+    def __init__(self, stream: Stream) -> None:
         self.runtime = self
-        self.seconds_per_row = self.busy_seconds = 0.0
-        self._row_shape = row_shape
-        self._pass = Lock()
+        self.seconds_per_input = self.busy_seconds = 0.0
+        self._stream = stream
 
     def __call__(self, rows: Sequence[Any], size: int | None = None) -> tuple[Any, None]:
         with self._pass:
             began = time.perf_counter()
-            time.sleep(len(rows) * self.seconds_per_row)
+            time.sleep(len(rows) * self.seconds_per_input)
             self.busy_seconds += time.perf_counter() - began
-        return np.zeros((len(rows), *self._row_shape), np.float32), None
+        shape = self._stream.row_shape
+        return np.zeros((len(rows), *(shape(720, 1280) if callable(shape) else shape)), np.float32), None
+
+    def encode(self, items: Sequence[Any], size: int | None = None) -> tuple[list[Any], int]:
+        return [*items], 0
 
 
-def loaded(feature: str) -> tuple[Extractor, Sleeping]:
-    """Return a feature whose network sleeps, and its network."""
+def loaded(feature: str, settings: dict[str, Any], folder: Path) -> Extractor:
+    """Return a feature whose networks sleep."""
+    if feature == "hf_video":  # a checkpoint tells how frames are prepared
+        settings = {**settings_of(small(CASES["vjepa2"]), folder, "cpu"), **settings}
     one = family(feature)
-    extractor = one.build(one.Settings(**FEATURES[feature]), predict=False)
-    (stream,) = extractor.streams
-    assert isinstance(stream.row_shape, tuple)
-    network = Sleeping(stream.row_shape)
-    stream.network.weights = LocalWeights(Path(__file__), "0" * 64, Weights())
-    stream.network.run = network  # type: ignore[assignment]
-    return extractor, network
+    extractor = one.build(one.Settings(**settings), predict=False)
+    for stream in extractor.all_streams():
+        stream.network.weights = LocalWeights(Path(__file__), "0" * 64, Weights())
+        stream.network.run = Sleeping(stream)  # type: ignore[assignment]
+    return extractor
 
 
-def run(extractor: Extractor, network: Sleeping, video: Path) -> tuple[float, float, str]:
-    """Return the rows a second, how busy the network was, and what the run waited for."""
-    network.busy_seconds = 0.0
+def run(extractor: Extractor, video: Path, rate: float) -> tuple[float, str]:
+    """Return the rows a second, and how busy the device was and what the run waited for.
+
+    rate: rows a second of the device. The first network takes all of the time, as RAFT nearly does below I3D
+    """
+    first, *above = extractor.all_streams()
+    network: Any = first.run
+    network.busy_seconds, network.seconds_per_input = 0.0, 1 / rate / math.prod(each.window.step for each in above)
     take_seconds()
     began = time.perf_counter()
     rows = len(extractor.extract(video))
     wall = time.perf_counter() - began
     spent = take_seconds()
-    shares = {
-        "decoding": spent["decoding"] / wall,
-        "preparing": spent["preprocessing"] / wall / thread_pools().preparers,
-        "the network": network.busy_seconds / wall,
+    seconds = {
+        "decoding": spent["decoding"],
+        "preparing": spent["preprocessing"] / thread_pools().preparers,
     }
-    return rows / wall, network.busy_seconds / wall, max(shares, key=lambda name: shares[name])
+    busy = network.busy_seconds / wall
+    waits_for = "the network" if busy >= BUSY else max(seconds, key=lambda name: seconds[name])
+    return rows / wall, f"{busy:.0%}, {waits_for}"
 
 
-def measured(feature: str, video: Path) -> str:
+def measured(name: str, video: Path) -> str:
     """Return the line of a feature."""
-    extractor, network = loaded(feature)
-    run(extractor, network, video)
-    fed, _, _ = run(extractor, network, video)
-    cells = [feature, f"{fed:.3g}"]
-    for share in SHARES:
-        network.seconds_per_row = 1 / (share * fed)
-        _, busy, waits_for = run(extractor, network, video)
-        cells.append(f"{busy:.0%}, {waits_for}")
+    feature, settings, h200 = FEATURES[name]
+    extractor = loaded(feature, settings, video.parent)
+    fed, _ = run(extractor, video, math.inf)
+    cells = [name, f"{fed:.3g}", f"{h200:,}", *(run(extractor, video, rate)[1] for rate in (h200, fed / 2))]
     return f"| {' | '.join(cells)} |"
 
 
@@ -106,14 +118,14 @@ def main() -> None:
     lines = [heading(COLUMNS)]
     with tempfile.TemporaryDirectory() as folder:
         looped(packaged_video(VIDEO), video := Path(folder) / "long.mp4", TIMES, "video")
-        for feature in FEATURES:
-            lines.append(measured(feature, video))
+        for name in FEATURES:
+            lines.append(measured(name, video))
             print(lines[-1], flush=True)
     if arguments.write:
         text = (
             "## A busy device\n\n`python benchmarks/busy.py --write`: a network that only sleeps stands in for a GPU. "
-            "It computes half as many rows a second as this machine can decode and prepare, as many, and twice as "
-            f"many.\n\n{chr(10).join(lines)}\n\n{machine()}"
+            "The speeds of an H200 in fp32 are estimates. `fed` is what this machine decodes and prepares of 720p on "
+            f"its CPU.\n\n{chr(10).join(lines)}\n\n{machine()}"
         )
         write_section(text, markers=markers("busy"))
 

@@ -69,6 +69,25 @@ def test_short_videos_fill_batches_together(
         assert np.abs(rows[:, 0] - (16 + 6 * np.arange(len(rows)))).max() < 3, "rows must keep the order of the frames"
 
 
+def test_the_next_clip_is_read_while_the_flow_of_a_clip_is_computed(recorder: Recorder) -> None:
+    """Otherwise, a GPU would have nothing to do while each clip is read."""
+    is_read, waits = threading.Event(), []
+
+    def preprocess(rgb: Any) -> Any:
+        if rgb.any():
+            is_read.set()
+        return np.full(5, rgb.max(), np.float32)
+
+    recorder.before = lambda batch: waits or waits.append(is_read.wait(PATIENCE_SECONDS))
+    extractor = colour.build(colour.Settings(), predict=False)
+    flow = extractor.streams[0].changed(preprocess=preprocess)
+    extractor.streams = [flow.changed(over=flow, window=Window(300, 300), preprocess=np.asarray, collate=sum)]
+    frames = np.zeros((600, 8, 8, 3), np.uint8)
+    frames[590] = 7
+    rows = extractor.on(Device("cpu")).extract(frames, source_fps=25).values["colour"]
+    assert all(waits) and rows[:, 0].tolist() == [0, 7]
+
+
 def test_crops_are_in_memory_one_after_the_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     inputs: list[weakref.ref[Any]] = []
     left: list[int] = []  # how many inputs of earlier passes are in memory when the next one is built

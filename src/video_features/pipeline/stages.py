@@ -224,6 +224,8 @@ class _Stage:
         pools, new_items = thread_pools(), min(self._stream.window.step, self._stream.window.size)
         in_chunks = pools.preparers * self._stream.network.chunk_size // new_items
         most = (pools.passes + 1) * self._batch_size + in_chunks
+        if self._following is not None:  # flow begins a whole clip at a time, and must last until the next one is read
+            most += min(self._following.step, self._following.size)
         return len(self._running) - most
 
     def _check_memory(self, *, wait: bool = False) -> None:
