@@ -20,7 +20,7 @@ from test_planes import FULL, assert_converted_alike, read, write
 from test_segments import written
 from test_video import MATRICES, with_matrix
 
-from video_features import Extractor, load
+from video_features import Extractor, MediaError, load
 from video_features.cli.demo import packaged_video
 from video_features.media import Frame, ReadOptions, nvdec, open_source, samples_of
 from video_features.runtimes import pytorch
@@ -198,3 +198,18 @@ def test_without_a_gpu_one_line_says_so(
     assert [record.getMessage() for record in caplog.records if "nvdec" in record.getMessage()] == [
         "decoder=nvdec: the CPU decodes all videos, as no network runs on an NVIDIA GPU"
     ]
+
+
+def test_damaged_pictures_are_looked_for_by_the_cpu(
+    tmp_path: Path,
+    gpu: Callable[..., list[str]],
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    installed_families: None,
+) -> None:
+    codecs = gpu()
+    monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
+    extractor = load("colour", device="cpu", decoder="nvdec", damaged="fail").on(Device("cuda", GPU))
+    with pytest.raises(MediaError, match="is damaged"):
+        extractor.extract(FILES["damaged"](tmp_path))
+    assert not codecs and "the CPU decodes all videos, as damaged=fail must know" in caplog.text

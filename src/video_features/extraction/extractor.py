@@ -86,10 +86,7 @@ class Extractor:
         placement = self.placement(device)
         if device.type != "cpu":
             use_all_cores()
-        if isinstance(self.settings, PictureSettings) and self.settings.decoder == "nvdec":
-            self._decoding_gpu = device.index
-            if device.type != "cuda":
-                log_once("decoder=nvdec: the CPU decodes all videos, as no network runs on an NVIDIA GPU")
+        self._decoding_gpu = _decoding_gpu(self.settings, device)
         for stream in self.all_streams():
             stream.on(placement, network_cache_key(self.settings))
         for stream in self.all_streams():
@@ -247,6 +244,20 @@ def extract_from(source: MediaSource, extractors: Sequence[Extractor]) -> list[F
         lines.append(extractor.line(source, Staging(), batches, shots))
     read(source, lines)
     return [line.finish() for line in lines]
+
+
+def _decoding_gpu(settings: FeatureSettings, device: Device) -> int | None:
+    """Return the index of the GPU that decodes for networks on a device; None for the CPU."""
+    if not isinstance(settings, PictureSettings) or settings.decoder != "nvdec":
+        return None
+    if device.type != "cuda":
+        reason = "no network runs on an NVIDIA GPU"
+    elif settings.damaged != "keep":
+        reason = f"damaged={settings.damaged} must know which pictures are damaged, and a GPU does not tell"
+    else:
+        return device.index
+    log_once(f"decoder=nvdec: the CPU decodes all videos, as {reason}")
+    return None
 
 
 def network_cache_key(settings: FeatureSettings) -> str:

@@ -170,9 +170,10 @@ def processes_on_gpus(*, are_small: bool) -> list[str]:
     gpus = {name: size for name, size in usable.items() if size >= BYTES_PER_SMALL_PROCESS} or usable
     if not gpus:
         return []  # whoever uses the first GPU will say what is wrong with it
-    by_cores = cores_here() // (CORES_PER_PROCESS * len(gpus))
-    by_memory = min(gpus.values()) // (BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS)
-    return [*gpus] * max(1, min(MAX_PROCESSES, by_cores, by_memory))
+    most = min(MAX_PROCESSES, cores_here() // (CORES_PER_PROCESS * len(gpus)))
+    needed = BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS
+    further = [name for count in range(2, most + 1) for name, size in gpus.items() if count * needed <= size]
+    return [*gpus, *further]
 
 
 def _usable_bytes(gpu: Device) -> int:

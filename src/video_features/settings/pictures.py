@@ -75,8 +75,8 @@ class PictureSettings(FeatureSettings):
     decoder: str = setting(
         "cpu",
         "Where to decode videos: cpu, or nvdec, on the NVIDIA GPU that computes the features. The CPU decodes what the "
-        "GPU does not support. The values are the same, except where a file has errors: each decoder hides them in its "
-        "own way.",
+        "GPU does not support. The values are the same, except where a file has errors: the GPU hides them in its own "
+        "way, without a warning. With damaged=drop or fail, the CPU decodes.",
         metavar="|".join(DECODERS),
         changes_network=False,
         is_recorded_by_default=False,
