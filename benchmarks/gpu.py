@@ -31,31 +31,31 @@ RESULTS = Path(__file__).with_suffix(".json")
 WHEELS, PACKAGES = ROOT / "wheels", ROOT / "packages"
 # The longest time of each part in seconds, in their order. Names of features are those of gpu_cases.py.
 PARTS = {
-    "resnet50": 180,
-    "clip": 180,
-    "r21d": 180,
+    "resnet50": 300,
+    "clip": 300,
+    "r21d": 300,
     "decoding": 120,
     "processes": 240,
-    "i3d_rgb": 180,
-    "i3d_flow": 300,
-    "raft": 180,
-    "pwc": 180,
-    "vjepa2": 300,
-    "videomae": 180,
-    "videomae_v2": 180,
-    "s3d": 180,
-    "slowfast": 180,
-    "synchformer": 180,
-    "i3d_resnet50": 180,
-    "torchvision_video": 180,
-    "shots": 180,
-    "sscd": 180,
-    "dinov2": 180,
-    "lite0": 180,
-    "resnet18": 180,
-    "vggish": 180,
-    "clap": 180,
-    "wavlm": 180,
+    "i3d_rgb": 300,
+    "i3d_flow": 420,
+    "raft": 300,
+    "pwc": 300,
+    "vjepa2": 420,
+    "videomae": 300,
+    "videomae_v2": 300,
+    "s3d": 300,
+    "slowfast": 300,
+    "synchformer": 300,
+    "i3d_resnet50": 300,
+    "torchvision_video": 300,
+    "shots": 300,
+    "sscd": 300,
+    "dinov2": 300,
+    "lite0": 300,
+    "resnet18": 300,
+    "vggish": 300,
+    "clap": 300,
+    "wavlm": 300,
     "pe_av": 480,
 }
 MACHINE_SECONDS = 60
@@ -132,25 +132,39 @@ def measure(names: Sequence[str] | None, path: Path, device: str, minutes: float
     """
     deadline, slower = time.monotonic() + 60 * minutes, SLOWER if device == "cpu" else 1
     unpack()
-    saved = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
+    saved = saved_in(path)
     machine, *_ = results_of("machine", device, MACHINE_SECONDS * slower)
     if "error" in machine:
-        raise SystemExit(f"{device}: the process that looks at the machine {machine['error']}; see the output above")
+        raise SystemExit(f"{device} cannot be measured ({machine['error']}); --device cpu is a trial without a GPU")
     if saved.get("machine") != machine:
+        if is_of_gpu(saved):
+            raise SystemExit(f"{path} has the results of {saved['machine']}, not {machine}: give other --results")
         saved = {"machine": machine, "days": [], "parts": {}}
-    for part, seconds in PARTS.items():
-        is_wanted = part not in saved["parts"] if names is None else part in names
-        if not is_wanted or time.monotonic() + seconds > deadline:
+    left = []
+    for part in names or [part for part in PARTS if part not in saved["parts"]]:
+        seconds = PARTS[part]
+        if time.monotonic() + seconds > deadline:
+            left.append(part)
             continue
         saved["parts"][part] = results_of(part, device, seconds * slower)
         saved["days"] = sorted({*saved["days"], datetime.date.today().isoformat()})
         path.write_text(json.dumps(saved, indent=1) + "\n", encoding="utf-8")
         print(part, *saved["parts"][part], sep="\n  ", flush=True)
-    if left := [part for part in PARTS if part not in saved["parts"]]:
-        print(f"Not measured yet: {', '.join(left)}. The same command goes on with them.")
+    if left:
+        needed = (max(PARTS[part] for part in left) + MACHINE_SECONDS) / 60
+        print(f"No time was left for some parts. Go on with --only {','.join(left)} and --minutes {needed:.0f} or more")
     if failed := [part for part, lines in saved["parts"].items() if any("error" in line for line in lines)]:
         print(f"With errors; to measure them again: --only {','.join(failed)}")
     return not failed
+
+
+def saved_in(path: Path) -> dict[str, Any]:
+    return json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
+
+
+def is_of_gpu(saved: dict[str, Any]) -> bool:
+    """Return False for no results, and for those of a trial on the CPU."""
+    return bool(saved) and "cuda" in saved["machine"]["device"]
 
 
 def chosen(only: str | None) -> list[str] | None:
@@ -174,14 +188,17 @@ def main() -> int:
         default=",".join(LACKING),
         help="with --pack: what the other machine lacks  [default: %(default)s]",
     )
-    parser.add_argument("--python", default="3.12", help="with --pack: the other machine's version")
+    parser.add_argument("--python", default="3.12", help="with --pack: the other machine's  [default: %(default)s]")
     options = parser.parse_args()
     if options.pack:
         pack(options.pack, [name for name in options.packages.split(",") if name], options.python)
+        print(f"On Linux with Python {options.python} (--python), run: python {options.pack}/benchmarks/gpu.py")
     elif options.write:
+        if not is_of_gpu(saved := saved_in(options.results)):
+            raise SystemExit(f"{options.results} has no results of a GPU: measure first, without --write")
         import gpu_report
 
-        gpu_report.write(options.results)
+        gpu_report.write(saved)
     elif not measure(chosen(options.only), options.results, options.device, options.minutes):
         return 1
     return 0

@@ -18,6 +18,9 @@ NARROW = {**ONE_LAYER, "hidden_size": 24, "intermediate_size": 32, "num_attentio
 
 # `end_seconds` is the part of the video whose rows are compared with those of the CPU.
 CASES = {case.name: replace(case, end_seconds=SECONDS[case.name]) for case in speed_cases.CASES if case.name in SECONDS}
+CASES["i3d_flow"] = replace(CASES["i3d_flow"], what="i3d flow (stack 24; step 8)")
+CASES["vjepa2"] = replace(CASES["vjepa2"], what="hf_video V-JEPA 2 ViT-L (16 frames)")
+CASES["videomae_v2"] = replace(CASES["videomae_v2"], what="videomae_v2 small (step 16)")
 # The packages with the published weights are too large to be carried.
 CASES["lite0"] = replace(CASES["lite0"], checkpoints={"": ("timm", MODEL)})
 CASES["shots"] = replace(CASES["shots"], what="shots (a row: 50 frames)", checkpoints={"": ("shots", "transnetv2")})

@@ -27,15 +27,16 @@ from gpu_cases import CASES, loaded, settings_of, small
 from gpu_report import Failure, Feeding, Machine, Run, Use
 from limits import Workload, decode_alone, watched
 from memory import looped
-from precision import errors
+from precision import FLOW, errors
 from speed import timed
 from speed_cases import BUNNY, Case
 from speed_report import machine
 
-from video_features import Extractor, Features, Outcome, extract
+from video_features import Extractor, Features, Outcome, SettingsError, extract
 from video_features.cli.demo import packaged_video
 from video_features.errors import in_one_line
 from video_features.media import open_source, samples_of
+from video_features.media.nvdec import GpuDecoder
 from video_features.media.source import ReadOptions
 from video_features.registry import family
 from video_features.runtimes.devices import choose_device, in_words
@@ -51,9 +52,11 @@ MODES: dict[str, dict[str, Any]] = {
 }
 DECODERS, COUNTS = ("cpu", "nvdec"), (1, 2, 4, 8)  # of threads, or of processes
 BUNNY_SECONDS, TIMES = 5.28, 12  # of 720p
-TIMES_FOR_RUNS = {"video": 60, "audio": 600}
-RUN_SECONDS = 3  # about as long as an extraction is timed
-WARM_UPS = 3  # runs that grow to this length, while libraries choose their kernels and graphs are captured
+TIMES_FOR_RUNS = {"video": 120, "audio": 600}
+RUN_SECONDS = 12  # about as long as an extraction is timed: in a short one, the wait for the first batch weighs much
+# Runs grow to these parts of that time, while libraries choose their kernels and graphs are captured.
+GROWTH = (1 / 8, 1 / 4, 1)
+MOST_FLOW_SECONDS = 8  # of video: the rows take 1.5 GB
 SAMPLE_SECONDS = 0.1
 PASSES = 4  # that are timed together, as one is prepared while another is computed
 # Activities of the thread that reads: it decodes, or waits for another step.
@@ -95,6 +98,7 @@ def runs(case: Case, folder: Path, device: str, modes: Sequence[str], run_second
         if not MODES[mode].keys() <= set(known):
             continue
         try:
+            check_decoder(MODES[mode].get("decoder", "cpu"), device)
             yield run(mode, loaded(case, folder, device, **MODES[mode]), exact, case, folder, run_seconds)
         except Exception as error:  # the other modes may work
             yield Failure(in_one_line(error), mode)
@@ -115,9 +119,10 @@ def run(mode: str, extractor: Extractor, exact: Features, case: Case, folder: Pa
         compared = extractor.extract(video, end_seconds=end)
         kind = "video" if extractor.sound is None else "audio"
         video = looped(packaged_video(BUNNY), folder / "run.mp4", TIMES_FOR_RUNS[kind], kind)
-        for _ in range(WARM_UPS):
+        longest = MOST_FLOW_SECONDS if case.feature in FLOW else TIMES_FOR_RUNS[kind] * BUNNY_SECONDS
+        for share in GROWTH:
             wall, _ = timed(partial(extractor.extract, video, end_seconds=end))
-            end = min(end * max(1, run_seconds / wall), TIMES_FOR_RUNS[kind] * BUNNY_SECONDS)
+            end = min(end * max(1, share * run_seconds / wall), longest)
     workload = Workload()
     take_seconds()
     with sampled(device) as samples, watched(extractor, workload.add):
@@ -125,6 +130,7 @@ def run(mode: str, extractor: Extractor, exact: Features, case: Case, folder: Pa
     spent, megabytes = take_seconds(), torch.cuda.max_memory_reserved() / 1e6 if device == "cuda" else 0
     alone = min(workload.seconds(PASSES) for _ in range(2)) if run_seconds else workload.seconds(1)
     ((key, rows),) = (compared or features).values.items()
+    waits = {name: spent.get(activity, 0) / wall for activity, name in WAITS.items()}
     return Run(
         mode=mode,
         difference=errors(rows, exact.values[key], is_flow=False).largest,
@@ -132,7 +138,7 @@ def run(mode: str, extractor: Extractor, exact: Features, case: Case, folder: Pa
         decoding=len(features) / decode_alone(extractor, video, end)[0],
         rows=len(features) / wall,
         seconds=float(features.end_seconds[-1]) / wall,
-        waits={name: spent.get(activity, 0) / wall for activity, name in WAITS.items()},
+        waits={**waits, "its other work": 1 - sum(waits.values())},
         megabytes=megabytes,
         use=use_of(samples),
     )
@@ -142,10 +148,20 @@ def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feedi
     """Yield how many frames a second several threads decode."""
     video, chosen = long_video(folder, device), choose_device(device)
     for decoder, count in product(DECODERS, counts):
+        check_decoder(decoder, device)
         options = ReadOptions(gpu=chosen.index if decoder == "nvdec" else None)
         with ThreadPoolExecutor(count) as pool, sampled(chosen.type) as samples:
             wall, frames = timed(partial(list, pool.map(decoded, [video] * count, [options] * count)))
         yield Feeding(decoder, count, sum(frames) / wall, use_of(samples))
+
+
+def check_decoder(decoder: str, device: str) -> None:
+    """Raise RuntimeError if the CPU would decode in place of a GPU: its speed must not pass for that of NVDEC."""
+    if decoder == "nvdec" and device != "cpu":
+        with open_source(packaged_video(BUNNY)) as source:
+            track: Any = source.frame_track(ReadOptions(gpu=choose_device(device).index))
+            if not isinstance(track.decoder, GpuDecoder):
+                raise RuntimeError("the GPU does not decode the video")
 
 
 def decoded(video: Path, options: ReadOptions) -> int:
@@ -159,6 +175,7 @@ def processes(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feed
     case = CASES["resnet50"]
     settings = {**settings_of(case, folder, device), **({"extraction_fps": 1} if device == "cpu" else {})}
     for decoder, count in product(DECODERS, counts):
+        check_decoder(decoder, device)
         names = [folder / f"{number}.mp4" for number in range(2 * count)]
         videos = [shutil.copyfile(long_video(folder, device), name) for name in names]
         outcomes = extract(videos, case.feature, devices=[device] * count, decoder=decoder, **settings)
@@ -205,5 +222,8 @@ def use_of(samples: Sequence[tuple[int, int]]) -> Use:
 if __name__ == "__main__":
     gc.freeze()  # what the libraries made when they were imported is not garbage
     logging.basicConfig()  # says if the CPU decodes in place of the GPU
-    for result in results_of(sys.argv[1], Path(sys.argv[2]), sys.argv[3]):
-        print(json.dumps(asdict(result)), flush=True)
+    try:
+        for result in results_of(sys.argv[1], Path(sys.argv[2]), sys.argv[3]):
+            print(json.dumps(asdict(result)), flush=True)
+    except SettingsError as error:  # there is no such device
+        sys.exit(str(error))

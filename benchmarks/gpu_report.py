@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -157,8 +156,9 @@ Not measured yet. `python benchmarks/gpu.py` measures every family on an NVIDIA 
 | network alone | as many inputs as in the whole run, ready and in full batches |
 | decoding alone | the same part of the file, by one reader |
 | whole run | from a file to rows in memory, in one process: 720p at 25 fps, or sound |
-| of the limit | the whole run, in parts of the slower of these two; bold below {GOAL} |
-| waits for | what takes most of the time of the thread that reads: decoding, or waiting for another step |
+| of the limit | the whole run, in parts of the slower of network and decoding; bold below {GOAL} |
+| waits for | what takes most of the time of the thread that reads: decoding, waiting for another step, or its \
+other work, such as resampling sound and collecting rows |
 | memory | the largest that PyTorch took on the GPU |
 | difference | the largest from the rows of the CPU in fp32, in parts of the largest value |
 
@@ -174,8 +174,6 @@ All weights are stand-ins.
 """
 
 
-def write(path: Path, document: Path = DOCUMENT) -> None:
-    """Write the section from the results in a file, which may not exist yet."""
-    results = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
+def write(results: dict[str, Any], document: Path = DOCUMENT) -> None:
     names = {case.name: case.what.partition(",")[0] for case in CASES.values()}
     write_section(section(results, names), document, MARKERS)

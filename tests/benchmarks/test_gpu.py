@@ -31,6 +31,7 @@ from gpu_report import COLUMNS, FEEDING, Failure, Feeding, Run, Use
 from speed_report import heading
 
 from video_features import registry
+from video_features.runtimes.devices import Device
 
 OFFLINE = """
 import socket, sys
@@ -90,7 +91,7 @@ def test_a_carried_folder_is_all_that_a_machine_needs(tmp_path: Path) -> None:
     assert [line["decoder"] for kind in FEEDING for line in parts[kind]] == ["cpu", "nvdec"] * 2
     for name in CASES:
         (run,) = parts[name]
-        assert run["difference"] < 1e-5 and min(run["alone"], run["decoding"], sum(run["waits"].values())) > 0, name
+        assert run["difference"] < 1e-5 and min(run["alone"], run["decoding"], run["waits"]["decoding"]) > 0, name
     assert min(line["rows"] for lines in parts.values() for line in lines) > 0
 
 
@@ -129,15 +130,24 @@ def test_results_are_saved_at_once_and_the_same_command_goes_on(
         parts: dict[str, Any] = json.loads(results.read_text())["parts"]
         return parts
 
-    assert parts_after(["clip"], "cuda:0") == {"clip": [{"rows": 1}]}
+    assert parts_after(["clip"], "cpu") == parts_after(["clip"], "cuda:0") == {"clip": [{"rows": 1}]}
     assert parts_after(None, "cuda:0") == {
         "clip": [{"rows": 1}],
         "raft": [{"rows": 1}, {"error": "ended with exit status 3"}],
         "pwc": [{"rows": 1}, {"error": "did not end within 1 s"}],
     }
     printed = capfd.readouterr().out
-    assert "Not measured yet: r21d." in printed and "--only raft,pwc" in printed
-    assert parts_after(["clip"], "cuda:1") == {"clip": [{"rows": 1}]}, "another machine begins anew"
+    assert "Go on with --only r21d and --minutes 18" in printed and "--only raft,pwc" in printed
+    with pytest.raises(SystemExit, match="give other --results"):
+        parts_after(["clip"], "cpu")
+    assert len(gpu.saved_in(results)["parts"]) == 3, "the results of a GPU are not lost"
+
+
+def test_the_cpu_does_not_pass_for_nvdec(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gpu_parts, "choose_device", lambda name: Device("cuda", 0))
+    monkeypatch.setattr("video_features.media.video.gpu_decoder", lambda *given: None)
+    (found,) = gpu_parts.runs(small(CASES["resnet18"]), tmp_path, "cuda:0", ["bf16, NVDEC"], run_seconds=0)
+    assert isinstance(found, Failure) and "the GPU does not decode" in found.error
 
 
 def test_every_family_has_a_part() -> None:
@@ -160,14 +170,13 @@ def test_rows_have_what_the_headings_say() -> None:
 
 
 def test_the_section_says_what_is_missing(tmp_path: Path) -> None:
-    document, results = tmp_path / "measurements.md", tmp_path / "gpu.json"
+    document = tmp_path / "measurements.md"
     document.write_text("Before\n", encoding="utf-8")
-    gpu_report.write(results, document)
+    gpu_report.write({}, document)
     assert "Not measured yet." in document.read_text(encoding="utf-8")
     machine = {"device": "NVIDIA H200 (cuda:0)", "machine": "a processor"}
     parts = {"clip": [asdict(RUN), asdict(Failure("out of memory", "fp16"))], "decoding": [{"error": "no time"}]}
-    results.write_text(json.dumps({"machine": machine, "days": ["2026-01-02"], "parts": parts}))
-    gpu_report.write(results, document)
+    gpu_report.write({"machine": machine, "days": ["2026-01-02"], "parts": parts}, document)
     text = document.read_text(encoding="utf-8")
     assert text.startswith("Before\n") and "Not measured yet" not in text
     assert "NVIDIA H200 (cuda:0); a processor; 2026-01-02." in text and RUN.row("clip ViT-B/32") in text
