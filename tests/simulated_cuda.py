@@ -2,7 +2,7 @@
 
 PyTorch then refuses what it would refuse on a GPU: tensors of two devices in one operation, a product of two dtypes, a
 view that the layout does not allow. Also refused is what a GPU can do only if the CPU waits for it: a condition on
-values, and a copy from the CPU within a network. Only a real GPU refuses an assignment of another dtype.
+values, and a copy from the CPU in the stream of networks. Only a real GPU refuses an assignment of another dtype.
 """
 
 from __future__ import annotations
@@ -28,12 +28,16 @@ CUDNN_BATCH = 65535  # a larger one is not supported: https://github.com/pytorch
 @contextmanager
 def simulated_cuda() -> Iterator[None]:
     """Within the block, this thread has the device `cuda:0`. Arrays that are copied from there are zeros."""
+    copies = _WithoutCopies()
     replaced = {
         "torch.cuda.amp.common.amp_definitely_not_available": lambda: False,
         "torch.cuda.is_bf16_supported": lambda: True,
         "torch.cuda.device": nullcontext,
+        "torch.cuda.Stream": mock.Mock(),
+        "torch.cuda.current_stream": mock.Mock(),
+        "torch.cuda.stream": lambda stream: mock.patch.object(copies, "are_allowed", True),
         "torch.nn.Module.to": _moved,
-        "torch.Tensor.pin_memory": _copied,
+        "torch.Tensor.record_stream": mock.Mock(),
         "torch.Tensor.numpy": _zeros,
     }
     with ExitStack() as stack:
@@ -42,19 +46,21 @@ def simulated_cuda() -> Iterator[None]:
         library = stack.enter_context(torch.library._scoped_library("aten", "IMPL"))
         library.impl("cudnn_grid_sampler", _sampled, "Meta")
         stack.enter_context(FakeTensorMode(allow_non_fake_inputs=True))
-        stack.enter_context(_WithoutCopies())
+        stack.enter_context(copies)
         yield
 
 
 class _WithoutCopies(TorchDispatchMode):
     """Refuses copies from the CPU to the GPU. A number is no copy: kernels take it as an argument."""
 
+    are_allowed = False  # True in a stream beside that of networks
+
     def __torch_dispatch__(
         self, function: Callable[..., Any], types: Any, args: Any = (), kwargs: dict[str, Any] | None = None
     ) -> Any:
         result = function(*args, **(kwargs or {}))
         from_cpu = any(isinstance(each, Tensor) and each.device.type == "cpu" and each.dim() for each in args)
-        if from_cpu and isinstance(result, Tensor) and result.device.type == "cuda":
+        if from_cpu and isinstance(result, Tensor) and result.device.type == "cuda" and not self.are_allowed:
             raise RuntimeError(f"{function} copies from the CPU, which waits for the GPU")
         return result
 
@@ -73,11 +79,6 @@ def _moved(network: nn.Module, device: torch.device) -> nn.Module:
                     moved[tensor] = nn.Parameter(like, requires_grad=False) if is_parameter else like
                 tensors[name] = moved[tensor]  # type: ignore[assignment]
     return network
-
-
-def _copied(tensor: Tensor) -> Tensor:
-    """Return what the GPU gets of pinned memory, whose copy nobody waits for."""
-    return torch.empty(tensor.shape, dtype=tensor.dtype, device=str(GPU))
 
 
 def _zeros(tensor: Tensor, *, force: bool = False) -> npt.NDArray[Any]:

@@ -6,11 +6,13 @@ import time
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import torch
+from torch.utils._python_dispatch import TorchDispatchMode
 
 from video_features.runtimes.graphs import Graphs, captured
 
@@ -124,12 +126,20 @@ class Streams:
         self.current = before
 
 
-def test_a_failed_capture_leaves_the_stream_and_the_memory_as_they_were(monkeypatch: pytest.MonkeyPatch) -> None:
-    streams, ended = Streams(), []
+@pytest.fixture
+def streams(monkeypatch: pytest.MonkeyPatch) -> Streams:
+    streams = Streams()
     for name in ("Stream", "current_stream", "stream", "graph"):
         monkeypatch.setattr(torch.cuda, name, getattr(streams, name))
     monkeypatch.setattr(torch.cuda, "CUDAGraph", SimpleNamespace)
     monkeypatch.setattr(torch.cuda, "graph_pool_handle", lambda: (0, 7))
+    return streams
+
+
+def test_a_failed_capture_leaves_the_stream_and_the_memory_as_they_were(
+    streams: Streams, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ended = []
     monkeypatch.setattr(torch.cuda, "current_device", lambda: 1)
     monkeypatch.setattr(torch._C, "_cuda_endAllocateToPool", lambda *which: ended.append(which))
     passes = []
@@ -142,3 +152,33 @@ def test_a_failed_capture_leaves_the_stream_and_the_memory_as_they_were(monkeypa
     with pytest.raises(RuntimeError, match="not permitted"):
         captured(network, BATCH)
     assert passes == ["side", "side"] and streams.current.name == "default" and ended == [(1, (0, 7))]
+
+
+class Recording(TorchDispatchMode):
+    """A graph on the CPU: it repeats the same operations on the same memory, and runs no Python code of a network."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._operations: list[tuple[Callable[[], Any], Any]] = []
+
+    def __torch_dispatch__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        operation = partial(function, *args, **(kwargs or {}))
+        self._operations.append((operation, operation()))
+        return self._operations[-1][1]
+
+    def replay(self) -> None:
+        for operation, result in self._operations:
+            result.copy_(operation())
+
+
+def test_a_replay_takes_new_inputs_and_leaves_earlier_results(
+    streams: Streams, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(torch.cuda, "CUDAGraph", Recording)
+    monkeypatch.setattr(torch.cuda, "graph", lambda graph, *given, **options: graph)
+    device = Device(0.0, 0.0)
+    replay = captured(device.network, BATCH)
+    results = [replay([BATCH[0] * factor, BATCH[1] * factor]) for factor in range(3)]
+    for factor, (found, logits) in enumerate(results):
+        assert torch.equal(found, (BATCH[0] * 2 + 1) * factor) and logits is None
+    assert device.passes == 2, "one to warm up, and one that is captured"

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Executor, Future
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -14,6 +14,7 @@ import numpy as np
 from ..errors import MediaError
 from ..features import Class
 from ..runtimes.base import Array
+from ..runtimes.passes import with_room
 from ..runtimes.threads import thread_pools
 from .chunks import Chunk
 from .rows import Row, Span
@@ -164,7 +165,7 @@ def compute(stream: Stream, size: int, shape: tuple[int, ...], windows: Sequence
     passes = []
     for start in range(0, len(crops), size):
         with _of_arrays(f"collate of {stream.key}"):
-            inputs = [stream.input(window, crop) for window, crop in crops[start : start + size]]
+            inputs = [with_room(partial(stream.input, *crop)) for crop in crops[start : start + size]]
         passes.append(stream.run(inputs, size))
         del inputs  # a clip is large, and the next one is built now
     features, logits = (_joined(parts) for parts in zip(*passes, strict=True))

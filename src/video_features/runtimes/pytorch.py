@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
-import numpy as np
 import torch
 from torch import Tensor, nn
 
 from ..errors import in_one_line
 from ..settings.declare import PRECISIONS
-from .base import Array, Placement, map_leaves, stack_arrays, stack_rows
+from .base import Array, Placement, stack_rows
+from .copies import stacked_on
 from .devices import is_out_of_memory
 from .graphs import Graphs
+from .passes import alone, with_room
 from .threads import cores
 from .timing import timed
 
@@ -34,7 +35,6 @@ class Torch:
 
     pads = False
     max_rows: int | None = None
-    _pass_lock = threading.Lock()  # shared by all networks: concurrent passes slow each other down
 
     def __init__(self, network: nn.Module, placement: Placement) -> None:
         self._placement = placement
@@ -62,9 +62,9 @@ class Torch:
         return list(output) if isinstance(output, Tensor) else list(zip(*output, strict=True)), held
 
     def _run(self, method: str, rows: Sequence[Any]) -> Any:
-        batch = stack_rows(rows, _stack)
-        with self._pass_lock, timed("network"), torch.inference_mode(), _using(self._device), self._autocast():
-            return self._pass(method, map_leaves(batch, self._to_device))
+        batch = with_room(lambda: stack_rows(rows, partial(stacked_on, self._device)))  # while another pass runs
+        with alone(), timed("network"), torch.inference_mode(), _using(self._device), self._autocast():
+            return self._pass(method, batch)
 
     def _pass(self, method: str, batch: Any) -> Any:
         run = getattr(self.network, method) if method != "forward" else self.network
@@ -76,19 +76,6 @@ class Torch:
             torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = placement.tf32
         dtype = DTYPES[placement.precision]
         return torch.autocast(placement.device.type, dtype, enabled=dtype != torch.float32)
-
-    def _to_device(self, batch: Array | Tensor) -> Tensor:
-        """Copy a batch to the device. The copy to a GPU is asynchronous: it does not wait for running kernels."""
-        if isinstance(batch, Tensor):  # encodings, which have stayed on the device
-            return batch.to(self._device, non_blocking=True)
-        tensor = torch.from_numpy(np.require(batch, requirements=["C", "W"]))
-        if self._device.type != "cuda":
-            return tensor.to(self._device)
-        return tensor.pin_memory().to(self._device, non_blocking=True)
-
-
-def _stack(leaves: Sequence[Any]) -> Array | Tensor:
-    return torch.stack(list(leaves)) if isinstance(leaves[0], Tensor) else stack_arrays(leaves)
 
 
 def _as_array(tensor: Tensor) -> Array:

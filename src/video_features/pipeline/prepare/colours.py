@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 import numpy as np
-import numpy.typing as npt
 import torch
 from av.video.frame import VideoFrame
 from av.video.reformatter import VideoReformatter
@@ -14,6 +13,7 @@ from torch import Tensor
 
 from ...media.pictures import as_bt601, planes_of
 from ...media.source import Layout, Planes
+from ...runtimes.copies import stacked_on
 
 # FFmpeg's factors in units of 2^-16: of v in red, of u and v in green, and of u in blue.
 MATRICES = {
@@ -29,7 +29,7 @@ def to_rgb(pictures: Sequence[Planes], device: torch.device) -> Tensor:
     """Convert pictures of one layout: n of (H, W) → uint8 (n, 3, H, W), turned and mirrored as players show them."""
     layout = pictures[0].layout
     zeros = {"y": 0 if layout.is_full_range else 16, "u": 128, "v": 128}
-    y, u, v = (copied([getattr(each, name) for each in pictures], device).int() - zero for name, zero in zeros.items())
+    y, u, v = (stacked_on(device, [getattr(each, name) for each in pictures]).int() - zeros[name] for name in "yuv")
     light, red, green_u, green_v, blue = _factors(layout)
     y *= light
     y >>= 13
@@ -55,30 +55,6 @@ def converts_colours(device: torch.device) -> bool:
         if planes is None or not np.array_equal(to_rgb([planes], device)[0].permute(1, 2, 0).cpu(), expected):
             return False
     return True
-
-
-def copied(arrays: Sequence[npt.NDArray[np.uint8] | Tensor], device: torch.device) -> Tensor:
-    """Copy arrays or tensors of one shape to the device while networks compute there: n of (…) → (n, …)"""
-    if any(isinstance(array, Tensor) for array in arrays):
-        return torch.stack([torch.as_tensor(array, device=device) for array in arrays])
-    shape = len(arrays), *arrays[0].shape
-    if device.type != "cuda":
-        return torch.from_numpy(np.stack(arrays, out=np.empty(shape, np.uint8))).to(device)
-    copying = _copying(device)  # a stream of its own, as networks compute in the current one
-    # Without the device, leaving the stream would take memory on the first GPU, too.
-    with torch.cuda.device(device), torch.cuda.stream(copying):
-        copy = torch.empty(shape, dtype=torch.uint8, pin_memory=True)
-        np.stack(arrays, out=copy.numpy())
-        moved = copy.to(device, non_blocking=True)
-    current = torch.cuda.current_stream(device)
-    current.wait_stream(copying)
-    moved.record_stream(current)  # the memory is not used again before the current stream is done with it
-    return moved
-
-
-@lru_cache
-def _copying(device: torch.device) -> torch.cuda.Stream:
-    return torch.cuda.Stream(device)  # type: ignore[no-untyped-call]
 
 
 def _factors(layout: Layout) -> list[int]:

@@ -8,7 +8,7 @@ FFmpeg converts colours, and PIL resizes, in integers. The same integers give th
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import groupby
 from typing import Any
 
@@ -19,8 +19,10 @@ from torch import Tensor
 from ...errors import MediaError
 from ...media import RGB, Frame
 from ...media.source import Planes
+from ...runtimes.copies import stacked_on
 from ...runtimes.devices import is_out_of_memory
-from .colours import converts_colours, copied, to_rgb
+from ...runtimes.passes import with_room
+from .colours import converts_colours, to_rgb
 from .pictures import PictureTransform
 
 
@@ -33,12 +35,13 @@ class OnDevice:
     def __call__(self, frames: Iterable[Frame]) -> list[Tensor]:
         takes_planes = converts_colours(self._device)
         pictures = [(frame.planes() if takes_planes else None) or frame.rgb for frame in frames]
-        return [one for _, alike in groupby(pictures, key=_kind) for one in self._prepared(list(alike))]
+        groups = (list(alike) for _, alike in groupby(pictures, key=_kind))
+        return [one for alike in groups for one in with_room(partial(self._prepared, alike))]
 
     def _prepared(self, pictures: Sequence[Any]) -> Tensor:
         """Prepare pictures of a kind together or, if the device's memory is too full for that, in halves."""
         try:
-            levels = to_rgb(pictures, self._device) if isinstance(pictures[0], Planes) else self._copied(pictures)
+            levels = (to_rgb if isinstance(pictures[0], Planes) else _copied)(pictures, self._device)
             prepared: Tensor = self._transform.prepared(levels)
             return prepared
         except RuntimeError as error:
@@ -47,8 +50,10 @@ class OnDevice:
         half = len(pictures) // 2
         return torch.cat([self._prepared(pictures[:half]), self._prepared(pictures[half:])])
 
-    def _copied(self, pictures: Sequence[RGB]) -> Tensor:
-        return copied(pictures, self._device).permute(0, 3, 1, 2)
+
+def _copied(pictures: Sequence[RGB], device: torch.device) -> Tensor:
+    """n of (H, W, 3) → (n, 3, H, W)"""
+    return stacked_on(device, pictures).permute(0, 3, 1, 2)
 
 
 def _kind(picture: Planes | RGB) -> object:
@@ -70,7 +75,7 @@ def _agrees(transform: PictureTransform, device: torch.device) -> bool:
             expected = transform(rgb)
         except MediaError:  # too small for the network
             continue
-        found = transform.prepared(copied([rgb], device).permute(0, 3, 1, 2))
+        found = transform.prepared(_copied([rgb], device))
         if not np.array_equal(found[0].numpy(force=True), expected):
             return False
     return True

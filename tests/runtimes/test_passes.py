@@ -1,0 +1,87 @@
+"""What other threads may do on a device while a pass runs there."""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from torch import Tensor, nn
+
+from plugins import colour
+from video_features.extraction import PictureTransform, WithHead
+from video_features.pipeline.prepare import on_device
+from video_features.runtimes import pytorch
+from video_features.runtimes.base import Placement
+from video_features.runtimes.devices import CPU
+from video_features.runtimes.pytorch import Torch
+
+ROWS = [np.ones(3, np.float32)]
+PATIENCE_SECONDS = 30
+
+
+class Calling(nn.Module):
+    def __init__(self, function: Callable[[Tensor], Tensor]) -> None:
+        super().__init__()
+        self.forward = function
+
+
+def runtime_of(function: Callable[[Tensor], Tensor]) -> Torch:
+    return Torch(WithHead(Calling(function), head=None), Placement(CPU))
+
+
+@pytest.mark.parametrize("step", ["preparing", "collating", "copying"])
+def test_a_video_waits_while_a_pass_has_all_memory(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_full, was_refused = threading.Event(), threading.Event()
+
+    def greedy(batch: Tensor) -> Tensor:
+        is_full.set()
+        assert was_refused.wait(PATIENCE_SECONDS)
+        threading.Event().wait(0.2)  # enough to try again, for a step that does not wait
+        is_full.clear()
+        return batch
+
+    def needing_memory(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+        def allocate(*given: Any) -> Any:
+            if name == step and is_full.is_set():
+                was_refused.set()
+                raise torch.OutOfMemoryError("CUDA out of memory")
+            return function(*given)
+
+        return allocate
+
+    monkeypatch.setattr(pytorch, "PREPARING", ["cpu"])
+    monkeypatch.setattr(on_device, "stacked_on", needing_memory("preparing", on_device.stacked_on))
+    monkeypatch.setattr(pytorch, "stacked_on", needing_memory("copying", pytorch.stacked_on))
+    colour.change_stream(
+        monkeypatch,
+        preprocess=PictureTransform(keeps_levels=True),
+        collate=needing_memory("collating", lambda window: window[0][:, 0, 0]),
+        build_network=lambda path: WithHead(nn.Identity(), head=None),
+        row_shape=(3,),
+    )
+    extractor = colour.build(colour.Settings(runtime="torch"), predict=False).on(CPU)
+    frames = np.arange(9, dtype=np.uint8).reshape(3, 1, 1, 3)
+    with ThreadPoolExecutor(1) as thread:
+        other = thread.submit(runtime_of(greedy).forward, ROWS)
+        assert is_full.wait(PATIENCE_SECONDS)
+        rows = extractor.extract(frames, source_fps=1).values["colour"]
+    assert other.result() and np.array_equal(rows, frames[:, 0, 0])
+
+
+def test_the_error_of_a_pass_keeps_none_of_its_memory() -> None:
+    kept = []
+
+    def network(batch: Tensor) -> Tensor:
+        activations = batch + 1
+        kept.append(weakref.ref(activations))
+        raise torch.OutOfMemoryError("CUDA out of memory")
+
+    with pytest.raises(torch.OutOfMemoryError) as caught:
+        runtime_of(network).forward(ROWS)
+    assert caught.traceback[-1].name == "network" and kept[0]() is None
