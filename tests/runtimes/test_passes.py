@@ -19,6 +19,7 @@ from video_features.pipeline.prepare import on_device
 from video_features.runtimes import pytorch
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU
+from video_features.runtimes.passes import alone
 from video_features.runtimes.pytorch import Torch
 
 ROWS = [np.ones(3, np.float32)]
@@ -72,6 +73,22 @@ def test_a_video_waits_while_a_pass_has_all_memory(step: str, monkeypatch: pytes
         assert is_full.wait(PATIENCE_SECONDS)
         rows = extractor.extract(frames, source_fps=1).values["colour"]
     assert other.result() and np.array_equal(rows, frames[:, 0, 0])
+
+
+@pytest.mark.parametrize("is_thread_safe", [True, False])
+@pytest.mark.parametrize("method", ["forward", "encode"])
+def test_a_batch_is_copied_during_a_pass_unless_that_aborts_the_process(
+    method: str, is_thread_safe: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert "mps" in set(pytorch.NOT_THREAD_SAFE) - set(pytorch.PREPARING)
+    monkeypatch.setattr(pytorch, "NOT_THREAD_SAFE", [] if is_thread_safe else ["cpu"])
+    runtime, copied, stacked_on = runtime_of(torch.neg), threading.Event(), pytorch.stacked_on
+    runtime.network.encode = torch.neg
+    monkeypatch.setattr(pytorch, "stacked_on", lambda *given: copied.set() or stacked_on(*given))
+    with ThreadPoolExecutor(1) as thread, alone():
+        thread.submit(getattr(runtime, method), ROWS)
+        assert copied.wait(PATIENCE_SECONDS if is_thread_safe else 0.2) == is_thread_safe
+    assert copied.is_set()
 
 
 def test_the_error_of_a_pass_keeps_none_of_its_memory() -> None:

@@ -12,7 +12,7 @@ from .devices import is_out_of_memory
 
 T = TypeVar("T")
 
-_lock = threading.Lock()  # shared by all networks: concurrent passes slow each other down
+_lock = threading.RLock()  # shared by all networks: concurrent passes slow each other down
 
 
 @contextmanager

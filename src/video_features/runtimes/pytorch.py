@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -23,7 +23,9 @@ from .timing import timed
 
 log = logging.getLogger(__name__)
 
-PREPARING = ("cuda", "mps")  # the devices that also prepare frames; on a CPU, PIL and NumPy are faster
+PREPARING = ("cuda",)  # the devices that also prepare frames, in many threads; on a CPU, PIL and NumPy are faster
+# Two threads that use such a device at once abort the process: https://github.com/pytorch/pytorch/issues/197805
+NOT_THREAD_SAFE = ("mps",)
 DTYPES = dict(zip(PRECISIONS, (torch.float32, torch.bfloat16, torch.float16), strict=True))
 
 
@@ -40,7 +42,9 @@ class Torch:
         self._placement = placement
         self._device = torch.device(str(placement.device))
         self.preparing = self._device if self._device.type in PREPARING else None
-        self.network = network.eval().to(self._device)
+        self._turn = alone if self._device.type in NOT_THREAD_SAFE else nullcontext  # for all work on the device
+        with self._turn():
+            self.network = network.eval().to(self._device)
         if placement.device.type == "cuda":
             channels_last(self.network)
         # `runtime=torch` is PyTorch as plainly as possible.
@@ -51,12 +55,14 @@ class Torch:
         """Do nothing: PyTorch takes batches of any size."""
 
     def forward(self, rows: Sequence[Any]) -> tuple[Array, Array | None]:
-        features, logits = self._run("forward", rows)
-        with timed("network"):  # a GPU computes asynchronously: the copy waits for the result
-            return _as_array(features), None if logits is None else _as_array(logits)
+        with self._turn():
+            features, logits = self._run("forward", rows)
+            with timed("network"):  # a GPU computes asynchronously: the copy waits for the result
+                return _as_array(features), None if logits is None else _as_array(logits)
 
     def encode(self, items: Sequence[Array]) -> tuple[list[Any], int]:
-        output = self._run("encode", items)
+        with self._turn():
+            output = self._run("encode", items)
         parts = [output] if isinstance(output, Tensor) else output
         held = sum(part.untyped_storage().nbytes() for part in parts if part.device.type == "cpu")
         return list(output) if isinstance(output, Tensor) else list(zip(*output, strict=True)), held
