@@ -33,6 +33,7 @@ def simulated_cuda() -> Iterator[None]:
         "torch.cuda.amp.common.amp_definitely_not_available": lambda: False,
         "torch.cuda.is_bf16_supported": lambda: True,
         "torch.cuda.device": nullcontext,
+        "torch.cuda.Event": mock.Mock(),
         "torch.cuda.Stream": mock.Mock(),
         "torch.cuda.current_stream": mock.Mock(),
         "torch.cuda.stream": lambda stream: mock.patch.object(copies, "are_allowed", True),

@@ -46,13 +46,13 @@ def test_the_values_arrive(dtype: str, count: int, cuda: mock.MagicMock) -> None
     assert found.dtype == dtype and np.array_equal(found, values)
 
 
-def test_a_copy_runs_beside_the_networks_which_wait_for_it(cuda: mock.MagicMock) -> None:
+def test_a_copy_runs_beside_the_networks_and_is_whole_before_they_get_it(cuda: mock.MagicMock) -> None:
     stacked_on(GPU, [np.zeros(3)])
     copying, computing = cuda.Stream.return_value, cuda.current_stream.return_value
-    steps = ["stream().__enter__", "copy", "stream().__exit__", "current_stream().wait_stream"]
+    steps = ["stream().__enter__", "copy", "Event().record", "Event().synchronize", "stream().__exit__"]
     assert [name for name, *_ in cuda.mock_calls if name in steps] == steps
     cuda.stream.assert_called_once_with(copying)
     cuda.copy.assert_called_once_with(GPU, True)
-    computing.wait_stream.assert_called_once_with(copying)
+    assert not computing.mock_calls, "the networks wait for nothing"
     cuda.record_stream.assert_called_once_with(computing)
     assert cuda.Stream.call_args.kwargs["priority"] != 0, "graphs are captured in the streams of priority 0"

@@ -25,15 +25,17 @@ def stacked_on(device: torch.device, arrays: Sequence[Any]) -> Tensor:
         return torch.stack([torch.as_tensor(array, device=device) for array in arrays])
     if device.type != "cuda":
         return torch.from_numpy(np.require(stack_arrays(arrays), requirements=["C", "W"])).to(device)
-    copying, computing = _stream_of_copies(device), torch.cuda.current_stream(device)
     # Without the device, leaving the stream would take memory on the first GPU, too.
-    with torch.cuda.device(device), torch.cuda.stream(copying):
+    with torch.cuda.device(device), torch.cuda.stream(_stream_of_copies(device)):
         first = arrays[0]
         pinned = torch.empty((len(arrays), *first.shape), dtype=getattr(torch, first.dtype.name), pin_memory=True)
         np.stack(arrays, out=pinned.numpy())
         moved = pinned.to(device, non_blocking=True)
-    computing.wait_stream(copying)
-    moved.record_stream(computing)  # the memory is not used again before the networks are done with it
+        # This thread waits, asleep. If the stream of networks waited, so would the rest of a pass that is launched now.
+        arrived = torch.cuda.Event(blocking=True)  # type: ignore[no-untyped-call]
+        arrived.record()
+        arrived.synchronize()
+    moved.record_stream(torch.cuda.current_stream(device))  # the memory is not used again before the networks are done
     return moved
 
 
