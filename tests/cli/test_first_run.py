@@ -66,6 +66,12 @@ def test_the_first_line_names_the_networks(tmp_path: Path, caplog: pytest.LogCap
         ("clip --model-name ViT-L/14", False),
         ("i3d", False),
         ("i3d --streams rgb", True),
+        ("i3d --streams rgb --stack-size 16", True),
+        ("s3d --stack-size 1024", False),
+        ("r21d --resize 720 --crop-size 720", False),
+        ("timm --model-name resnet50.a1_in1k", True),
+        ("timm --model-name vit_base_patch16_224", True),
+        ("timm --model-name vit_7b_patch16_dinov3", False),
         ("colour", False),
     ],
 )

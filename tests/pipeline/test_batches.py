@@ -244,6 +244,8 @@ def test_a_batch_that_does_not_fit_on_the_gpu_is_halved(
     "message",
     [
         "MPS backend out of memory (MPS allocated: 8.1 GB, other allocations: 1.2 GB, max allowed: 9.07 GB).",
+        "Invalid buffer size: 15.64 GiB",
+        "cuDNN error: CUDNN_STATUS_INTERNAL_ERROR_DEVICE_ALLOCATION_FAILED",
         "CUDA error: CUBLAS_STATUS_ALLOC_FAILED when calling `cublasCreate(handle)`",
         "The following operation failed in the TorchScript interpreter.\nRuntimeError: CUDA out of memory.",
     ],

@@ -15,6 +15,7 @@ from ..errors import SettingsError
 from ..runtimes.devices import processes_on_gpus
 from ..settings import RunSettings
 from ..settings.parse import own_fields_first, without_empty
+from ..settings.pictures import needs_little_memory
 from . import completion
 from . import config as config_file
 from .content import Content
@@ -223,7 +224,7 @@ def _on_all_gpus(request: Request) -> RunSettings:
         return run
     if run.on_extraction == "print":  # printed features have no names, and only a single process keeps their order
         return run
-    gpus = processes_on_gpus(are_small=all(settings.is_small for settings in request.features.values()))
+    gpus = processes_on_gpus(are_small=all(map(needs_little_memory, request.features.values())))
     # A process without a video would take its share of the cores, too. A folder may have many videos.
     if isinstance(videos, tuple) and videos and all(os.path.isfile(str(path)) for path in videos):  # noqa: PTH113
         gpus = gpus[: len(videos)]

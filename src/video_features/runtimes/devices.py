@@ -19,14 +19,15 @@ LARGEST_DEFAULT_BATCH = max(FRAMES_PER_PASS.values())  # rows
 FLOW_PAIRS = 4  # in a pass on a GPU: the memory grows with the square of the frame's size
 MAX_PROCESSES = 4  # that read for one GPU
 BYTES_PER_PROCESS = 16 * 10**9  # of a GPU: each process has the networks, and room for a large pass
-BYTES_PER_SMALL_PROCESS = 5 * 10**9  # see `FeatureSettings.is_small`
+BYTES_PER_SMALL_PROCESS = 5 * 10**9  # see `needs_little_memory`
 SHARED_MEMORY = 0.9  # of a GPU; the rest is for what PyTorch does not count, such as kernels and decoded frames
 CORES_PER_PROCESS = 4  # Python ends near 1,000 frames a second in a process, which needs cores to decode them
 # Device files of GPUs that PyTorch supports: NVIDIA's, those of its Jetson boards, AMD's, and any GPU in Windows' WSL.
 LINUX_FILES = ("nvidia[0-9]*", "nvhost*", "nvgpu*", "kfd", "dxg")
 NVIDIA, DISPLAY = "0x10de", "0x03"  # of a card on the PCI bus: its vendor, and its class
 WINDOWS_DRIVERS = ("nvcuda.dll", "amdhip64*.dll")
-OUT_OF_MEMORY = ("out of memory", "_STATUS_ALLOC_FAILED")  # in the errors of PyTorch, and of cuBLAS and cuDNN
+# In the errors of PyTorch, of cuBLAS, of cuDNN 9, and of Apple's GPU for a single tensor.
+OUT_OF_MEMORY = ("out of memory", "_STATUS_ALLOC_FAILED", "_ALLOCATION_FAILED", "Invalid buffer size")
 AMD_VARIABLES = {"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"}
 
 
@@ -162,7 +163,7 @@ def processes_on_gpus(*, are_small: bool) -> list[str]:
 
     Several processes read for a GPU, if there are cores and memory for that.
 
-    are_small: True if all networks are: see `FeatureSettings.is_small`
+    are_small: True if all features need little memory: see `needs_little_memory`
     """
     found = {str(device): _usable_bytes(device) for device in available_devices() if device.type == "cuda"}
     usable = {name: size for name, size in found.items() if size}

@@ -138,7 +138,7 @@ class FeatureSettings:
 
     @property
     def is_small(self) -> bool:
-        """True if the networks and a row need little of a GPU, under 2 GB. More processes then share the GPU."""
+        """True if the networks and a row of the usual size need under 2 GB of a GPU."""
         return False
 
 

@@ -14,6 +14,7 @@ COLOURS = ("bt601", "tagged")
 DAMAGED = ("keep", "drop", "fail")
 DECODERS = ("cpu", "nvdec")
 CROPS = (1, 2, 3, 5, 6, 10)
+LONGEST_USUAL_CLIP = 64  # frames
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -224,3 +225,10 @@ class FirstClipSettings(ClipSettings):
         changes_network=False,
         is_recorded_by_default=False,
     )
+
+
+def needs_little_memory(settings: FeatureSettings) -> bool:
+    """Return True for small networks on rows that the settings do not enlarge. More processes then share a GPU."""
+    is_long = isinstance(settings, ClipSettings) and (settings.stack_size or 0) > LONGEST_USUAL_CLIP
+    is_resized = isinstance(settings, SizeSettings) and settings.resize is not None
+    return settings.is_small and not is_long and not is_resized

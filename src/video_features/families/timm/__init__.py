@@ -12,6 +12,7 @@ The weights of tf_efficientnet_lite0 may also come from the installed package `e
 from __future__ import annotations
 
 import logging
+import re
 import sys
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -31,6 +32,9 @@ if TYPE_CHECKING:
     from torch import nn
 
 log = logging.getLogger(__name__)
+
+# Names of networks with at most 300 million parameters.
+SMALL = r"resnet\d+[a-z]?\b|(tf_)?efficientnet_(b\d|lite)|mobile|[a-z\d]+_(tiny|small|base)"
 
 CARD = Card(
     row="One frame: the pooled vector of the model without its classifier.",
@@ -59,6 +63,10 @@ class Settings(PatchSettings):
     model_name: str = setting(
         "", "Model, such as resnet50.a1_in1k (required). `video-features models timm` lists all models.", metavar="NAME"
     )
+
+    @property
+    def is_small(self) -> bool:
+        return re.match(SMALL, self.model_name) is not None
 
 
 @remembered("timm", unless=lambda: "timm" in sys.modules)  # a program may register models of its own
