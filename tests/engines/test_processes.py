@@ -63,6 +63,16 @@ def by_name(outcomes: list[Outcome]) -> dict[str, Outcome]:
     return {Path(outcome.location).stem: outcome for outcome in outcomes}
 
 
+def test_what_processes_warn_of_is_told_once(
+    videos: dict[str, Path], families: None, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    weights = tmp_path / "weights.pth"
+    weights.write_text("loaded together")
+    outcomes = list(extract([videos["a"], videos["b"]], "trouble", devices="cpu,cpu", weights=weights))
+    assert [outcome.status for outcome in outcomes] == ["done"] * 2 and len(list(tmp_path.glob("loaded_*"))) == 2
+    assert caplog.messages.count("these weights are loaded together") == 1
+
+
 def test_a_video_that_crashes_or_hangs_its_reader_costs_itself(
     videos: dict[str, Path], families: None, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -187,6 +187,16 @@ def test_without_a_driver_one_line_says_so(
     assert line.endswith("FFmpeg cannot use the GPU; update NVIDIA's driver")
 
 
+def test_a_container_without_the_decoder_is_told_what_to_set(
+    carphone: Path, gpu: Callable[..., list[str]], caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gpu(fails_at=1)
+    monkeypatch.setattr(nvdec, "LIBRARY", "libnothing.so")
+    assert_equal(read(carphone, gpu=GPU), read(carphone))
+    (line,) = caplog.messages
+    assert "libnothing.so is missing; in a container, set NVIDIA_DRIVER_CAPABILITIES=compute,utility,video" in line
+
+
 def test_without_a_gpu_one_line_says_so(
     bikes: Path, caplog: pytest.LogCaptureFixture, installed_families: None
 ) -> None:

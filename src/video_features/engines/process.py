@@ -139,7 +139,7 @@ class ProcessExecutor(WorkerPool):
             case VideoRead():
                 process.reading = None
                 self._observer.idle(process.name)
-            case Logged() if message.level > logging.INFO or message.message not in self._logged:
+            case Logged() if message.message not in self._logged:
                 self._logged.append(message.message)
                 log.log(message.level, "%s", message.message)
                 if message.level == logging.INFO:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ctypes
 import logging
+import sys
 from collections.abc import Iterable
 from functools import cache
 from itertools import tee
@@ -23,6 +25,7 @@ log = logging.getLogger(__name__)
 
 # In older codecs, such as MPEG-4, each decoder may round in its own way, and features would differ from the CPU's.
 EXACT_CODECS = ("h264", "hevc", "av1", "vp8", "vp9")
+LIBRARY = "nvcuvid.dll" if sys.platform == "win32" else "libnvcuvid.so.1"  # the part of the driver that decodes
 
 
 class NotOnGpu(MediaError):
@@ -44,6 +47,8 @@ def gpu_decoder(gpu: int, container: Container, stream: Any) -> GpuDecoder | Non
         else:
             if _begins_alike(decoder, container, stream):
                 return decoder
+            if not _has_library():
+                reason = f"{LIBRARY} is missing; in a container, set NVIDIA_DRIVER_CAPABILITIES=compute,utility,video"
     log_once(f"decoder=nvdec: the CPU decodes some videos in {codec} ({stream.pix_fmt}): {reason}")
     return None
 
@@ -102,6 +107,14 @@ def _begins_alike(decoder: GpuDecoder, container: Container, stream: Any) -> boo
         return appearance(found) == appearance(expected)
     except (MediaError, *FFMPEG_ERRORS):  # the CPU tells what is wrong with the file, if anything is
         return False
+
+
+def _has_library() -> bool:
+    try:
+        ctypes.CDLL(LIBRARY)
+    except OSError:
+        return False
+    return True
 
 
 def _first_picture(decoder: Any, packets: Iterable[Packet[Any]]) -> VideoFrame:
