@@ -2,7 +2,7 @@
 
     python benchmarks/gpu.py [--minutes 9.5] [--only resnet50,decoding] [--results gpu.json]
     python benchmarks/gpu.py --pack FOLDER     # all that another machine needs beside PyTorch and transformers
-    python benchmarks/gpu.py --write           # docs/measurements.md, from the results
+    python benchmarks/gpu.py --write           # docs/measurements.md of a checkout, from the results
 
 Each part runs in a process of its own, and its results are saved at once. A part begins only if its time is left, so
 all of them may take several commands: a command goes on where the last one on this machine ended. From a folder made by
@@ -75,6 +75,8 @@ def pack(folder: Path, packages: Sequence[str], python: str) -> None:
     packages: in the versions that are installed here, or the newest
     python: the other machine's version
     """
+    if folder.exists() and any(folder.iterdir()):
+        raise SystemExit(f"{folder} is not empty: --pack needs a new folder")
     for file in (found for pattern in CARRIED for found in ROOT.glob(pattern)):
         if file.is_file() and "__pycache__" not in file.parts:
             target = folder / file.relative_to(ROOT)
@@ -86,7 +88,8 @@ def pack(folder: Path, packages: Sequence[str], python: str) -> None:
     if packages:
         platforms = [word for name in PLATFORMS for word in ("--platform", name)]
         options = ["--only-binary=:all:", "--no-deps", "--python-version", python, *platforms]
-        pip("download", "--dest", str(folder / WHEELS.name), *options, *map(pinned, packages))
+        if not pip("download", "--dest", str(folder / WHEELS.name), *options, *map(pinned, packages)):
+            raise SystemExit(f"the wheels for Python {python} cannot be downloaded: see above")
 
 
 def pinned(package: str) -> str:
@@ -98,15 +101,18 @@ def pinned(package: str) -> str:
 
 def unpack() -> None:
     """Unpack the wheels of a packed folder, the first time, and let this process and its parts import them."""
-    if WHEELS.exists() and not PACKAGES.exists():
-        pip("install", "--no-index", "--no-deps", "--target", str(PACKAGES), *map(str, WHEELS.glob("*.whl")))
+    wheels = [str(wheel) for wheel in WHEELS.glob("*.whl") if not PACKAGES.exists()]
+    if wheels and not pip("install", "--no-index", "--no-deps", "--target", str(PACKAGES), *wheels):
+        python = "{}.{}".format(*sys.version_info)
+        raise SystemExit(f"the wheels cannot be unpacked; for this Python, make a new folder with --python {python}")
     folders = [str(PACKAGES), str(ROOT / "src")]
     sys.path[:0] = folders
     os.environ["PYTHONPATH"] = os.pathsep.join([*folders, os.environ.get("PYTHONPATH", "")])
 
 
-def pip(*words: str) -> None:
-    subprocess.run([sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", *words], check=True)
+def pip(*words: str) -> bool:
+    """Run pip, which prints its errors. Return False if it fails."""
+    return not subprocess.call([sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", *words])
 
 
 def results_of(part: str, device: str, seconds: float) -> list[dict[str, Any]]:
@@ -194,6 +200,8 @@ def main() -> int:
         pack(options.pack, [name for name in options.packages.split(",") if name], options.python)
         print(f"On Linux with Python {options.python} (--python), run: python {options.pack}/benchmarks/gpu.py")
     elif options.write:
+        if not (ROOT / "docs").exists():
+            raise SystemExit(f"--write needs the manual: copy {options.results} to benchmarks/ of a checkout")
         if not is_of_gpu(saved := saved_in(options.results)):
             raise SystemExit(f"{options.results} has no results of a GPU: measure first, without --write")
         import gpu_report

@@ -16,13 +16,16 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from functools import partial
 from importlib import import_module
-from itertools import product
+from itertools import islice, product
 from pathlib import Path
 from statistics import fmean
 from threading import Event, Thread
 from typing import Any
 
+import av
+import numpy as np
 import torch
+from av.video.frame import PictureType
 from gpu_cases import CASES, loaded, settings_of, small
 from gpu_report import Failure, Feeding, Machine, Run, Use
 from limits import Workload, decode_alone, watched
@@ -35,8 +38,7 @@ from speed_report import machine
 from video_features import Extractor, Features, Outcome, SettingsError, extract
 from video_features.cli.demo import packaged_video
 from video_features.errors import in_one_line
-from video_features.media import open_source, samples_of
-from video_features.media.nvdec import GpuDecoder
+from video_features.media import frames_of, open_source, samples_of
 from video_features.media.source import ReadOptions
 from video_features.registry import family
 from video_features.runtimes.devices import choose_device, in_words
@@ -50,6 +52,9 @@ MODES: dict[str, dict[str, Any]] = {
     "fp16": {"precision": "fp16"},
     "bf16, NVDEC": {"precision": "bf16", "decoder": "nvdec"},
 }
+# The largest difference from the rows of the CPU that rounding explains. In bf16, a CPU reaches 0.09.
+BOUNDS = {"fp32": 1e-3, "TF32": 0.025, "fp16": 0.025, "bf16": 0.2, "bf16, NVDEC": 0.2}
+ENCODERS = {"h264": "libx264", "hevc": "libx265", "av1": "libsvtav1", "vp8": "libvpx", "vp9": "libvpx-vp9"}
 DECODERS, COUNTS = ("cpu", "nvdec"), (1, 2, 4, 8)  # of threads, or of processes
 BUNNY_SECONDS, TIMES = 5.28, 12  # of 720p
 TIMES_FOR_RUNS = {"video": 120, "audio": 600}
@@ -57,6 +62,7 @@ RUN_SECONDS = 12  # about as long as an extraction is timed: in a short one, the
 # Runs grow to these parts of that time, while libraries choose their kernels and graphs are captured.
 GROWTH = (1 / 8, 1 / 4, 1)
 MOST_FLOW_SECONDS = 8  # of video: the rows take 1.5 GB
+FRAMES = 40  # that are compared with those of the CPU
 SAMPLE_SECONDS = 0.1
 PASSES = 4  # that are timed together, as one is prepared while another is computed
 # Activities of the thread that reads: it decodes, or waits for another step.
@@ -99,7 +105,9 @@ def runs(case: Case, folder: Path, device: str, modes: Sequence[str], run_second
             continue
         try:
             check_decoder(MODES[mode].get("decoder", "cpu"), device)
-            yield run(mode, loaded(case, folder, device, **MODES[mode]), exact, case, folder, run_seconds)
+            yield (found := run(mode, loaded(case, folder, device, **MODES[mode]), exact, case, folder, run_seconds))
+            if not found.difference <= BOUNDS[mode]:  # NaN, too
+                yield Failure(f"the rows differ by {found.difference:.1e}, more than {BOUNDS[mode]:g}", mode)
         except Exception as error:  # the other modes may work
             yield Failure(in_one_line(error), mode)
         gc.collect()  # the network of this mode, before the next one is loaded
@@ -144,9 +152,14 @@ def run(mode: str, extractor: Extractor, exact: Features, case: Case, folder: Pa
     )
 
 
-def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feeding]:
-    """Yield how many frames a second several threads decode."""
+def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feeding | Failure]:
+    """Yield the codecs that the GPU decodes otherwise than the CPU, and how many frames a second threads decode."""
     video, chosen = long_video(folder, device), choose_device(device)
+    for codec, encoder in ENCODERS.items():
+        try:
+            check_frames(encoded(folder / f"{codec}.mkv", encoder), chosen.index)
+        except RuntimeError as error:
+            yield Failure(str(error), codec)
     for decoder, count in product(DECODERS, counts):
         check_decoder(decoder, device)
         options = ReadOptions(gpu=chosen.index if decoder == "nvdec" else None)
@@ -157,11 +170,31 @@ def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feedi
 
 def check_decoder(decoder: str, device: str) -> None:
     """Raise RuntimeError if the CPU would decode in place of a GPU: its speed must not pass for that of NVDEC."""
-    if decoder == "nvdec" and device != "cpu":
-        with open_source(packaged_video(BUNNY)) as source:
-            track: Any = source.frame_track(ReadOptions(gpu=choose_device(device).index))
-            if not isinstance(track.decoder, GpuDecoder):
+    if decoder == "nvdec":
+        check_frames(packaged_video(BUNNY), choose_device(device).index)
+
+
+def check_frames(video: Path, gpu: int | None) -> None:
+    """Raise RuntimeError unless a GPU decodes the first frames of a video, with the times and pixels of the CPU."""
+    with open_source(video) as source, open_source(video) as again:
+        found, expected = samples_of(source, source.frame_track(ReadOptions(gpu=gpu))), frames_of(again)
+        for frame, by_cpu in islice(zip(found, expected, strict=True), FRAMES):
+            planes = frame.planes()
+            if gpu is not None and not (planes and isinstance(planes.y, torch.Tensor)):
                 raise RuntimeError("the GPU does not decode the video")
+            if frame.seconds != by_cpu.seconds or not np.array_equal(frame.rgb, by_cpu.rgb):
+                raise RuntimeError(f"the frame at {float(by_cpu.seconds):.2f} s differs from that of the CPU")
+
+
+def encoded(path: Path, encoder: str) -> Path:
+    """Write the first frames of the video, smaller, as an encoder does by default: with reordered and hidden frames."""
+    with av.open(str(packaged_video(BUNNY))) as source, av.open(str(path), "w") as target:
+        stream: Any = target.add_stream(encoder, 25, width=320, height=180)
+        for frame in [*islice(source.decode(video=0), FRAMES), None]:
+            if frame is not None:
+                frame.pict_type = PictureType.NONE
+            target.mux(stream.encode(frame))
+    return path
 
 
 def decoded(video: Path, options: ReadOptions) -> int:

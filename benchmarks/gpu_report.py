@@ -160,7 +160,8 @@ Not measured yet. `python benchmarks/gpu.py` measures every family on an NVIDIA 
 | waits for | what takes most of the time of the thread that reads: decoding, waiting for another step, or its \
 other work, such as resampling sound and collecting rows |
 | memory | the largest that PyTorch took on the GPU |
-| difference | the largest from the rows of the CPU in fp32, in parts of the largest value |
+| difference | the largest from the rows of the CPU in fp32, in parts of the largest value; a note names those that \
+rounding does not explain |
 
 How many frames of this video several threads decode at once:
 

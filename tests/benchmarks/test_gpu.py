@@ -8,12 +8,14 @@ import subprocess
 import sys
 import time
 import venv
-from collections.abc import Iterable
-from dataclasses import asdict
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict, replace
 from importlib import metadata
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
+from zipfile import ZipFile
 
 import numpy as np
 import pytest
@@ -31,6 +33,8 @@ from gpu_report import COLUMNS, FEEDING, Failure, Feeding, Run, Use
 from speed_report import heading
 
 from video_features import registry
+from video_features.media import frames_of
+from video_features.media.nvdec import EXACT_CODECS
 from video_features.runtimes.devices import Device
 
 OFFLINE = """
@@ -148,6 +152,49 @@ def test_the_cpu_does_not_pass_for_nvdec(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr("video_features.media.video.gpu_decoder", lambda *given: None)
     (found,) = gpu_parts.runs(small(CASES["resnet18"]), tmp_path, "cuda:0", ["bf16, NVDEC"], run_seconds=0)
     assert isinstance(found, Failure) and "the GPU does not decode" in found.error
+
+
+@pytest.mark.parametrize(("offset", "errors"), [(0, []), (1, ["the frame at 0.40 s differs from that of the CPU"])])
+def test_the_frames_of_each_codec_are_compared(
+    offset: int, errors: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def frames(source: Any) -> Iterator[Any]:
+        for number, frame in enumerate(frames_of(source)):
+            rgb = frame.rgb ^ (offset if number == 10 else 0)
+            yield SimpleNamespace(seconds=frame.seconds, rgb=rgb)
+
+    monkeypatch.setattr(gpu_parts, "frames_of", frames)
+    found = list(gpu_parts.decoding(tmp_path, "cpu", counts=[]))
+    assert found == [Failure(error, codec) for codec in EXACT_CODECS for error in errors]
+
+
+@pytest.mark.parametrize("difference", [0.21, float("nan")])
+def test_wrong_rows_are_an_error(difference: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gpu_parts, "loaded", lambda *given, **settings: mock.Mock())
+    monkeypatch.setattr(gpu_parts, "run", lambda *given: replace(RUN, difference=difference))
+    _, failure = gpu_parts.runs(CASES["resnet18"], tmp_path, "cpu", ["bf16"], run_seconds=0)
+    assert isinstance(failure, Failure) and "more than 0.2" in failure.error
+    assert gpu_parts.BOUNDS.keys() == gpu_parts.MODES.keys()
+
+
+@pytest.mark.processes
+def test_wheels_are_unpacked_or_a_line_says_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gpu, "WHEELS", tmp_path)
+    monkeypatch.setattr(gpu, "PACKAGES", tmp_path / "packages")
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    monkeypatch.setenv("PYTHONPATH", "")
+    with ZipFile(other := tmp_path / "carried-1-cp27-cp27m-win32.whl", "w") as wheel:
+        wheel.writestr("carried.py", "")
+        wheel.writestr("carried-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: carried\nVersion: 1\n")
+        wheel.writestr("carried-1.dist-info/WHEEL", "Wheel-Version: 1.0\n")
+        wheel.writestr("carried-1.dist-info/RECORD", "")
+    with pytest.raises(SystemExit, match=f"make a new folder with --python 3.{sys.version_info.minor}"):
+        gpu.unpack()
+    with pytest.raises(SystemExit, match="is not empty"):
+        gpu.pack(tmp_path, [], "3.12")
+    other.rename(tmp_path / "carried-1-py3-none-any.whl")
+    gpu.unpack()
+    subprocess.run([sys.executable, "-c", "import carried"], check=True)
 
 
 def test_every_family_has_a_part() -> None:
