@@ -3,8 +3,8 @@
     python benchmarks/busy.py [--write]
 
 First the network takes no time: that is the rate at which this machine can feed a device. Then the network takes as
-long as on an H200, and as long as one that computes half of that first rate. `--write` writes the section "A busy
-device" of docs/measurements.md. Takes about ten minutes on two cores.
+long as on an H200, and as long as one that computes 0.8 of that first rate. `--write` writes the section "A busy
+device" of docs/measurements.md. Takes about a quarter of an hour on two cores.
 """
 
 from __future__ import annotations
@@ -33,16 +33,17 @@ from video_features.runtimes.timing import take_seconds
 from video_features.weights import LocalWeights, Weights
 
 VIDEO, TIMES = "bigbuckbunny", 30  # 1280×720, 132 frames each time
+TIMES_AT_1_FPS = 600  # for as many batches: the device has nothing to do until the first one is full
 # {name: (feature, settings, rows a second on an H200 in fp32, estimated)}
 FEATURES: dict[str, tuple[str, dict[str, Any], float]] = {
-    "CLIP ViT-B/32 at 1 fps, 8 a pass": ("clip", {"extraction_fps": 1, "batch_size": 8}, 5000),  # there are 158 rows
+    "CLIP ViT-B/32 at 1 fps": ("clip", {"extraction_fps": 1}, 5000),
     "ResNet-50": ("resnet", {}, 3600),
     "R(2+1)D": ("r21d", {}, 350),
     "V-JEPA 2 ViT-L": ("hf_video", {"stack_size": 64, "extraction_fps": 15}, 4),
     "I3D with RAFT": ("i3d", {"streams": "flow"}, 1.5),
 }
 BUSY = 0.9  # of the time; with less, the device waits for another step
-COLUMNS = ("feature", "fed, rows/s", "H200, rows/s", "H200: busy, waits for", "half as fast as fed: busy, waits for")
+COLUMNS = ("feature", "fed, rows/s", "H200, rows/s", "H200: busy, waits for", "0.8 of fed: busy, waits for")
 
 
 class Sleeping:
@@ -102,12 +103,14 @@ def run(extractor: Extractor, video: Path, rate: float) -> tuple[float, str]:
     return rows / wall, f"{busy:.0%}, {waits_for}"
 
 
-def measured(name: str, video: Path) -> str:
+def measured(name: str, folder: Path) -> str:
     """Return the line of a feature."""
     feature, settings, h200 = FEATURES[name]
-    extractor = loaded(feature, settings, video.parent)
+    times = TIMES_AT_1_FPS if settings.get("extraction_fps") == 1 else TIMES
+    video = looped(packaged_video(VIDEO), folder / "long.mp4", times, "video")
+    extractor = loaded(feature, settings, folder)
     fed, _ = run(extractor, video, math.inf)
-    cells = [name, f"{fed:.3g}", f"{h200:,}", *(run(extractor, video, rate)[1] for rate in (h200, fed / 2))]
+    cells = [name, f"{fed:.3g}", f"{h200:,}", *(run(extractor, video, rate)[1] for rate in (h200, 0.8 * fed))]
     return f"| {' | '.join(cells)} |"
 
 
@@ -117,9 +120,8 @@ def main() -> None:
     arguments = parser.parse_args()
     lines = [heading(COLUMNS)]
     with tempfile.TemporaryDirectory() as folder:
-        looped(packaged_video(VIDEO), video := Path(folder) / "long.mp4", TIMES, "video")
         for name in FEATURES:
-            lines.append(measured(name, video))
+            lines.append(measured(name, Path(folder)))
             print(lines[-1], flush=True)
     if arguments.write:
         text = (
