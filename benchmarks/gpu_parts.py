@@ -156,8 +156,10 @@ def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feedi
     """Yield the codecs that the GPU decodes otherwise than the CPU, and how many frames a second threads decode."""
     video, chosen = long_video(folder, device), choose_device(device)
     for codec, encoder in ENCODERS.items():
+        with ThreadPoolExecutor(1) as thread:  # as root, SVT-AV1 gives its thread real-time priority for good
+            sample = thread.submit(encoded, folder / f"{codec}.mkv", encoder).result()
         try:
-            check_frames(encoded(folder / f"{codec}.mkv", encoder), chosen.index)
+            check_frames(sample, chosen.index)
         except RuntimeError as error:
             yield Failure(str(error), codec)
     for decoder, count in product(DECODERS, counts):

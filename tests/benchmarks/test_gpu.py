@@ -166,6 +166,7 @@ def test_the_frames_of_each_codec_are_compared(
     monkeypatch.setattr(gpu_parts, "frames_of", frames)
     found = list(gpu_parts.decoding(tmp_path, "cpu", counts=[]))
     assert found == [Failure(error, codec) for codec in EXACT_CODECS for error in errors]
+    assert sys.platform != "linux" or os.sched_getscheduler(0) != os.SCHED_FIFO, "other processes would starve"
 
 
 @pytest.mark.parametrize("difference", [0.21, float("nan")])

@@ -10,7 +10,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, ProcessPoolExecutor
+from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import nullcontext
 from ctypes import c_int, c_void_p
 from functools import partial
@@ -92,6 +92,12 @@ def frames_on_gpu(path: Path, fails_at: int | None = None, is_exact: bool = True
     return on_gpu
 
 
+def aside(write: Callable[..., Path], *given: Any, **options: Any) -> Path:
+    """Write a video in another thread: as root, SVT-AV1 gives its thread real-time priority for good."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(write, *given, **options).result()
+
+
 AV1 = partial(written, codec="libsvtav1", b_frames=None, options={"svtav1-params": "pred-struct=1"})  # none is hidden
 FILES: dict[str, Callable[[Path], Path]] = {
     "h264.mp4": written,
@@ -106,7 +112,7 @@ FILES: dict[str, Callable[[Path], Path]] = {
 
 @pytest.mark.parametrize("name", FILES)
 def test_frames_stay_on_the_gpu_as_long_as_it_works(with_driver: Executor, tmp_path: Path, name: str) -> None:
-    path = FILES[name](tmp_path / name)
+    path = aside(FILES[name], tmp_path / name)
     assert with_driver.submit(frames_on_gpu, path).result() == COUNT
     assert 40 < with_driver.submit(frames_on_gpu, path, fails_at=50).result() <= 50
     assert with_driver.submit(frames_on_gpu, path, fails_at=0).result() == 0
@@ -117,7 +123,7 @@ def test_frames_stay_on_the_gpu_as_long_as_it_works(with_driver: Executor, tmp_p
 def test_a_mirror_is_not_lost_where_a_video_begins_in_black(
     with_driver: Executor, tmp_path: Path, codec: str, expected: int
 ) -> None:
-    plain = write_video(tmp_path / "plain.mp4", grey_levels(1, 64, 64), codec=codec)
+    plain = aside(write_video, tmp_path / "plain.mp4", grey_levels(1, 64, 64), codec=codec)
     mirrored = with_matrix(plain, tmp_path / "a.mp4", MATRICES["mirrored"][0])
     assert with_driver.submit(frames_on_gpu, plain).result() == 1
     assert with_driver.submit(frames_on_gpu, mirrored).result() == expected
