@@ -121,8 +121,8 @@ FAULTS = [
     Fault(
         "the device swaps blue and red",
         "pipeline/prepare/colours.py",
-        'zeros = {"y": 0 if layout.is_full_range else 16, "u": 128, "v": 128}',
-        'zeros = {"y": 0 if layout.is_full_range else 16, "v": 128, "u": 128}',
+        'for name in "yuv"',
+        'for name in "yvu"',
         "media/test_planes.py",
     ),
     Fault(
