@@ -89,7 +89,7 @@ def pack(folder: Path, packages: Sequence[str], python: str) -> None:
         platforms = [word for name in PLATFORMS for word in ("--platform", name)]
         options = ["--only-binary=:all:", "--no-deps", "--python-version", python, *platforms]
         if not pip("download", "--dest", str(folder / WHEELS.name), *options, *map(pinned, packages)):
-            raise SystemExit(f"the wheels for Python {python} cannot be downloaded: see above")
+            raise SystemExit(f"pip got no wheels for Python {python}: remove {folder}; check --python and --packages")
 
 
 def pinned(package: str) -> str:

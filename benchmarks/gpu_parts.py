@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from functools import partial
 from importlib import import_module
-from itertools import islice, product
+from itertools import islice, product, zip_longest
 from pathlib import Path
 from statistics import fmean
 from threading import Event, Thread
@@ -160,8 +160,8 @@ def decoding(folder: Path, device: str, counts: Sequence[int]) -> Iterator[Feedi
             sample = thread.submit(encoded, folder / f"{codec}.mkv", encoder).result()
         try:
             check_frames(sample, chosen.index)
-        except RuntimeError as error:
-            yield Failure(str(error), codec)
+        except Exception as error:  # the other codecs may work
+            yield Failure(in_one_line(error), codec)
     for decoder, count in product(DECODERS, counts):
         check_decoder(decoder, device)
         options = ReadOptions(gpu=chosen.index if decoder == "nvdec" else None)
@@ -180,7 +180,9 @@ def check_frames(video: Path, gpu: int | None) -> None:
     """Raise RuntimeError unless a GPU decodes the first frames of a video, with the times and pixels of the CPU."""
     with open_source(video) as source, open_source(video) as again:
         found, expected = samples_of(source, source.frame_track(ReadOptions(gpu=gpu))), frames_of(again)
-        for frame, by_cpu in islice(zip(found, expected, strict=True), FRAMES):
+        for frame, by_cpu in islice(zip_longest(found, expected), FRAMES):
+            if frame is None or by_cpu is None:
+                raise RuntimeError("the GPU and the CPU give different numbers of frames")
             planes = frame.planes()
             if gpu is not None and not (planes and isinstance(planes.y, torch.Tensor)):
                 raise RuntimeError("the GPU does not decode the video")

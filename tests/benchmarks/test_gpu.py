@@ -11,6 +11,7 @@ import venv
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, replace
 from importlib import metadata
+from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -154,18 +155,25 @@ def test_the_cpu_does_not_pass_for_nvdec(tmp_path: Path, monkeypatch: pytest.Mon
     assert isinstance(found, Failure) and "the GPU does not decode" in found.error
 
 
-@pytest.mark.parametrize(("offset", "errors"), [(0, []), (1, ["the frame at 0.40 s differs from that of the CPU"])])
+@pytest.mark.parametrize(
+    ("count", "offset", "error"),
+    [
+        (None, 0, None),
+        (None, 1, "the frame at 0.40 s differs from that of the CPU"),
+        (30, 0, "the GPU and the CPU give different numbers of frames"),
+    ],
+)
 def test_the_frames_of_each_codec_are_compared(
-    offset: int, errors: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    count: int | None, offset: int, error: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def frames(source: Any) -> Iterator[Any]:
-        for number, frame in enumerate(frames_of(source)):
+        for number, frame in enumerate(islice(frames_of(source), count)):
             rgb = frame.rgb ^ (offset if number == 10 else 0)
             yield SimpleNamespace(seconds=frame.seconds, rgb=rgb)
 
     monkeypatch.setattr(gpu_parts, "frames_of", frames)
     found = list(gpu_parts.decoding(tmp_path, "cpu", counts=[]))
-    assert found == [Failure(error, codec) for codec in EXACT_CODECS for error in errors]
+    assert found == [Failure(error, codec) for codec in EXACT_CODECS if error]
     assert sys.platform != "linux" or os.sched_getscheduler(0) != os.SCHED_FIFO, "other processes would starve"
 
 
