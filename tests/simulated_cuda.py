@@ -34,12 +34,12 @@ def simulated_cuda() -> Iterator[None]:
         "torch.cuda.is_bf16_supported": lambda: True,
         "torch.cuda.device": nullcontext,
         "torch.cuda.Event": mock.Mock(),
-        "torch.cuda.Stream": mock.Mock(),
         "torch.cuda.current_stream": mock.Mock(),
         "torch.cuda.stream": lambda stream: mock.patch.object(copies, "are_allowed", True),
         "torch.nn.Module.to": _moved,
         "torch.Tensor.record_stream": mock.Mock(),
         "torch.Tensor.numpy": _zeros,
+        "video_features.runtimes.copies._stream_of_copies": mock.Mock(),  # its cache must keep no mock for a real GPU
     }
     with ExitStack() as stack:
         for name, function in replaced.items():

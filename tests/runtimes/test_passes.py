@@ -16,10 +16,9 @@ from torch import Tensor, nn
 from plugins import colour
 from video_features.extraction import PictureTransform, WithHead
 from video_features.pipeline.prepare import on_device
-from video_features.runtimes import pytorch
+from video_features.runtimes import passes, pytorch
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU
-from video_features.runtimes.passes import alone
 from video_features.runtimes.pytorch import Torch
 
 ROWS = [np.ones(3, np.float32)]
@@ -76,19 +75,28 @@ def test_a_video_waits_while_a_pass_has_all_memory(step: str, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("is_thread_safe", [True, False])
-@pytest.mark.parametrize("method", ["forward", "encode"])
-def test_a_batch_is_copied_during_a_pass_unless_that_aborts_the_process(
-    method: str, is_thread_safe: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("method", "step"), [("forward", "stacked_on"), ("encode", "stacked_on"), ("forward", "_as_array")]
+)
+def test_other_passes_may_run_during_a_copy_unless_that_aborts_the_process(
+    method: str, step: str, is_thread_safe: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert "mps" in set(pytorch.NOT_THREAD_SAFE) - set(pytorch.PREPARING)
     monkeypatch.setattr(pytorch, "NOT_THREAD_SAFE", [] if is_thread_safe else ["cpu"])
-    runtime, copied, stacked_on = runtime_of(torch.neg), threading.Event(), pytorch.stacked_on
+    runtime, copy, were_free = runtime_of(torch.neg), getattr(pytorch, step), []
     runtime.network.encode = torch.neg
-    monkeypatch.setattr(pytorch, "stacked_on", lambda *given: copied.set() or stacked_on(*given))
-    with ThreadPoolExecutor(1) as thread, alone():
-        thread.submit(getattr(runtime, method), ROWS)
-        assert copied.wait(PATIENCE_SECONDS if is_thread_safe else 0.2) == is_thread_safe
-    assert copied.is_set()
+
+    def is_free() -> bool:
+        if found := passes._lock.acquire(blocking=False):
+            passes._lock.release()
+        return found
+
+    with ThreadPoolExecutor(1) as other:
+        monkeypatch.setattr(
+            pytorch, step, lambda *given: were_free.append(other.submit(is_free).result()) or copy(*given)
+        )
+        getattr(runtime, method)(ROWS)
+    assert were_free == [is_thread_safe]
 
 
 def test_the_error_of_a_pass_keeps_none_of_its_memory() -> None:
