@@ -278,8 +278,8 @@ FAULTS = [
     Fault(
         "rows of a batch are exchanged",
         "pipeline/batches.py",
-        "for crop in crops[start : start + size]]",
-        "for crop in reversed(crops[start : start + size])]",
+        "for window, crop in crops[start : start + size]]",
+        "for window, crop in reversed(crops[start : start + size])]",
         "families/test_plugin.py",
     ),
     Fault(

@@ -194,7 +194,7 @@ def test_a_container_without_the_decoder_is_told_what_to_set(
     monkeypatch.setattr(nvdec, "LIBRARY", "libnothing.so")
     assert_equal(read(carphone, gpu=GPU), read(carphone))
     (line,) = caplog.messages
-    assert "libnothing.so is missing; in a container, set NVIDIA_DRIVER_CAPABILITIES=compute,utility,video" in line
+    assert "libnothing.so is missing; install" in line and line.endswith("CAPABILITIES=compute,utility,video")
 
 
 def test_without_a_gpu_one_line_says_so(

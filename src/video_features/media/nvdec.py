@@ -48,7 +48,10 @@ def gpu_decoder(gpu: int, container: Container, stream: Any) -> GpuDecoder | Non
             if _begins_alike(decoder, container, stream):
                 return decoder
             if not _has_library():
-                reason = f"{LIBRARY} is missing; in a container, set NVIDIA_DRIVER_CAPABILITIES=compute,utility,video"
+                reason = (
+                    f"{LIBRARY} is missing; install this part of NVIDIA's driver or, in a container, set "
+                    "NVIDIA_DRIVER_CAPABILITIES=compute,utility,video"
+                )
     log_once(f"decoder=nvdec: the CPU decodes some videos in {codec} ({stream.pix_fmt}): {reason}")
     return None
 

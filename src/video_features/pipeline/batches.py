@@ -165,7 +165,7 @@ def compute(stream: Stream, size: int, shape: tuple[int, ...], windows: Sequence
     passes = []
     for start in range(0, len(crops), size):
         with _of_arrays(f"collate of {stream.key}"):
-            inputs = [with_room(partial(stream.input, *crop)) for crop in crops[start : start + size]]
+            inputs = [with_room(partial(stream.input, window, crop)) for window, crop in crops[start : start + size]]
         passes.append(stream.run(inputs, size))
         del inputs  # a clip is large, and the next one is built now
     features, logits = (_joined(parts) for parts in zip(*passes, strict=True))

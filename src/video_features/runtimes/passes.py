@@ -12,7 +12,8 @@ from .devices import is_out_of_memory
 
 T = TypeVar("T")
 
-_lock = threading.RLock()  # shared by all networks: concurrent passes slow each other down
+# Shared by all networks: concurrent passes slow each other down. On Apple's GPU, a thread has it before its pass.
+_lock = threading.RLock()
 
 
 @contextmanager
