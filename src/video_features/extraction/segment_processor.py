@@ -36,7 +36,9 @@ class SegmentProcessor:
     ) -> None:
         self.sampler = sampler
         self._chains = {stream.key: StreamChain(stream, batch_size, batcher) for stream in streams}
-        self._joiners = {stream.key: (stream.join or OverlapJoiner)() for stream in streams if stream.steps}
+        self._joiners = {
+            stream.key: (stream.join or OverlapJoiner)() for stream in streams if stream.steps or stream.join
+        }
         self._counts = dict.fromkeys(self._chains, 0)
         self._padded: dict[str, TimedEmbedding] = {}  # the latest embedding of each stream, if it is padded
         self._on_frame = on_frame
