@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import IO
 
@@ -28,6 +29,11 @@ def checksum_features(features: Features, predictions: str | None) -> str:
     if features.padded_frames is not None:
         arrays.append(features.padded_frames)
     return _checksum([*(np.ascontiguousarray(array).data for array in arrays), (predictions or "").encode()])
+
+
+def checksum_texts(texts: Sequence[str] | None) -> str | None:
+    """Return a checksum of `Features.texts`. Releases that ignore texts can still verify `checksum_features`."""
+    return None if texts is None else _checksum([json.dumps(texts).encode()])
 
 
 def _checksum(chunks: Iterable[bytes | memoryview]) -> str:

@@ -1,7 +1,7 @@
 """What an extraction returns (`Features`, `Outcome`, `Prediction`), and how features are plotted over time."""
 
 from .alignment import align
-from .features import NOT_APPLICABLE, SCALE_SUFFIX, Features, Outcome, format_realtime_factor, quantize_int8
+from .features import NOT_APPLICABLE, SCALE_SUFFIX, TEXTS_KEY, Features, Outcome, format_realtime_factor, quantize_int8
 from .lazy_arrays import DeferredArray, LazyArrays
 from .lazy_features import LazyFeatures
 from .predictions import ClassScore, Prediction, format_predictions
@@ -9,6 +9,7 @@ from .predictions import ClassScore, Prediction, format_predictions
 __all__ = [
     "NOT_APPLICABLE",
     "SCALE_SUFFIX",
+    "TEXTS_KEY",
     "ClassScore",
     "DeferredArray",
     "Features",

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 
-from .vectors import FeaturesLike
+from .quality_measures import QUALITY, split_measures
+from .vectors import SPEECH, FeaturesLike
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -26,9 +27,16 @@ def to_data_frame(features: FeaturesLike, name: str, embeddings: Mapping[str, np
         "start_seconds": features.start_seconds,
         "end_seconds": features.end_seconds,
     }
+    if features.texts is not None:
+        columns["text"] = pd.Series(features.texts, dtype=str)
     for key, array in embeddings.items():
         prefix = f"{key}_" if len(embeddings) > 1 else ""
-        columns[f"{prefix}embedding"] = pd.Series(list(array), dtype=object)
+        if key == SPEECH:
+            columns[f"{prefix}probability"] = array[:, 0]
+        elif key == QUALITY:
+            columns |= split_measures(array, features.record)
+        else:
+            columns[f"{prefix}embedding"] = pd.Series(list(array), dtype=object)
         if predictions := (features.predictions or {}).get(key):
             columns[f"{prefix}label"] = [step.classes[0].label for step in predictions]
             columns[f"{prefix}probability"] = [step.classes[0].probability for step in predictions]

@@ -17,6 +17,7 @@ from ..storage.locations import Location, display_location
 from .data_frame import to_data_frame
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
+from .quality_measures import QUALITY, split_measures
 from .time_ranges import check_timestamps, to_nanosecond_ranges
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 SCALE_SUFFIX = "_scale"  # the int8 scales of `clip` are saved as `clip_scale`
+TEXTS_KEY = "texts"  # the key under which `Features.texts` is saved
 NOT_APPLICABLE: Final = "not applicable"  # an `Outcome.status`
 
 
@@ -44,6 +46,8 @@ class Features:
         record: The metadata (settings, weights, library versions and source), as in the JSON sidecar file.
         scales: `{key: float32 (N,)}` with `dtype="int8"`, else None. The values are then int8, and `embeddings[k]` is
             `values[key][k] * scales[key][k]`.
+        texts: One string per step, or None. For `speech`, the word; with `segments="sentences"`, the sentence that is
+            spoken.
     """
 
     values: Mapping[str, npt.NDArray[np.floating[Any]]]
@@ -54,6 +58,7 @@ class Features:
     predictions: dict[str, list[Prediction]] | None = None
     record: dict[str, Any] = field(default_factory=dict)
     scales: Mapping[str, npt.NDArray[np.float32]] | None = None
+    texts: list[str] | None = field(default=None, kw_only=True)
     output_name: str = field(default="", kw_only=True, compare=False)  # see `name`; old pickles lack it
 
     def __post_init__(self) -> None:
@@ -61,6 +66,10 @@ class Features:
         lengths |= {"start_seconds": len(self.start_seconds), "end_seconds": len(self.end_seconds)}
         if self.padded_frames is not None:
             lengths["padded_frames"] = len(self.padded_frames)
+        if self.texts is not None:
+            if TEXTS_KEY in self.values:
+                raise ValueError(f"features with texts cannot have an array named {TEXTS_KEY!r}")
+            lengths[TEXTS_KEY] = len(self.texts)
         lengths |= {f"predictions of {key}": len(steps) for key, steps in (self.predictions or {}).items()}
         if len(set(lengths.values())) > 1:
             raise ValueError(f"expected one row per window in every array, found lengths {lengths}")
@@ -97,6 +106,17 @@ class Features:
                 f"choose one: features.select({key!r}).embeddings"
             )
         return LazyArrays.wrap(self.values).convert(self.read_float32(key))
+
+    @property
+    def measures(self) -> dict[str, npt.NDArray[np.float32]]:
+        """The values of `quality` by name, such as "sharpness", as float32 (N,). `loudness` is NaN without audio.
+
+        Raises:
+            SettingsError: This is another feature.
+        """
+        if QUALITY not in self.values:
+            raise SettingsError(f"{self._label} has no measures, which only {QUALITY} has; use `embeddings`")
+        return split_measures(self.read_float32(QUALITY), self.record)
 
     @property
     def name(self) -> str:
@@ -185,6 +205,7 @@ class Features:
             predictions={key: [items[index] for index in indices] for key, items in predictions.items()} or None,
             record={**self.record, "shapes": {key: list(array.shape) for key, array in arrays.items()}},
             scales=None if self.scales is None else {key: self.scales[key][steps] for key in keys},
+            texts=None if self.texts is None else [self.texts[index] for index in indices],
             output_name=self.name,
         )
 
@@ -204,7 +225,8 @@ class Features:
 
         The columns are `video` (the `name`), `start_seconds`, `end_seconds` and `embedding`, which holds float32
         arrays. With predictions, `label` and `probability` give the top class. With several arrays, these three are
-        prefixed with each key, as in `rgb_embedding`.
+        prefixed with each key, as in `rgb_embedding`. With `texts`, there is also a column `text`. In place of
+        `embedding`, `speech` has each word's `probability`, and `quality` has its `measures`.
 
         Raises:
             ImportError: pandas is not installed.
@@ -214,13 +236,14 @@ class Features:
     def arrays(self) -> dict[str, npt.NDArray[Any]]:
         """Return all arrays that are saved or printed, by key.
 
-        These are the values, `fps`, `timestamps_ms`, `end_timestamps_ms` and, if present, `padded_frames` and the
-        scales, such as `clip_scale`.
+        These are the values, `fps`, `timestamps_ms`, `end_timestamps_ms` and, if present, `padded_frames`, `texts`
+        and the scales, such as `clip_scale`.
         """
         times = {"timestamps_ms": self.timestamps_ms, "end_timestamps_ms": self.end_timestamps_ms}
         padded = {} if self.padded_frames is None else {"padded_frames": self.padded_frames}
         scales = {f"{key}{SCALE_SUFFIX}": scale for key, scale in (self.scales or {}).items()}
-        return {**self.values, **scales, "fps": np.array(self.fps), **times, **padded}
+        texts = {} if self.texts is None else {TEXTS_KEY: np.array(self.texts, np.str_)}
+        return {**self.values, **scales, "fps": np.array(self.fps), **times, **padded, **texts}
 
     def plot(self) -> Figure:
         """Plot the features over time, and return the Matplotlib figure.

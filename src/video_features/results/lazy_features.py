@@ -67,6 +67,10 @@ class LazyFeatures(Features):
         return self._loaded.scales
 
     @property
+    def texts(self) -> list[str] | None:
+        return self._loaded.texts
+
+    @property
     def predictions(self) -> dict[str, list[Prediction]] | None:
         predictions: dict[str, list[Prediction]] | None = vars(self)["known_predictions"]
         return self._loaded.predictions if vars(self)["reads_predictions"] else predictions

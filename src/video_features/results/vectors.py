@@ -9,10 +9,12 @@ import numpy as np
 import numpy.typing as npt
 
 from .predictions import Prediction
+from .quality_measures import QUALITY
 
 Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
-SHOTS = "shots"  # the feature whose time steps are shots rather than embeddings
+SHOTS, SPEECH = "shots", "speech"
+NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # their only arrays hold measurements, and have the same names
 
 
 class FeaturesLike(Protocol):
@@ -30,6 +32,8 @@ class FeaturesLike(Protocol):
     def record(self) -> Mapping[str, Any]: ...
     @property
     def predictions(self) -> Mapping[str, Sequence[Prediction]] | None: ...
+    @property
+    def texts(self) -> Sequence[str] | None: ...
 
 
 def is_flow(shape: Sequence[int]) -> bool:
@@ -38,8 +42,9 @@ def is_flow(shape: Sequence[int]) -> bool:
 
 
 def has_vector_shapes(shapes: Mapping[str, Sequence[int]]) -> bool:
-    """Return whether the arrays are non-empty embeddings, as opposed to optical flow or shots."""
-    return bool(shapes) and SHOTS not in shapes and all(shape[0] and not is_flow(shape) for shape in shapes.values())
+    """Return whether the arrays are non-empty embeddings, as opposed to optical flow or `NON_EMBEDDING_FEATURES`."""
+    is_measurement = not set(shapes).isdisjoint(NON_EMBEDDING_FEATURES)
+    return bool(shapes) and not is_measurement and all(shape[0] and not is_flow(shape) for shape in shapes.values())
 
 
 def get_vector_dim(shape: Sequence[int]) -> int:

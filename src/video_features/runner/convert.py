@@ -106,7 +106,7 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
         features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data
         if isinstance(sink, DatasetSink):
             step_shapes = [None if is_flow(shape) else shape[1:] for shape in features.shapes.values()]
-            sink.check_compatible(metadata.provenance, step_shapes, ExtraFiles())
+            sink.check_compatible(metadata.provenance, step_shapes, ExtraFiles(), has_texts=features.texts is not None)
         shapes = {key: list(shape) for key, shape in features.shapes.items()}
         # A plain dict of memory maps: given `LazyArrays`, the sink would move the source files.
         features = replace(features, values=dict(features.values), record=replace(metadata, shapes=shapes).as_json())

@@ -15,7 +15,7 @@ from ...storage import open_storage
 from ...storage.locations import Location, display_location
 from ..base import BareArrays, ExistingOutput, SinkResult
 from ..buffers import Staging
-from ..checksums import checksum_features
+from ..checksums import checksum_features, checksum_texts
 from ..file_names import ExtraFiles, NameLimits, OutputPaths, get_model_folder
 from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
@@ -48,11 +48,17 @@ class DatasetSink:
         self._datasets: dict[str, ShardedDataset] = {}
 
     def check_compatible(
-        self, provenance: Provenance, shapes: Sequence[tuple[int, ...] | None], extras: ExtraFiles
+        self,
+        provenance: Provenance,
+        shapes: Sequence[tuple[int, ...] | None],
+        extras: ExtraFiles,
+        *,
+        has_texts: bool | None = None,
     ) -> None:
         """Raise SettingsError if the format cannot hold a feature, or the feature does not fit the existing shards.
 
         `shapes` has the shape of one time step for each output, or None if it depends on the video.
+        `has_texts` is whether the time steps come with texts, or None if that is unknown.
         """
         try:
             self.format.check(shapes)
@@ -75,6 +81,11 @@ class DatasetSink:
             raise SettingsError(
                 f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, those in {folder} have "
                 f"{saved_shapes}, and {self.format.name} needs one shape; give another output_path (-o)"
+            )
+        if self.format.commit is not None and has_texts not in (None, first.entry.has_texts):
+            raise SettingsError(
+                f"the features in {folder} have {'no' if has_texts else 'a'} text column, unlike the new ones, and "
+                f"{self.format.name} needs the same columns; give another output_path (-o)"
             )
 
     def get_folder(self, provenance: Provenance) -> str:
@@ -115,8 +126,8 @@ class DatasetSink:
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
         metadata = OutputMetadata.from_json(features.record)
         predictions = None if features.predictions is None else dump_predictions(features.predictions)
-        checksum = checksum_features(features, predictions)
-        entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, checksum)
+        checksums = checksum_features(features, predictions), checksum_texts(features.texts)
+        entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, *checksums)
         video = ShardVideo(self.record(name, metadata.provenance), entry, 0)
         with self.storage.atomic_write(video.file) as path:
             UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [entry.to_video_arrays(features)])

@@ -19,7 +19,7 @@ from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exce
 from ...results import Features
 from ...storage import Storage
 from ...storage.locations import display_location
-from ..checksums import checksum_features
+from ..checksums import checksum_features, checksum_texts
 from ..formats import DatasetFormat, ShardReader
 from ..readers.output_folder import OutputFolder
 from .shard_index import NewerIndexError, ShardEntry, ShardIndex
@@ -156,6 +156,8 @@ class ShardFiles:
                 raise OutputError(f"{location}: {cause}") from error
         if verify and entry.checksum and (checksum := checksum_features(features, entry.predictions)) != entry.checksum:
             raise DamagedError.at(location, f"{entry.key}: expected checksum {entry.checksum}, found {checksum}")
+        if verify and checksum_texts(features.texts) != entry.texts_checksum:
+            raise DamagedError.at(location, f"{entry.key}: the texts do not match their checksum")
         return features
 
     def close(self) -> None:

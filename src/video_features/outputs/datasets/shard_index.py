@@ -11,12 +11,13 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from ...results import SCALE_SUFFIX, Features, Prediction
+from ...results import SCALE_SUFFIX, TEXTS_KEY, Features, Prediction
 from ...results.predictions import load_predictions
 from ..formats import VideoArrays
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
 
 SHARD_INDEX_VERSION = 1
+OPTIONAL_FIELDS = ("predictions", "checksum", "texts_checksum")  # of `ShardEntry`; omitted from the JSON if None
 
 
 class NewerIndexError(Exception):
@@ -36,6 +37,7 @@ class ShardEntry:
         id: Generated whenever the features are written and kept by packing, so it identifies copies.
         predictions: The result of `dump_predictions`, if there are predictions.
         checksum: The result of `checksum_features`. None in legacy shards.
+        texts_checksum: The result of `checksum_texts`. None if the features have no texts.
     """
 
     name: str
@@ -44,6 +46,7 @@ class ShardEntry:
     fps: float
     predictions: str | None = None
     checksum: str | None = None
+    texts_checksum: str | None = None
 
     @property
     def key(self) -> str:
@@ -55,9 +58,13 @@ class ShardEntry:
         return str(self.metadata.provenance.settings.get("dtype") or "float32")
 
     @property
+    def has_texts(self) -> bool:
+        return self.texts_checksum is not None
+
+    @property
     def schema(self) -> str:
-        """A string that is equal for videos whose time steps have the same dtype and shapes."""
-        return json.dumps([self.dtype, {key: shape[1:] for key, shape in self.metadata.shapes.items()}])
+        """A string that is equal for videos whose time steps have the same columns, dtype and shapes."""
+        return json.dumps([self.dtype, {key: shape[1:] for key, shape in self.metadata.shapes.items()}, self.has_texts])
 
     @property
     def max_bytes(self) -> int:
@@ -84,6 +91,7 @@ class ShardEntry:
             predictions=self.parsed_predictions,
             record=self.metadata.as_json(),
             scales={key: arrays[f"{key}{SCALE_SUFFIX}"] for key in keys if f"{key}{SCALE_SUFFIX}" in arrays} or None,
+            texts=arrays[TEXTS_KEY].tolist() if self.has_texts else None,
         )
 
     def to_video_arrays(self, features: Features) -> VideoArrays:
@@ -99,6 +107,7 @@ class ShardEntry:
             end_seconds=np.asarray(features.end_seconds),
             padded_frames=features.padded_frames,
             scales={f"{key}{SCALE_SUFFIX}": scale for key, scale in (features.scales or {}).items()},
+            texts=features.texts,
         )
 
 
@@ -129,7 +138,7 @@ class ShardIndex:
         for entry in self.entries:
             common = json.dumps([entry.metadata.provenance.as_json(), entry.metadata.runtime])
             fields = {"source": entry.metadata.source.as_json(), "shapes": entry.metadata.shapes, "fps": entry.fps}
-            optional = {"predictions": entry.predictions, "checksum": entry.checksum}
+            optional = {name: getattr(entry, name) for name in OPTIONAL_FIELDS}
             fields |= {name: value for name, value in optional.items() if value is not None}
             number = provenance_ids.setdefault(common, len(provenance_ids))
             videos.append({"name": entry.name, "id": entry.id, "made_by": number, **fields})
@@ -149,6 +158,6 @@ class ShardIndex:
         for video in data["videos"]:
             provenance, runtime = made_by[video["made_by"]]
             metadata = OutputMetadata(provenance, SourceMetadata.from_json(video["source"]), video["shapes"], runtime)
-            optional = video.get("predictions"), video.get("checksum")
-            entries.append(ShardEntry(video["name"], video["id"], metadata, float(video["fps"]), *optional))
+            optional = {name: video.get(name) for name in OPTIONAL_FIELDS}
+            entries.append(ShardEntry(video["name"], video["id"], metadata, float(video["fps"]), **optional))
         return cls(entries, data["replaces"])

@@ -1,7 +1,8 @@
 """Converts features to and from Arrow tables with one row per time step, for the Parquet and Lance formats.
 
-Columns: video, feature, model, index, start_seconds, end_seconds, values (or one column per output, such as I3D's `rgb`
-and `flow`), scales such as `clip_scale` (only with `dtype=int8`), fingerprint, source, padded_frames.
+Columns: video, feature, model, index, start_seconds, end_seconds, text (only with `Features.texts`), values (or one
+column per output, such as I3D's `rgb` and `flow`), scales such as `clip_scale` (only with `dtype=int8`), fingerprint,
+source, padded_frames. A video without time steps has no rows, and appears only in the shard's index.
 """
 
 from __future__ import annotations
@@ -13,8 +14,10 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from ...results import TEXTS_KEY
 from ._datasets import VideoArrays
 
+TEXT_COLUMN = "text"
 MAX_TABLE_ROWS = 1 << 16
 MAX_TABLE_BYTES = 1 << 23  # reading one video from Parquet reads its entire row group
 MAX_TABLE_VIDEOS = 1 << 10  # each video's table takes about 40 KB of memory, however few rows it has
@@ -56,6 +59,7 @@ def _video_to_table(video: VideoArrays, as_tensors: bool) -> pa.Table:
         "index": pa.array(np.arange(count, dtype=np.int32)),
         "start_seconds": pa.array(video.start_seconds),
         "end_seconds": pa.array(video.end_seconds),
+        **({} if video.texts is None else {TEXT_COLUMN: pa.array(video.texts, pa.string())}),
         **({"values": next(iter(values.values()))} if len(values) == 1 else values),
         **{name: pa.array(scale) for name, scale in video.scales.items()},
         "fingerprint": repeat(video.fingerprint),
@@ -69,6 +73,8 @@ def _array_to_column(array: npt.NDArray[Any], as_tensors: bool) -> pa.Array:
     """Convert (N, …) to a column of nested fixed-size lists, or of tensors."""
     rows = np.ascontiguousarray(array)
     if as_tensors and rows.ndim > 2:
+        if not len(rows):  # pyarrow refuses to convert an empty array
+            return _array_to_column(np.zeros((1, *rows.shape[1:]), rows.dtype), as_tensors)[:0]
         return pa.FixedShapeTensorArray.from_numpy_ndarray(rows)
     column = pa.array(rows.reshape(-1))
     for length in reversed(rows.shape[1:]):
@@ -77,18 +83,27 @@ def _array_to_column(array: npt.NDArray[Any], as_tensors: bool) -> pa.Array:
 
 
 def table_to_arrays(table: pa.Table, name: str) -> dict[str, npt.NDArray[Any]]:
-    """Convert one video's rows to the arrays of `VideoArrays.as_dict`. Raises ValueError for rows of other videos."""
+    """Convert one video's rows to the result of `ShardReader.read_video`. Raises ValueError for other videos' rows."""
     names = set(table["video"].to_pylist())
-    if names != {name}:
+    if names - {name}:
         raise ValueError(f"expected rows of {name}, found {names}")
     timing = {"start_seconds": table["start_seconds"].to_numpy(), "end_seconds": table["end_seconds"].to_numpy()}
-    if table["padded_frames"].null_count == 0:
+    if len(table) and table["padded_frames"].null_count == 0:
         timing["padded_frames"] = table["padded_frames"].to_numpy()
     fixed_columns = {"video", "feature", "model", "index", "fingerprint", "source", "padded_frames", *timing}
-    return {**{key: _column_to_array(table[key]) for key in table.column_names if key not in fixed_columns}, **timing}
+    arrays = {key: _column_to_array(table[key]) for key in table.column_names if key not in fixed_columns}
+    if TEXT_COLUMN in arrays and pa.types.is_string(table[TEXT_COLUMN].type):  # a model's output may have this name
+        arrays[TEXTS_KEY] = arrays.pop(TEXT_COLUMN)
+    return arrays | timing
+
+
+def make_empty_table(schema: pa.Schema) -> pa.Table:
+    return pa.Table.from_batches([], schema)  # `schema.empty_table` does not support tensors
 
 
 def _column_to_array(column: pa.ChunkedArray) -> npt.NDArray[Any]:
+    if not len(column) and isinstance(column.type, pa.FixedShapeTensorType):  # pyarrow cannot convert it
+        return np.empty((0, *column.type.shape), column.type.value_type.to_pandas_dtype())
     rows = column.combine_chunks()
     if isinstance(rows, pa.ChunkedArray):  # extension types stay chunked before pyarrow 22
         rows = rows.chunk(0)

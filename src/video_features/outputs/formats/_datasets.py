@@ -23,6 +23,7 @@ class VideoArrays:
         fingerprint: A hash of the settings and weights.
         source: The video's path or URL.
         scales: Keyed as they are saved, such as `clip_scale`.
+        texts: Not part of `as_dict`, because each format has its own way to store strings.
     """
 
     name: str
@@ -35,9 +36,10 @@ class VideoArrays:
     end_seconds: npt.NDArray[np.float64]
     padded_frames: npt.NDArray[np.int64] | None = None
     scales: Arrays = field(default_factory=dict)
+    texts: Sequence[str] | None = None
 
     def as_dict(self) -> dict[str, npt.NDArray[Any]]:
-        """Return all arrays by key."""
+        """Return all numeric arrays by key."""
         times = {"start_seconds": self.start_seconds, "end_seconds": self.end_seconds}
         padded = {} if self.padded_frames is None else {"padded_frames": self.padded_frames}
         return {**self.values, **self.scales, **times, **padded}
@@ -54,7 +56,10 @@ class ShardReader(Protocol):
         return False
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
-        """Return a video's arrays, as in `VideoArrays.as_dict`. It occupies `count` rows from row `start`."""
+        """Return a video's arrays, as in `VideoArrays.as_dict`, and its `texts`, if any, as an array of objects.
+
+        The video occupies `count` rows from row `start`. There may be none.
+        """
 
     def close(self) -> None: ...
 

@@ -11,6 +11,7 @@ import numpy as np
 import numpy.typing as npt
 from h5py import h5a, h5d, h5g, h5p, h5s, h5t
 
+from ...results import TEXTS_KEY
 from ._datasets import DatasetFormat, ShardReader, VideoArrays
 
 VIDEOS_GROUP = "videos"
@@ -33,6 +34,8 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
             group = h5g.create(groups, _escape_group_name(video.name).encode(), LINK_PROPS)
             for key, array in video.as_dict().items():
                 _add_dataset(group, key, array)
+            if video.texts is not None:
+                h5py.Group(group).create_dataset(TEXTS_KEY, data=np.array(video.texts, h5py.string_dtype()))
             for key in ("feature", "model", "fingerprint", "source"):
                 _add_attribute(group, key, getattr(video, key))
 
@@ -61,7 +64,8 @@ class Hdf5Reader(ShardReader):
         self.index: str = self._hdf5[INDEX_DATASET][()].tobytes().decode()
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
-        return {key: array[()] for key, array in self._hdf5[f"{VIDEOS_GROUP}/{_escape_group_name(name)}"].items()}
+        group = self._hdf5[f"{VIDEOS_GROUP}/{_escape_group_name(name)}"]
+        return {key: (array.asstr() if array.dtype.hasobject else array)[()] for key, array in group.items()}
 
     def close(self) -> None:
         self._hdf5.close()

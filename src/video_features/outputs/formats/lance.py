@@ -10,17 +10,17 @@ import os
 import shutil
 import struct
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import IO, Any
 
 import lance
 import numpy.typing as npt
-import pyarrow as pa
 from lance.file import LanceFileReader, LanceFileWriter
 from lance.fragment import DataFile, FragmentMetadata
 
 from ...storage.atomic_write import atomic_replace
-from ._arrow import check_fixed_shapes, iter_arrow_tables, table_to_arrays
+from ._arrow import check_fixed_shapes, iter_arrow_tables, make_empty_table, table_to_arrays
 from ._datasets import DatasetFormat, ShardReader, VideoArrays
 
 DATA_FOLDER = "data"
@@ -36,8 +36,10 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     try:
-        writer = LanceFileWriter(str(folder / path.name))
-        for table in iter_arrow_tables(videos, as_tensors=True):  # vector search does not support nested lists
+        tables = iter_arrow_tables(videos, as_tensors=True)  # vector search does not support nested lists
+        first = next(tables)
+        writer = LanceFileWriter(str(folder / path.name), first.schema)  # without rows, Lance cannot infer the schema
+        for table in chain([first], tables):
             writer.write_batch(table)
         writer.add_global_buffer(index.encode())
         writer.close()
@@ -54,8 +56,7 @@ def commit(files: Sequence[str]) -> None:
         dataset = lance.dataset(root, storage_options=STORAGE_OPTIONS)
     except ValueError:  # the dataset does not exist yet
         schema = LanceFileReader(files[0], STORAGE_OPTIONS).metadata().schema
-        empty = pa.Table.from_batches([], schema)  # `schema.empty_table` does not support tensors
-        dataset = lance.write_dataset(empty, root, storage_options=STORAGE_OPTIONS)
+        dataset = lance.write_dataset(make_empty_table(schema), root, storage_options=STORAGE_OPTIONS)
     fragment_ids = {fragment.metadata.files[0].path: fragment.fragment_id for fragment in dataset.get_fragments()}
     names = [file.rpartition("/")[2] for file in files]
     added = [
@@ -103,6 +104,8 @@ class LanceReader(ShardReader):
             )  # the URL of an fsspec file, or the path
             self._lance = LanceFileReader(str(location), STORAGE_OPTIONS)
         try:
+            if not count:
+                return table_to_arrays(make_empty_table(self._lance.metadata().schema), name)
             return table_to_arrays(self._lance.read_range(start, count, batch_size=count).to_table(), name)
         except BaseException as error:
             if type(error).__name__ == "PanicException":  # a Rust panic on corrupt data; the class is not importable

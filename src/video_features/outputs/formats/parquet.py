@@ -12,7 +12,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ._arrow import check_fixed_shapes, iter_arrow_tables, table_to_arrays
+from ._arrow import check_fixed_shapes, iter_arrow_tables, make_empty_table, table_to_arrays
 from ._datasets import DatasetFormat, ShardReader, VideoArrays
 
 FOOTER_INDEX_KEY = b"video_features"
@@ -37,7 +37,8 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
                         use_dictionary=["video", "feature", "model"],
                         write_page_checksum=True,
                     )
-                writer.write_table(table.cast(writer.schema), row_group_size=len(table))
+                if len(table):
+                    writer.write_table(table.cast(writer.schema), row_group_size=len(table))
             if writer is not None and not is_in_footer:
                 writer.add_key_value_metadata({FOOTER_POSITION_KEY: f"{file.tell()} {len(text)}"})
                 file.write(text)
@@ -70,6 +71,8 @@ class ParquetReader(ShardReader):
         return self._file.read(length)
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
+        if not count:
+            return table_to_arrays(make_empty_table(self._parquet.schema_arrow), name)
         group = int(np.searchsorted(self._starts, start, side="right")) - 1
         if self._group is None or self._group[0] != group:
             self._group = group, self._parquet.read_row_group(group, use_threads=False)  # one column dominates

@@ -1,7 +1,7 @@
 """Safetensors shards, which most languages can read without running code.
 
 The arrays of the video `a` are named `a/clip`, `a/start_seconds` and so on. The index is in the header or, if it is too
-long for that, in the array `video_features`.
+long for that, in the array `video_features`. The format has no strings, so `a/texts` is a JSON list in UTF-8.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import IO, Any
 import numpy as np
 import numpy.typing as npt
 
+from ...results import TEXTS_KEY
 from ._datasets import DatasetFormat, ShardReader, VideoArrays
 
 # See "Format" at https://github.com/huggingface/safetensors.
@@ -29,7 +30,7 @@ INDEX_KEY = "video_features"
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
     """Write a shard without the library, which copies all arrays into memory. Optical flow may not fit."""
-    named = {f"{video.name}/{key}": array for video in videos for key, array in video.as_dict().items()}
+    named = {f"{video.name}/{key}": array for video in videos for key, array in _to_arrays(video).items()}
     # The widest dtypes come first, so that every array is aligned.
     arrays = sorted(named.items(), key=lambda item: -item[1].itemsize)
     header = _build_header(arrays, {"__metadata__": {INDEX_KEY: index}})
@@ -40,6 +41,12 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
         file.write(len(header).to_bytes(8, "little") + header)
         for _, array in arrays:
             file.write(np.asarray(array, order="C").data)
+
+
+def _to_arrays(video: VideoArrays) -> dict[str, npt.NDArray[Any]]:
+    if video.texts is None:
+        return video.as_dict()
+    return {**video.as_dict(), TEXTS_KEY: np.frombuffer(json.dumps(video.texts, ensure_ascii=False).encode(), np.uint8)}
 
 
 def _build_header(arrays: Sequence[tuple[str, npt.NDArray[Any]]], header: dict[str, Any]) -> bytes:
@@ -68,7 +75,10 @@ class SafetensorsReader(ShardReader):
         self.index: str = metadata[INDEX_KEY] if index_array is None else self._read(**index_array).tobytes().decode()
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
-        return {key: self._read(**array) for key, array in self._videos[name].items()}
+        arrays = {key: self._read(**array) for key, array in self._videos[name].items()}
+        if TEXTS_KEY in arrays and arrays[TEXTS_KEY].dtype == np.uint8:  # a model's output may have this name
+            arrays[TEXTS_KEY] = np.array(json.loads(arrays[TEXTS_KEY].tobytes()), object)
+        return arrays
 
     @cached_property
     def _videos(self) -> dict[str, dict[str, Any]]:

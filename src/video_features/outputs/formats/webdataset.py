@@ -1,6 +1,7 @@
 """WebDataset shards: tar files that training code streams from start to end.
 
 Each video is a `KEY.json` and a `KEY.npy`. A model with several outputs has one file for each, such as `KEY.rgb.npy`.
+Texts are a list in `KEY.texts.json`, since released readers take every list in `KEY.json` for numbers.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from urllib.parse import quote
 import numpy as np
 import numpy.typing as npt
 
+from ...results import TEXTS_KEY
 from ._datasets import DatasetFormat, ShardReader, VideoArrays
 
 INDEX_MEMBER, END_MEMBER = "__index__", "__end__"  # WebDataset readers skip such names
@@ -39,6 +41,8 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
                 **{name: array.tolist() for name, array in arrays.items() if name not in video.values},
             }
             _add_bytes(tar, f"{key}.json", json.dumps(sample).encode())
+            if video.texts is not None:
+                _add_bytes(tar, f"{key}.{TEXTS_KEY}.json", json.dumps(video.texts, ensure_ascii=False).encode())
             for name, array in video.values.items():
                 with tempfile.TemporaryFile() as file:  # optical flow may not fit in memory
                     np.save(file, array)
@@ -83,18 +87,19 @@ class WebDatasetReader(ShardReader):
         sample = json.loads(self._read(self._tar.getmember(f"{key}.json")))
         values: dict[str, npt.NDArray[Any]] = {}
         for member in self._arrays[key]:
-            output = member.name.removeprefix(f"{key}.").removesuffix("npy").rstrip(".") or "values"
-            values[output] = np.load(io.BytesIO(self._read(member)))
+            output, _, suffix = member.name.removeprefix(f"{key}.").rpartition(".")
+            content = io.BytesIO(self._read(member))
+            values[output or "values"] = np.load(content) if suffix == "npy" else np.array(json.load(content), object)
         lists = {name: np.array(numbers) for name, numbers in sample.items() if isinstance(numbers, list)}
         scales = {name: array.astype(np.float32) for name, array in lists.items() if name not in NON_SCALE_ARRAYS}
         return {**values, **lists, **scales}
 
     @cached_property
     def _arrays(self) -> dict[str, list[tarfile.TarInfo]]:
-        """The `.npy` members of each sample key."""
+        """The members with the values and texts of each sample key."""
         members: defaultdict[str, list[tarfile.TarInfo]] = defaultdict(list)
         for member in self._tar.getmembers():
-            if member.name.endswith(".npy"):
+            if member.name.endswith((".npy", f".{TEXTS_KEY}.json")):
                 folder, _, name = member.name.rpartition("/")
                 members["/".join(filter(None, (folder, name.partition(".")[0])))].append(member)
         return members

@@ -15,7 +15,7 @@ from typing import IO, Any
 import numpy as np
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception
-from ...results import SCALE_SUFFIX, DeferredArray, Features, LazyArrays
+from ...results import SCALE_SUFFIX, TEXTS_KEY, DeferredArray, Features, LazyArrays
 from ...results.predictions import load_predictions
 from ...storage import Storage
 from ...storage.locations import display_location
@@ -89,6 +89,7 @@ def _assemble_features(arrays: dict[str, Any], metadata: OutputMetadata) -> Feat
         padded_frames=loaded.get("padded_frames"),
         record=metadata.as_json(),
         scales={key: loaded[key + SCALE_SUFFIX] for key in values if key + SCALE_SUFFIX in loaded} or None,
+        texts=loaded[TEXTS_KEY].tolist() if TEXTS_KEY in loaded and TEXTS_KEY not in values else None,
     )
 
 

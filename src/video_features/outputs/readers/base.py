@@ -13,7 +13,7 @@ import numpy as np
 from ...errors import DamagedError
 from ...results import Features
 from ...results.selectors import matches_selector
-from ...results.vectors import Vectors, to_vectors
+from ...results.vectors import Vectors, has_vector_shapes, to_vectors
 from ...storage.locations import Location, display_location
 from ..provenance import OutputMetadata
 
@@ -91,6 +91,11 @@ class SavedOutput(ABC):
     @property
     def num_steps(self) -> int:
         return self.metadata.num_steps
+
+    @property
+    def has_embeddings(self) -> bool:
+        """Whether the output has vectors to compare: it is not empty, optical flow, or a feature such as `shots`."""
+        return has_vector_shapes(self.metadata.shapes)
 
     def iter_vectors(self, key: str, features: Features | None = None) -> Iterator[Vectors]:
         """Yield the embeddings in float32 blocks of shape (n, D). Raises DamagedError for NaN or infinity.
