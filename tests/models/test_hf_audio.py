@@ -154,7 +154,7 @@ def test_numpy_preprocessing_matches_library(name: str) -> None:
     _, config, make_extractor = MODELS[name]
     extractor = make_extractor()
     description = describe_audio_processor(extractor, config().model_type)
-    assert description is not None
+    assert not isinstance(description, str)
     for seconds in (0.5, 7.01, 10):
         samples = tones(seconds, extractor.sampling_rate)[:, 0] / np.float32(32768)
         expected = extractor(samples, sampling_rate=extractor.sampling_rate, return_tensors="np")
@@ -163,8 +163,8 @@ def test_numpy_preprocessing_matches_library(name: str) -> None:
 
 
 def test_unsupported_preprocessing_falls_back_to_library() -> None:
-    assert describe_audio_processor(transformers.ClapFeatureExtractor(padding="repeat"), "clap") is None
-    assert describe_audio_processor(transformers.WhisperFeatureExtractor(dither=0.1), "whisper") is None
+    assert isinstance(describe_audio_processor(transformers.ClapFeatureExtractor(padding="repeat"), "clap"), str)
+    assert isinstance(describe_audio_processor(transformers.WhisperFeatureExtractor(dither=0.1), "whisper"), str)
 
 
 @pytest.mark.parametrize(

@@ -178,7 +178,7 @@ def test_features_match_library(
 def test_preprocessing_matches_processor(name: str) -> None:
     processor = MODELS[name][2]()
     fields = describe_image_processor(processor)
-    assert fields is not None
+    assert isinstance(fields, dict)
     ours = ImageTransform(**fields)
     one_level = np.abs(np.diff(np.array(fields["values"]), axis=1)).max()
     for size in ((61, 93), (200, 51), (36, 36), (720, 1279), (20, 31)):  # odd, tall, as it is, large, too small

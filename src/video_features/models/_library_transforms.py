@@ -5,15 +5,16 @@ The converted transform is cached as JSON, so later runs can preprocess frames w
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import asdict, replace
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
-from ..errors import SettingsError
+from ..errors import SettingsError, one_line_message
 from ..extraction import RGB, ImageTransform, from_pil
+from ..runtimes.fallbacks import report_fallback
 from ..settings import ResizeSettings, check_covers
 
 TRANSFORM_LIBRARIES = ("torchvision", "timm", "open_clip")
@@ -21,23 +22,27 @@ TRANSFORM_LIBRARIES = ("torchvision", "timm", "open_clip")
 PROBE_SIZES = ((301, 517), (640, 333), (20, 31))
 STEP_ORDER = ("resize", "crop", "to_tensor", "normalize")
 
+# The JSON fields of an `ImageTransform`, or the reason why a library's transform has no equivalent.
+TransformDescription = dict[str, Any] | str
+
 
 def build_image_transform(
-    fields: Mapping[str, Any] | None,
+    fields: TransformDescription,
     build_fallback: Callable[[], Callable[[RGB], npt.NDArray[Any]]],
     settings: ResizeSettings | None = None,
 ) -> Callable[[RGB], npt.NDArray[Any]]:
     """Build a frame transform from the result of `describe_transform`.
 
     Args:
-        fields: The fields of the `ImageTransform`, or None if the library's transform could not be converted.
+        fields: The fields of the `ImageTransform`, or the reason why the library's transform could not be converted.
         build_fallback: Builds the library's own transform, which needs PyTorch.
         settings: The user's resize and crop overrides. With the fallback, they raise `SettingsError`.
     """
-    if fields is None:
+    if isinstance(fields, str):
         for name in ("crops", "resize", "crop_size"):
             if settings is not None and (value := getattr(settings, name)) not in (None, 1):
                 raise SettingsError(f"{name}={value}: the preprocessing of this model cannot be changed")
+        report_fallback(f"{fields}; preprocessing with PyTorch, which takes seconds to import")
         return build_fallback()
     transform = ImageTransform(**{name: _lists_to_tuples(value) for name, value in fields.items()})
     if settings is None:
@@ -57,14 +62,16 @@ def _lists_to_tuples(value: Any) -> Any:
     return tuple(map(_lists_to_tuples, value)) if isinstance(value, list) else value
 
 
-def describe_transform(transform: Any) -> dict[str, Any] | None:
-    """Return the JSON fields of the equivalent `ImageTransform`, or None if there is no bit-exact equivalent."""
+def describe_transform(transform: Any) -> TransformDescription:
+    """Describe the `ImageTransform` that equals a library's transform bit for bit."""
     try:
         fields = _parse_transform(transform)
-    except (AttributeError, LookupError, TypeError, ValueError):
-        return None
+    except (AttributeError, LookupError, TypeError, ValueError) as error:
+        return f"the model's image transform is not supported ({one_line_message(error)})"
     converted = ImageTransform(**fields)
-    return asdict(converted) if fields.get("interpolation") == "" or _outputs_match(converted, transform) else None
+    if fields.get("interpolation") != "" and not _outputs_match(converted, transform):
+        return "the model's image transform could not be reproduced on test images"
+    return asdict(converted)
 
 
 def _parse_transform(transform: Any) -> dict[str, Any]:

@@ -21,7 +21,7 @@ from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
 from ..weights import Weights
-from ._transformers.audio_processors import apply_audio_processor, build_audio_transform, describe_audio_processor
+from ._transformers.audio_processors import build_extractor_transform, describe_audio_processor
 from ._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, get_class_labels, open_checkpoint
 
 CLAP = Paper(
@@ -174,9 +174,9 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
             checkpoint.load_encoder, "AudioEncoder", zero_shot=bool(texts), layer=layer, predict=predict
         ),
         embedding_shape=(info["width"],),
-        preprocess=build_audio_transform(*info["transform"])
-        if info["transform"]
-        else partial(apply_audio_processor, checkpoint.load_processor("AutoFeatureExtractor")),
+        preprocess=build_extractor_transform(
+            info["transform"], partial(checkpoint.load_processor, "AutoFeatureExtractor")
+        ),
         steps=TimeSteps(seconds=Fraction(info["step"], info["rate"])) if has_steps else None,
         usual_length=window.size if takes_waveform else None,
         load_text_encoder=checkpoint.load_text_encoder if is_clap else None,

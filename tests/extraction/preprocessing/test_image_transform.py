@@ -141,16 +141,16 @@ def test_video_classifiers_differ_in_few_values_by_one_level() -> None:
 )
 def test_unrecognized_transform_is_applied_by_the_library(steps: list[Any]) -> None:
     library = transforms.Compose(steps)
-    assert describe_transform(library) is None
+    assert isinstance(describe_transform(library), str)
     if isinstance(steps[-1], transforms.Normalize):
         (rgb,) = random_images([(20, 30)])
-        found = build_image_transform(None, lambda: from_pil(library))(rgb)
+        found = build_image_transform(describe_transform(library), lambda: from_pil(library))(rgb)
         assert np.array_equal(found, library(PIL.Image.fromarray(rgb)).numpy())
 
 
 def test_step_with_unexpected_behavior_is_detected() -> None:
     library = transforms.Compose([transforms.Resize(32), *TO_FLOATS])
-    assert describe_transform(library) is not None
+    assert isinstance(describe_transform(library), dict)
     library.transforms[1] = type(library.transforms[1])()
     library.transforms[0].forward = lambda image: image.rotate(90)
-    assert describe_transform(library) is None
+    assert isinstance(describe_transform(library), str)

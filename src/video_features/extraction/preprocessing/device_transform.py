@@ -1,6 +1,6 @@
 """Runs an `ImageTransform` on the model's device, with results bit-identical to the CPU's.
 
-FFmpeg's color conversion and PIL's resizing use integer arithmetic, which gives the same bytes on every device:
+FFmpeg's color conversion and antialiased resizing use integer arithmetic, which gives the same bytes on every device:
 
     YUV → RGB → select the needed region → resize one axis, then the other → crop → normalize
 """

@@ -12,7 +12,7 @@ from ...errors import SettingsError
 from ...media import RGB
 from .array_ops import channels_first, get_array_module, to_same_device
 from .crops import Size, center_offset, crop_region, take_crops
-from .resizing import resize_region
+from .resizing import ResizeBackend, resize_region
 
 UINT8_LEVELS = 256
 
@@ -27,11 +27,13 @@ class ImageTransform:
         resize: (height, width), or (side,) for the shorter side. Empty keeps the size.
         longest: If set, keeps the aspect ratio as timm's `ResizeKeepRatio` does: 1 fits the longer side to `resize`,
             0 the shorter side, and other values interpolate. With (side,), 1 selects the longer side.
-        interpolation: The name of an antialiased PIL filter, or "" for PyTorch's bilinear without antialiasing.
+        interpolation: The name of an antialiased filter, or "" for PyTorch's bilinear without antialiasing.
+        backend: The library whose antialiased filter to reproduce: "pil", or "pytorch" as on uint8 tensors.
         rounds_levels: Round the output of PyTorch's bilinear to integers, as PIL does.
         crop: The (height, width) of the center crop. Empty keeps the full image.
         rounds_centre_down: Round a crop offset of 1.5 down to 1, instead of to the even 2.
         fill: The RGB color that pads images smaller than `crop`.
+        is_bgr: Reverse the channels before normalization.
         mean: Per-channel mean, for pixels scaled to 0 … 1.
         std: Per-channel standard deviation.
         values: A lookup table of 256 outputs, for all channels or for each. It replaces `mean` and `std`.
@@ -42,10 +44,12 @@ class ImageTransform:
     resize: tuple[int, ...] = ()
     longest: float | None = None
     interpolation: str = "bilinear"
+    backend: ResizeBackend = "pil"
     rounds_levels: bool = False
     crop: tuple[int, ...] = ()
     rounds_centre_down: bool = False
     fill: tuple[int, ...] = (0, 0, 0)
+    is_bgr: bool = False
     mean: tuple[float, ...] = (0.0, 0.0, 0.0)
     std: tuple[float, ...] = (1.0, 1.0, 1.0)
     values: tuple[tuple[float, ...], ...] = ()
@@ -80,6 +84,8 @@ class ImageTransform:
     def prepared(self, pictures: Any) -> Any:
         """Transform an array or a tensor: uint8 (…, 3, H, W) → (…, 3, h, w), or (…, crops, 3, h, w)."""
         pixels = self._crop(self._resize(pictures))
+        if self.is_bgr:
+            pixels = get_array_module(pixels).flip(pixels, (-3,))
         if self.keeps_levels:
             return pixels
         if get_array_module(pixels) is np:
@@ -106,7 +112,9 @@ class ImageTransform:
         if size == (height, width):
             return crop_region(images, start, region)
         scale = self.scale(height, width)
-        pixels = resize_region(images, size, start, region, interpolation=self.interpolation, scale=scale)
+        pixels = resize_region(
+            images, size, start, region, interpolation=self.interpolation, backend=self.backend, scale=scale
+        )
         return pixels.round() if self.rounds_levels else pixels
 
     def _crop(self, images: Any) -> Any:

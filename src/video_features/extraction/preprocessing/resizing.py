@@ -1,17 +1,10 @@
-"""Reproduces PIL's filters and PyTorch's bilinear bit for bit, on arrays and on tensors of any device.
-
-Each output pixel along an axis is a weighted sum of source pixels, its taps:
-
-    source     10    20    30    40    50    60
-    resized       15          35          55          taps 0 1, 2 3 and 4 5, each with the weight ½
-"""
+"""Reproduces the resizing of PIL and PyTorch bit for bit, on arrays and on tensors of any device."""
 
 from __future__ import annotations
 
-import math
-from functools import lru_cache, reduce
+from functools import cached_property, lru_cache, reduce
 from operator import iadd
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -19,96 +12,124 @@ import PIL.Image
 
 from .array_ops import channels_first, get_array_module
 from .crops import Size, crop_region
+from .filter_taps import WEIGHT_BITS, Taps, compute_pil_taps, compute_pytorch_float_taps, compute_pytorch_uint8_taps
 
-Indices = npt.NDArray[np.int64]
+ResizeBackend = Literal["pil", "pytorch"]
 
-WEIGHT_BITS = 22  # the precision of PIL's fixed-point weights
 PIL_MAY_RESIZE_HEIGHT_FIRST = int(PIL.__version__.partition(".")[0]) >= 13
+# The size of one matrix product. BLAS computes small ones in the calling thread, and would otherwise start its own
+# threads, which busy-wait and compete with decoding and inference.
+TILE_LINES, TILE_PIXELS = 64, 8
 
 
 def resize_region(
-    images: Any, size: Size, start: Size, region: Size, *, interpolation: str = "", scale: float | None = None
+    images: Any,
+    size: Size,
+    start: Size,
+    region: Size,
+    *,
+    interpolation: str = "",
+    backend: ResizeBackend = "pil",
+    scale: float | None = None,
 ) -> Any:
     """Resize images (…, H, W) to `size`, but compute only the `region` whose top left corner is `start`.
 
     Args:
-        interpolation: A PIL filter (uint8 → uint8), or "" for PyTorch's bilinear without antialiasing (→ float32).
+        interpolation: An antialiased filter (uint8 → uint8), or "" for PyTorch's bilinear without antialiasing
+            (→ float32).
+        backend: The library whose antialiased filter to reproduce.
         scale: The factor from which PyTorch computes sample positions. By default, the ratio of the sizes.
     """
     library, source = get_array_module(images), images.shape[-2:]
-    if interpolation and library is np:
+    is_pil = bool(interpolation) and backend == "pil"
+    if is_pil and library is np:
         image = PIL.Image.fromarray(images.transpose(1, 2, 0))
         resized = np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()]))
         return crop_region(channels_first(resized), start, region)
-    device = None if library is np else images.device
     vertical, horizontal = (
-        _get_taps(source[axis], size[axis], interpolation, scale, start[axis], region[axis], library, device)
+        _get_axis_filter(source[axis], size[axis], start[axis], region[axis], interpolation, backend, scale)
         for axis in (0, 1)
     )
-    images = images[..., vertical.first : vertical.end, horizontal.first : horizontal.end]
+    images = images[..., vertical.needed, horizontal.needed]
+    if interpolation and library is np:
+        return vertical.multiply(horizontal.multiply(images).swapaxes(-1, -2)).swapaxes(-1, -2)
     steps = [(-2, vertical), (-1, horizontal)]
     lost_rows, lost_columns = source[0] - size[0], source[1] - size[1]
-    if interpolation and not (PIL_MAY_RESIZE_HEIGHT_FIRST and lost_rows > max(0, 2 * lost_columns)):
+    if interpolation and not (is_pil and PIL_MAY_RESIZE_HEIGHT_FIRST and lost_rows > max(0, 2 * lost_columns)):
         steps.reverse()
-    for axis, taps in steps:
-        images = _resize_axis(axis, images, taps)
-        if interpolation:  # PIL rounds after each axis
+    for axis, axis_filter in steps:
+        images = axis_filter.accumulate(images, axis)
+        if interpolation:  # both libraries round after each axis
             images = (images + (1 << (WEIGHT_BITS - 1)) >> WEIGHT_BITS).clamp_(0, 255).byte()
     return images
 
 
-class Taps(NamedTuple):
-    """The source pixels and weights for a range of output pixels along one axis."""
+class Band(NamedTuple):
+    """A dense block of the resize matrix, which is zero away from its diagonal."""
 
-    first: int  # the range of source pixels that is needed
-    end: int
-    indices: Any  # int64 (taps, output pixels), relative to `first`
-    weights: Any  # (taps, output pixels): float32, or int32 in units of 2^-22
+    source: slice
+    output: slice
+    weights: npt.NDArray[np.float64]  # (source pixels, output pixels)
+
+
+class AxisFilter:
+    """Resizes one axis of images that are already cut to the `needed` source pixels."""
+
+    def __init__(self, taps: Taps) -> None:
+        self.needed = slice(int(taps.indices.min()), int(taps.indices.max()) + 1)
+        self._taps = Taps(taps.indices - self.needed.start, taps.weights)
+        self._device_taps: dict[Any, Taps] = {}
+
+    def accumulate(self, images: Any, axis: int) -> Any:
+        """Return the weighted sums of an array or a tensor, computed tap by tap."""
+        library, taps = get_array_module(images), self._taps
+        if library is not np:
+            if (device := images.device) not in self._device_taps:
+                self._device_taps[device] = Taps(*(library.as_tensor(array, device=device) for array in taps))
+            taps = self._device_taps[device]
+        weights = taps.weights if axis == -1 else taps.weights[..., None]
+        weighted = (_apply_tap(images, axis, *tap) for tap in zip(taps.indices, weights, strict=True))
+        return reduce(iadd, weighted)  # in place: allocating arrays of this size is slow
+
+    def multiply(self, images: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
+        """Resize the last axis by matrix products, which is much faster for the many taps of an antialiased filter.
+
+        The fixed-point sums have up to 31 bits, so they are exact in float64, in any order.
+        """
+        count, length = images.size // images.shape[-1], images.shape[-1]
+        tiles = np.empty((-(-count // TILE_LINES), TILE_LINES, length), np.uint8)  # the last one has unused lines
+        tiles.reshape(-1)[: images.size].reshape(images.shape)[...] = images
+        sums = np.empty((*tiles.shape[:2], self._bands[-1].output.stop))
+        for band in self._bands:
+            np.matmul(tiles[..., band.source].astype(np.float64), band.weights, out=sums[..., band.output])
+        sums += 0.5
+        resized = sums.clip(0, 255, out=sums).astype(np.uint8)
+        return resized.reshape(-1, resized.shape[-1])[:count].reshape(*images.shape[:-1], -1)
+
+    @cached_property
+    def _bands(self) -> list[Band]:
+        bands = []
+        for start in range(0, self._taps.indices.shape[1], TILE_PIXELS):
+            indices, weights = (array[:, start : start + TILE_PIXELS] for array in self._taps)
+            first, end, count = indices.min(), indices.max() + 1, indices.shape[1]
+            matrix = np.zeros((end - first, count))
+            np.add.at(matrix, (indices - first, np.arange(count)), weights / (1 << WEIGHT_BITS))
+            bands.append(Band(slice(first, end), slice(start, start + count), matrix))
+        return bands
 
 
 @lru_cache(maxsize=64)
-def _get_taps(
-    source: int, size: int, interpolation: str, scale: float | None, start: int, count: int, library: Any, device: Any
-) -> Taps:
-    """Return the taps of `count` output pixels from `start` on, as arrays of `library` on `device`."""
-    taps = _pil_taps(source, size, interpolation) if interpolation else _pytorch_taps(source, size, scale)
-    indices, weights = (array[:, start : start + count] for array in taps)
-    first, end = int(indices.min()), int(indices.max()) + 1
-    arrays: Any = indices - first, weights
-    return Taps(first, end, *(arrays if library is np else (library.as_tensor(each, device=device) for each in arrays)))
-
-
-def _pytorch_taps(source: int, size: int, scale: float | None) -> tuple[Indices, npt.NDArray[np.float32]]:
-    if size == source:
-        scale = None  # PyTorch copies an axis whose size does not change, whatever the scale
-    step = np.float32(1 / scale) if scale else np.float32(source) / np.float32(size)
-    # PyTorch multiplies and subtracts with a single rounding. The product of two float32 is exact in float64.
-    positions = np.maximum(((np.arange(size) + 0.5) * step - 0.5).astype(np.float32), 0)
-    before = np.minimum(positions.astype(np.int64), source - 1)
-    weight = np.clip(positions - before.astype(np.float32), 0, 1)
-    return np.stack([before, np.minimum(before + 1, source - 1)]), np.stack([1 - weight, weight])
-
-
-def _pil_taps(source: int, size: int, interpolation: str) -> tuple[Indices, npt.NDArray[np.int32]]:
-    """Recover PIL's weights by resizing impulse trains whose impulses are too far apart to overlap.
-
-    With 5 taps, the first row is 1 0 0 0 0 1 0 0 0 0 1, and the second 0 1 0 0 0 0 1 0 0 0 0.
-    """
-    taps = 2 * math.ceil(3 * max(1, source / size)) + 1  # of the widest filter, Lanczos
-    rows = np.zeros((taps, source), np.int32)
-    rows[np.arange(source) % taps, np.arange(source)] = 1 << WEIGHT_BITS
-    resized = np.asarray(PIL.Image.fromarray(rows).resize((size, taps), PIL.Image.Resampling[interpolation.upper()]))
-    centers = ((np.arange(size) + 0.5) * source / size).astype(np.int64)
-    indices = centers + np.arange(-(taps // 2), taps // 2 + 1)[:, None]
-    weights = resized[indices % taps, np.arange(size)]
-    used = weights.any(axis=1)
-    return indices[used].clip(0, source - 1), weights[used]
-
-
-def _resize_axis(axis: int, images: Any, taps: Taps) -> Any:
-    weights = taps.weights if axis == -1 else taps.weights[..., None]
-    weighted = (_apply_tap(images, axis, *tap) for tap in zip(taps.indices, weights, strict=True))
-    return reduce(iadd, weighted)  # in place: allocating arrays of this size is slow
+def _get_axis_filter(
+    source: int, size: int, start: int, count: int, interpolation: str, backend: ResizeBackend, scale: float | None
+) -> AxisFilter:
+    """Return the filter that computes `count` output pixels from `start` on."""
+    if not interpolation:
+        taps = compute_pytorch_float_taps(source, size, scale)
+    elif backend == "pil":
+        taps = compute_pil_taps(source, size, interpolation)
+    else:
+        taps = compute_pytorch_uint8_taps(source, size, interpolation)
+    return AxisFilter(Taps(*(array[:, start : start + count] for array in taps)))
 
 
 def _apply_tap(images: Any, axis: int, indices: Any, weights: Any) -> Any:

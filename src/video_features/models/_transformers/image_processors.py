@@ -1,26 +1,29 @@
 """Converts transformers' image and video processors to an `ImageTransform`, so that preprocessing needs no PyTorch.
 
-Normalization is bit-exact. Resized pixel values may differ by 1, or by 2 where bicubic weights are negative, because
-PyTorch and PIL round the filter weights differently.
+Most processors resize in PyTorch, which is reproduced bit for bit. The exception is a processor that PIL matches to
+within one pixel value: its frames are resized by PIL, because stored embeddings were computed that way.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import asdict
+from collections.abc import Callable
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
+from ...errors import one_line_message
 from ...extraction import RGB, ImageTransform
 from ...settings import ResizeSettings
-from .._library_transforms import PROBE_SIZES, build_image_transform
+from .._library_transforms import PROBE_SIZES, TransformDescription, build_image_transform
 
 VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
 Floats = npt.NDArray[np.float32]
 LEVELS = 256
+PIL_FILTERS = {0: "nearest", 1: "lanczos", 2: "bilinear", 3: "bicubic"}
+CONVNEXT_WARP_SIDE = 384  # from this size on, ConvNeXt resizes to a square instead of cropping
 GRAY_IMAGE = np.full((256, 256, 3), 128, np.uint8)
 
 
@@ -30,24 +33,31 @@ def inspect_image_processor(processor: Any) -> dict[str, Any]:
     return {"size": list(size), "transform": describe_image_processor(processor)}
 
 
-def describe_image_processor(processor: Any) -> dict[str, Any] | None:
-    """Return the JSON fields of the equivalent `ImageTransform`, or None if it is off by more than one pixel value."""
+def describe_image_processor(processor: Any) -> TransformDescription:
+    """Describe the `ImageTransform` that reproduces the processor on random images."""
+    name = type(processor).__name__
     try:
-        fields = _parse_processor(processor)
-    except (AttributeError, KeyError, TypeError, ValueError):
-        return None
-    transform = ImageTransform(**fields)
+        generic = _parse_processor(processor)
+        specific = _apply_model_options(generic, processor)
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        return f"{name} is not supported ({one_line_message(error)})"
+    images = [np.random.default_rng(0).integers(0, LEVELS, (*size, 3), np.uint8) for size in PROBE_SIZES]
+    probes = [(rgb, apply_image_processor(processor, rgb)) for rgb in images]
+    for transform, levels in ((generic, 1), (replace(specific, backend="pytorch"), 0), (specific, 0)):
+        if all(_is_within(levels, transform, *probe) for probe in probes):
+            return asdict(transform)
+    return f"{name} could not be reproduced on test images"
+
+
+def _is_within(levels: int, transform: ImageTransform, rgb: RGB, expected: Floats) -> bool:
+    """Whether the transformed image differs from `expected` by at most this many pixel values."""
     step = np.abs(np.diff(transform.values, axis=1)).max(axis=1)[:, None, None]  # one pixel value, after normalization
-    for size in PROBE_SIZES:
-        rgb = np.random.default_rng(0).integers(0, LEVELS, (*size, 3), np.uint8)
-        actual, expected = transform(rgb), apply_image_processor(processor, rgb)
-        if actual.shape != expected.shape or (np.abs(actual - expected) > 1.01 * step).any():
-            return None
-    return asdict(transform)
+    actual = transform(rgb)
+    return actual.shape == expected.shape and bool((np.abs(actual - expected) <= (levels + 0.01) * step).all())
 
 
 def build_processor_transform(
-    fields: Mapping[str, Any] | None, load_processor: Callable[[], Any], settings: ResizeSettings | None = None
+    fields: TransformDescription, load_processor: Callable[[], Any], settings: ResizeSettings | None = None
 ) -> Callable[[RGB], npt.NDArray[Any]]:
     """Like `build_image_transform`, with the library's processor as the fallback."""
     return build_image_transform(fields, lambda: partial(apply_image_processor, load_processor()), settings)
@@ -62,18 +72,36 @@ def apply_image_processor(processor: Any, rgb: RGB, **overrides: Any) -> Floats:
     return batch.reshape(batch.shape[-3:])  # drop the batch and time axes
 
 
-def _parse_processor(processor: Any) -> dict[str, Any]:
+def _parse_processor(processor: Any) -> ImageTransform:
+    """Read the options that all processors share."""
     size, crop = processor.size, processor.crop_size
     fields: dict[str, Any] = {"rounds_centre_down": True}
     if processor.do_resize:
         if size.get("longest_edge") or size.get("max_height"):
-            raise ValueError(size)
+            raise ValueError("it limits the longer side of images")
         short = size.get("shortest_edge")
         fields["resize"] = (short,) if short else (size["height"], size["width"])
-        fields["interpolation"] = {0: "nearest", 1: "lanczos", 2: "bilinear", 3: "bicubic"}[int(processor.resample)]
+        fields["interpolation"] = PIL_FILTERS[int(processor.resample)]
     if processor.do_center_crop:
         fields["crop"] = (crop["height"], crop["width"])
     levels = np.tile(np.arange(LEVELS, dtype=np.uint8)[:, None], (LEVELS, 1, 3))
     values = apply_image_processor(processor, levels, do_resize=False, do_center_crop=False)[:, 0]
-    fields["values"] = tuple(map(tuple, values.astype(float).tolist()))
-    return fields
+    return ImageTransform(**fields, values=tuple(map(tuple, values.astype(float).tolist())))
+
+
+def _apply_model_options(transform: ImageTransform, processor: Any) -> ImageTransform:
+    """Add what the processors of some architectures do differently. ConvNeXt's also serves ResNet, RegNet and CvT."""
+    transform = replace(transform, is_bgr=bool(getattr(processor, "do_flip_channel_order", False)))
+    if not transform.resize:
+        return transform
+    side = transform.resize[0]
+    match type(processor).__name__.partition("ImageProcessor")[0]:
+        case "ConvNext" if side >= CONVNEXT_WARP_SIDE:
+            return replace(transform, resize=(side, side))
+        case "ConvNext":
+            return replace(transform, resize=(int(side / processor.crop_pct),), crop=(side, side))
+        case "PoolFormer" if processor.crop_pct:
+            return replace(transform, resize=(int(side / processor.crop_pct),))
+        case "Levit" if len(transform.resize) == 1:
+            return replace(transform, resize=(int(256 / 224 * side),))
+    return transform

@@ -147,7 +147,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         info = inspect_open_clip_model(name)
         check_text_library(name, info, predict=predict)
     transform = info["transform"]
-    if transform is not None and settings.preprocessing == HERO:
+    if isinstance(transform, dict) and settings.preprocessing == HERO:
         transform = {**transform, "rounds_centre_down": True}  # as FFmpeg does
     load_head = partial(_load_zero_shot_head, name, is_custom)
     stream = Stream(
