@@ -15,12 +15,13 @@ from ..runtimes.base import Array
 
 @dataclass(frozen=True)
 class EmbeddingSpan:
-    """The time range of an embedding, with its padding and predictions."""
+    """The time range of an embedding, with its padding, predictions and text."""
 
     seconds: Fraction
     end_seconds: Fraction
     padding: int = 0  # padded frames in the window
     classes: tuple[ClassScore, ...] = ()  # best first
+    text: str = ""  # kept if the stream has `has_texts`
 
 
 @dataclass(frozen=True)
