@@ -23,6 +23,7 @@ from .timeline.segments import Segment
 from .timestamps import FrameTimes
 
 if TYPE_CHECKING:
+    from av.video.frame import VideoFrame
     from torch import Tensor
 
 log = logging.getLogger(__name__)
@@ -50,12 +51,21 @@ class YuvPlanes:
     layout: YuvLayout
 
 
+class DecodedFrame(NamedTuple):
+    """A frame in the decoder's pixel format, and how to orient it for display. Read-only."""
+
+    pixels: VideoFrame
+    is_transposed: bool = False
+    mirrored: tuple[int, ...] = ()  # the axes to flip after transposing
+
+
 @dataclass(frozen=True)
 class LazyFrame:
     """A decoded frame that is converted to RGB, uint8 (H, W, 3), when called."""
 
     to_rgb: Callable[[], RGB]
     planes: Callable[[], YuvPlanes | None]  # returns None if only FFmpeg can convert them to the same RGB
+    decoded: Callable[[], DecodedFrame | None] = lambda: None
 
     def __call__(self) -> RGB:
         return self.to_rgb()
@@ -103,9 +113,14 @@ class Frame:
         with self._lock:
             return self._to_rgb.planes() if isinstance(self._to_rgb, LazyFrame) else None
 
+    def decoded(self) -> DecodedFrame | None:
+        """Return FFmpeg's frame for encoding without a detour through RGB, or None if only `rgb` is available."""
+        with self._lock:
+            return self._to_rgb.decoded() if isinstance(self._to_rgb, LazyFrame) else None
+
     def retimed(self, seconds: Fraction, end_seconds: Fraction) -> Frame:
         """Return this frame at another time. The RGB conversion is shared."""
-        return Frame(seconds, end_seconds, LazyFrame(lambda: self.rgb, self.planes), self.size)
+        return Frame(seconds, end_seconds, LazyFrame(lambda: self.rgb, self.planes, self.decoded), self.size)
 
 
 class AudioChunk:
