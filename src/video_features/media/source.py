@@ -77,6 +77,7 @@ class Frame:
     Attributes:
         seconds: When the frame appears.
         end_seconds: When it disappears.
+        source_seconds: When it appears in the source. Unlike `seconds`, `retimed` does not change it.
         rgb: uint8 (H, W, 3). Converted on first use, in the calling thread, so unused frames cost nothing.
         size: Stored height and width, for memory estimates. None if unknown, and for skipped frames.
         is_damaged: Whether the decoder marked the frame as corrupt, as after packet loss.
@@ -91,7 +92,7 @@ class Frame:
         *,
         is_damaged: bool = False,
     ) -> None:
-        self.seconds = seconds
+        self.seconds = self.source_seconds = seconds
         self.end_seconds = end_seconds
         self.size = size
         self.is_damaged = is_damaged
@@ -120,7 +121,9 @@ class Frame:
 
     def retimed(self, seconds: Fraction, end_seconds: Fraction) -> Frame:
         """Return this frame at another time. The RGB conversion is shared."""
-        return Frame(seconds, end_seconds, LazyFrame(lambda: self.rgb, self.planes, self.decoded), self.size)
+        frame = Frame(seconds, end_seconds, LazyFrame(lambda: self.rgb, self.planes, self.decoded), self.size)
+        frame.source_seconds = self.source_seconds
+        return frame
 
 
 class AudioChunk:

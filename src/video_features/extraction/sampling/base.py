@@ -45,11 +45,17 @@ class Sampler:
         self.segment = segment or Segment()
         self.num_selected = 0
         self.is_done = False  # no more samples are needed
+        self.finished_tracks: set[Track] = set()  # those that are no longer needed, although another track may be
 
     @property
     def tracks(self) -> Sequence[Track]:
         """All tracks to decode, `track` first."""
         return (self.track,)
+
+    @property
+    def needs_interleaving(self) -> bool:
+        """Whether the tracks must be decoded together, which rules out seeking."""
+        return len(self.tracks) > 1
 
     def push(self, sample: Any) -> Iterator[Frame | AudioExcerpt]:
         """Add the next sample of a track, and yield the items that it completes."""
