@@ -28,6 +28,8 @@ if TYPE_CHECKING:
         Plan,
         Prediction,
         Score,
+        SegmentRow,
+        SegmentTable,
         Status,
         Video,
         align,
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
         plan,
         push,
         read_list,
+        read_segment_table,
         status,
     )
 
@@ -58,6 +61,8 @@ __all__ = [
     "Plan",
     "Prediction",
     "Score",
+    "SegmentRow",
+    "SegmentTable",
     "SettingsError",
     "Status",
     "Video",
@@ -76,6 +81,7 @@ __all__ = [
     "plan",
     "push",
     "read_list",
+    "read_segment_table",
     "status",
 ]
 

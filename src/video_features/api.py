@@ -18,6 +18,7 @@ from .analysis.metrics.comparison import Comparison, Score
 from .analysis.search.text_embeddings import load_text_encoder
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
+from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import read_list
 from .inputs.videos import VideoInputs
 from .media.video_spec import Video
@@ -26,6 +27,7 @@ from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
 from .outputs.export.push import push
 from .outputs.readers.load_features import iter_features, load_features
+from .outputs.segments import SegmentRow, SegmentTable
 from .results import Features, Outcome, Prediction, align
 from .runner.convert import convert
 from .runner.dry_run import Plan, plan_videos
@@ -44,6 +46,8 @@ __all__ = [
     "Plan",
     "Prediction",
     "Score",
+    "SegmentRow",
+    "SegmentTable",
     "Status",
     "Video",
     "align",
@@ -59,6 +63,7 @@ __all__ = [
     "plan",
     "push",
     "read_list",
+    "read_segment_table",
     "status",
 ]
 

@@ -12,7 +12,7 @@ from opentimelineio import adapters, opentime
 
 from support.media_files import gray_frames, write_video
 from video_features import SettingsError, convert, extract, read_list
-from video_features.outputs.export.segment_writers import ExportSegment, segments_to_edl, segments_to_otio
+from video_features.outputs.segments import SegmentRow, render_segments
 
 NTSC = Fraction(30000, 1001)
 
@@ -54,15 +54,15 @@ def test_edl_and_otio_count_from_the_start_timecode(
     name: str, fps: Fraction, timecode: str | None, tmp_path: Path
 ) -> None:
     path, rate = write_with_timecode(tmp_path / name, fps, timecode), float(fps)
-    spans = [ExportSegment(str(path), first / rate, stop / rate, rate) for first, stop in ((0, 10), (10, 33))]
+    spans = [SegmentRow(str(path), first / rate, stop / rate, fps=rate) for first, stop in ((0, 10), (10, 33))]
     origin = round(opentime.from_timecode(timecode or "00:00:00:00", rate).value)
     expected = [(origin, 10), (origin + 10, 23)]
 
-    edl = segments_to_edl(spans)
+    edl = render_segments(spans, "edl").decode()
     assert frame_ranges(adapters.read_from_string(edl, "cmx_3600", rate=rate)) == expected
     assert ("FCM: DROP FRAME" in edl) == (";" in (timecode or ""))
 
-    timeline = adapters.read_from_string(segments_to_otio(spans))
+    timeline = adapters.read_from_string(render_segments(spans, "otio").decode())
     available = timeline.find_clips()[0].available_range()
     assert frame_ranges(timeline) == expected and (available.start_time.value, available.duration.value) == (origin, 40)
     premiere = adapters.read_from_string(adapters.write_to_string(timeline, "fcp_xml"), "fcp_xml")
@@ -80,9 +80,9 @@ def test_edl_and_otio_count_from_the_start_timecode(
     [(r"C:\clips\a b.mp4", "file:///C:/clips/a%20b.mp4"), (r"\\nas\clips\a b.mp4", "file://nas/clips/a%20b.mp4")],
 )
 def test_clips_on_windows_are_named_after_their_file(path: str, url: str, caplog: pytest.LogCaptureFixture) -> None:
-    spans = [ExportSegment(path, 1, 2, 25.0)]
-    (edl_clip,) = adapters.read_from_string(segments_to_edl(spans), "cmx_3600", rate=25).find_clips()
-    (otio_clip,) = adapters.read_from_string(segments_to_otio(spans)).find_clips()
+    spans = [SegmentRow(path, 1, 2, fps=25)]
+    (edl_clip,) = adapters.read_from_string(render_segments(spans, "edl").decode(), "cmx_3600", rate=25).find_clips()
+    (otio_clip,) = adapters.read_from_string(render_segments(spans, "otio").decode()).find_clips()
     assert edl_clip.name == otio_clip.name == "a b.mp4" and otio_clip.media_reference.target_url == url
     assert otio_clip.available_range().duration.value == 50 and "assumed to be 00:00:00:00" in caplog.text
 
@@ -147,4 +147,4 @@ def test_more_than_999_shots_at_120_fps(tmp_path: Path) -> None:
     first, second = (listed_frames(file, fps) for file in outcome.files)
     assert len(first) == 999 and first + second == [(k, k + 1) for k in range(1010)]
     with pytest.raises(SettingsError, match="at most 999 events"):
-        segments_to_edl([ExportSegment(str(video), 0, 1)] * 1000)
+        render_segments([SegmentRow(str(video), 0, 1)] * 1000, "edl")

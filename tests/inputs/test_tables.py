@@ -17,7 +17,7 @@ from video_features import SettingsError, Video, read_list
 from video_features.cli import dotlist, reference
 from video_features.cli.main import cli
 from video_features.inputs.video_lists import iter_list
-from video_features.outputs.export.segment_writers import SEGMENT_WRITERS, ExportSegment
+from video_features.outputs.segments import SegmentRow, render_segments
 from video_features.runner import dry_run
 
 
@@ -333,16 +333,13 @@ def test_binary_files_are_rejected(content: bytes, reason: str, tmp_path: Path) 
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_viewer_exports_are_read_back(form: str, tmp_path: Path) -> None:
     segments = [("/videos/a, b.mp4", 1.5, 4.0), ('/videos/=1+1;"x".mp4', 0.04, 62.5), ("/videos/\udce9.mp4", 0, 1)]
-    text = SEGMENT_WRITERS[form]([ExportSegment(*segment, 25.0) for segment in segments])
-    (tmp_path / "parts").write_bytes(text.encode("utf-8", "surrogateescape"))
+    (tmp_path / "parts").write_bytes(render_segments([SegmentRow(*segment, fps=25) for segment in segments], form))
     assert read_list(tmp_path / "parts") == [Video(*segment) for segment in segments]
 
 
 def test_viewer_edl_is_read_back(tmp_path: Path) -> None:
     """An EDL has only file names, and counts frames."""
-    text = SEGMENT_WRITERS["edl"](
-        [ExportSegment("/videos/a b.mp4", 1.2, 4, 25.0), ExportSegment("/videos/c.mp4", 0, 62.04, 25.0)]
-    )
-    (tmp_path / "parts").write_text(text)
+    rows = [SegmentRow("/videos/a b.mp4", 1.2, 4, fps=25), SegmentRow("/videos/c.mp4", 0, 62.04, fps=25)]
+    (tmp_path / "parts").write_bytes(render_segments(rows, "edl"))
     expected = [Video("/videos/a b.mp4", 1.2, 4), Video("/videos/c.mp4", 0, 62.04)]
     assert read_list(tmp_path / "parts", "/videos", 25) == expected

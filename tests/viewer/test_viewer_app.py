@@ -26,10 +26,10 @@ from PIL import Image
 from support.viewer_run import HOSTILE, address, fetch, fetch_when_indexed, run, serving, text_encoder, write_features
 from video_features import Features, Outcome, OutputError, SettingsError, Video, read_list
 from video_features.analysis.search import queries
-from video_features.outputs.export.segment_writers import ExportSegment, segments_to_edl
 from video_features.outputs.file_names import OutputPaths
 from video_features.outputs.provenance import Provenance
 from video_features.outputs.run_log import RunLog, RunMetadata, outcome_to_log_entry
+from video_features.outputs.segments import SegmentRow, render_segments
 from video_features.settings import RunSettings
 from video_features.storage.claims import ClaimManager
 from video_features.viewer.catalog import Catalog
@@ -136,7 +136,7 @@ def test_exported_segments_can_be_read_back(address: str, run: Path, tmp_path: P
 
 
 def test_timecodes_count_frames_at_the_rate_of_the_video() -> None:
-    edl = segments_to_edl([ExportSegment("a.mp4", 1.5, 2, 30000 / 1001)])
+    edl = render_segments([SegmentRow("a.mp4", 1.5, 2, fps=30000 / 1001)], "edl").decode()
     assert "00:00:01:15 00:00:02:00 00:00:00:00 00:00:00:15" in edl
 
 

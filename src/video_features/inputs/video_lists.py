@@ -17,11 +17,13 @@ from decimal import Decimal
 from io import BufferedReader, BytesIO
 from itertools import chain, groupby, islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from ..errors import MediaError, SettingsError, escape_unprintable, short_repr
+from ..errors import MediaError, OutputError, SettingsError, escape_unprintable, short_repr
 from ..media.video_spec import Video
-from ..storage.locations import EMPTY_PATH_MESSAGE, NOT_UTF8, URL_PREFIX, display_location
+from ..outputs.segments import SEGMENT_COLUMNS
+from ..storage import open_storage
+from ..storage.locations import EMPTY_PATH_MESSAGE, NOT_UTF8, URL_PREFIX, display_location, is_remote, split_location
 from ..storage.text_files import open_as_text
 from .tables.cells import (
     TableRow,
@@ -47,7 +49,7 @@ from .tables.columns import (
 )
 from .tables.label_files import CONVERT_HINT, video_stems
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
-from .tables.table_readers import read_text_rows, read_workbook_rows
+from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbook_rows
 from .tables.timecode_origins import TimecodeOrigins
 
 log = logging.getLogger(__name__)
@@ -61,15 +63,21 @@ UNSUPPORTED_SIGNATURES = {
 }
 
 
+class _Entry(NamedTuple):
+    video: Video
+    row: TableRow
+    columns: dict[str, str]  # {role: column}
+
+
 def read_list(
     file: str | os.PathLike[str], video_root: str | os.PathLike[str] | None = None, source_fps: float | None = None
 ) -> list[Video]:
-    """Read videos from a list of paths or a table: CSV with any common delimiter, JSON, JSON Lines, .xlsx or EDL.
+    """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
     A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem.
 
     Args:
-        file: The path of the list, or `-` for standard input.
+        file: The path or URL of the list, or `-` for standard input.
         video_root: The folder or URL that contains the videos, or a pattern with column names, such as
             `videos/{youtube_id}.mp4`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
@@ -87,13 +95,27 @@ def iter_list(
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"file_with_video_paths: {EMPTY_PATH_MESSAGE}")
-    yield from _read(name, _ListReader(name, video_root, source_fps), "file_with_video_paths")
+    entries = _read(name, _ListReader(name, video_root, source_fps), f"file_with_video_paths={display_location(name)}")
+    yield from (entry.video for entry in entries)
+
+
+def iter_annotated_videos(
+    file: str | os.PathLike[str], video_root: str | os.PathLike[str] | None, source_fps: float | None
+) -> Iterator[tuple[Video, TableRow]]:
+    """Yield each row's video, and the row without the cells that hold its path and times."""
+    name = os.fspath(file)
+    if not name.strip():
+        raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
+    for video, row, columns in _read(name, _ListReader(name, video_root, source_fps), display_location(name)):
+        used = {*SEGMENT_COLUMNS, "", *(columns.get(role) for role in ("path", "start", "end", "id"))}
+        cells = {column: cell for column, cell in row.cells.items() if column not in used}
+        yield video, row._replace(cells=({"id": video.id} if "id" in columns else {}) | cells)
 
 
 def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
     """Return the rows of a `segments` file, and whether it is a label file. Tables with unusable times are rejected."""
     reader = _ListReader(file, None, source_fps, needs_times=True)
-    return list(_read(file, reader, "segments")), reader.is_label_file
+    return [entry.video for entry in _read(file, reader, f"segments={display_location(file)}")], reader.is_label_file
 
 
 def check_any_exists(videos: Sequence[Video], file: str) -> None:
@@ -109,16 +131,25 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
     )
 
 
-def _read(name: str, reader: _ListReader, setting: str) -> Iterator[Video]:
+def _read(name: str, reader: _ListReader, where: str) -> Iterator[_Entry]:
     try:
-        with contextlib.nullcontext(sys.stdin) if name == "-" else Path(name).expanduser().open("rb") as opened:
-            yield from reader.iter_videos(_read_rows(getattr(opened, "buffer", opened), reader.is_name))
-    except SettingsError as error:
-        raise SettingsError(f"{setting}={name}: {error}") from None
+        with _open(name) as opened:
+            yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader.is_name))
+    except (SettingsError, OutputError) as error:
+        raise SettingsError(f"{where}: {error}") from None
     except UnicodeError as error:
-        raise SettingsError(f"{setting}={name}: not valid text ({error}); save the list as UTF-8") from None
+        raise SettingsError(f"{where}: not valid text ({error}); save the list as UTF-8") from None
     except OSError as error:
-        raise SettingsError(f"{setting}={name}: cannot be read ({error.strerror})") from None
+        raise SettingsError(f"{where}: cannot be read ({error.strerror or 'no such file'})") from None
+
+
+def _open(name: str) -> contextlib.AbstractContextManager[Any]:
+    if name == "-":
+        return contextlib.nullcontext(sys.stdin)
+    if is_remote(name):
+        folder, file = split_location(name)
+        return BufferedReader(BytesIO(open_storage(folder).read(file)))
+    return Path(name).expanduser().open("rb")
 
 
 def _read_rows(opened: Any, is_name: Callable[[str], bool]) -> Iterable[TableRow]:
@@ -127,6 +158,8 @@ def _read_rows(opened: Any, is_name: Callable[[str], bool]) -> Iterable[TableRow
     start = opened.peek(8)
     if start.startswith(b"PK\x03\x04"):
         return read_workbook_rows(BytesIO(opened.read()), is_name)
+    if start.startswith(b"PAR1\x15"):  # a Thrift field follows the signature
+        return read_parquet_rows(opened.read())
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if start.startswith(signature):
             raise SettingsError(message)
@@ -168,7 +201,7 @@ class _ListReader:
             return path_exists(text) or path_exists(self._resolve_path({"path": "path"}, {"path": text}))
         return False
 
-    def iter_videos(self, rows: Iterable[TableRow]) -> Iterator[Video]:
+    def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample = list(islice(group, 1 if len(names) == 1 else SAMPLE_ROWS))
             columns = None
@@ -189,7 +222,7 @@ class _ListReader:
                     raise SettingsError(f"{row.place}: {error}") from None
                 if nested:  # as in ActivityNet's annotations, whose features cover entire videos
                     self._warn(f"ignoring the time ranges nested in {nested!r}; to use them, {CONVERT_HINT}")
-                yield video
+                yield _Entry(video, row, columns)
 
     def _find_labeled_video(self, names: Iterable[str]) -> str:
         """Return the video of a table without a path column: the one with the same stem."""

@@ -15,6 +15,7 @@ from ..media import Identity, MediaSource, Source, as_source, identify, open_sou
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..outputs.file_names import get_colliding_names
 from ..outputs.provenance import SourceMetadata
+from ..outputs.segments import SegmentRow
 from ..results import Outcome
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
@@ -30,7 +31,7 @@ from ..storage.locations import (
 )
 from .folder_scan import expand_path
 
-VideoInputs = Source | Video | Iterable[Source | Video] | Mapping[str, Source]
+VideoInputs = Source | Video | Iterable[Source | Video | SegmentRow] | Mapping[str, Source]
 
 
 @dataclass(frozen=True, eq=False)
@@ -93,9 +94,13 @@ def iter_videos(paths: VideoInputs, pattern: str | None = None, output_path: Loc
             yield from _expand_input(item, index, pattern, output_path)
 
 
-def _expand_input(item: Source | Video, index: int, pattern: str | None, output_path: Location | None) -> list[Video]:
+def _expand_input(
+    item: Source | Video | SegmentRow, index: int, pattern: str | None, output_path: Location | None
+) -> list[Video]:
     if isinstance(item, Video):
         return [item]
+    if isinstance(item, SegmentRow):
+        return [item.to_video()]
     if not isinstance(item, (str, os.PathLike)):
         return [Video(item, id=f"array_{index}")]
     if isinstance(item, str) and not item.strip():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ..errors import MediaError
@@ -12,14 +11,15 @@ from .timeline.timecodes import Timecode
 
 
 class MediaRange(NamedTuple):
-    """The timecode of a file's first frame and the file's duration in seconds; each is None if it is not declared."""
+    """The timecode of a file's first frame and its duration and frame rate; each is None if it is not declared."""
 
     timecode: Timecode | None = None
     seconds: float | None = None
+    fps: float | None = None
 
 
 def probe_range(location: str) -> MediaRange:
-    """Read a file's start timecode and duration from its header. Raises MediaError if it cannot be read."""
+    """Read a file's start timecode, duration and frame rate from its header. Raises MediaError if it cannot be read."""
     from .media_file import MediaFile  # imports the FFmpeg libraries
 
     with open_source(location, fps=1) as source:  # image folders need a rate, but have no timecode
@@ -30,7 +30,9 @@ def probe_range(location: str) -> MediaRange:
         owners: list[Any] = [*handle.streams.video, handle, *handle.streams]
         tags = (tag for owner in owners for tag in owner.metadata.items())
         timecodes = (Timecode.parse(value) for name, value in tags if name.lower() == "timecode")
-        timecode, end = next(filter(None, timecodes), None), None
-        with suppress(MediaError):  # an audio file
-            end = source.frame_track(PLAYBACK_READ_OPTIONS).end_seconds
-        return MediaRange(timecode, None if end is None else float(end))
+        timecode = next(filter(None, timecodes), None)
+        try:
+            track = source.frame_track(PLAYBACK_READ_OPTIONS)
+        except MediaError:  # an audio file
+            return MediaRange(timecode)
+        return MediaRange(timecode, None if track.end_seconds is None else float(track.end_seconds), float(track.fps))

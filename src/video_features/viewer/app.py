@@ -15,7 +15,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from ..errors import MediaError, SettingsError, VideoFeaturesError
-from ..outputs.export.segment_writers import SEGMENT_WRITERS, ExportSegment, segments_to_paths
+from ..outputs.segments import SegmentRow, render_segments
 from .access_guard import AccessGuard
 from .payloads import ViewerApi
 from .thumbnails import render_filmstrip, render_flow, render_frame, render_lanes
@@ -24,7 +24,6 @@ from .transcoding import PreviewTranscoder, get_browser_media_type
 STATIC = Path(__file__).parent / "static"
 MAX_REQUEST_BYTES = 50_000_000
 THUMBNAIL_CACHE_SIZE = 4096
-SPAN_FORMATS = {**SEGMENT_WRITERS, "txt": segments_to_paths}
 FIGURE_TYPES = {"svg": "image/svg+xml", "png": "image/png"}
 
 
@@ -49,12 +48,9 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         return {"share": job.progress, "is_ready": job.is_ready, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        if format not in SPAN_FORMATS:
-            raise SettingsError(f"{format}: expected one of {', '.join(SPAN_FORMATS)}")
         selected = [(api.catalog.get_video(span["video"]), span) for span in json.loads(request.state.body)]
-        segments = [ExportSegment(video.key, span["start"], span["end"], video.fps) for video, span in selected]
-        content = SPAN_FORMATS[format](segments).encode("utf-8", "surrogateescape")  # preserve non-UTF-8 file names
-        return Response(content, media_type="text/plain; charset=utf-8")
+        rows = [SegmentRow(video.key, span["start"], span["end"], fps=video.fps) for video, span in selected]
+        return Response(render_segments(rows, format), media_type="text/plain; charset=utf-8")
 
     def media(request: Request, id: int) -> Response:
         """Serve the video if browsers can play it, or else its preview. Both support range requests."""

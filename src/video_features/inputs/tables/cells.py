@@ -40,11 +40,15 @@ TIME_PAIR = re.compile(
 NumberedLines = Iterator[tuple[int, str]]  # (1-based number, line)
 
 
+class TextCell(str):
+    """A CSV cell that was marked as text, even if it looks like a number."""
+
+
 class TableRow(NamedTuple):
     """A table row. A line of a plain list is a row with the single column `path`."""
 
     place: str  # for messages, such as "line 3"
-    cells: dict[str, Any]  # by column name; strings, except from JSON
+    cells: dict[str, Any]  # by column name; strings, except from JSON and Parquet
     separator: str = ""  # the CSV delimiter
     is_event: bool = False  # an EDL event, whose times are source timecodes
     origin: Timecode | None = None  # the timecode of the video's first frame, if the table declares it

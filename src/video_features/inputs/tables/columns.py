@@ -15,6 +15,7 @@ from itertools import permutations
 from typing import Any
 
 from ...errors import SettingsError
+from ...outputs.segments import SEGMENT_COLUMNS
 from .cells import cell_text, cell_value, has_media_suffix, parse_time_pair, try_parse_time
 
 
@@ -138,6 +139,17 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict
     Raises:
         SettingsError: A column is ambiguous.
     """
+    try:
+        return _infer_columns(rows, has_root=has_root)
+    except SettingsError:
+        if tuple(rows[0])[:3] != SEGMENT_COLUMNS:
+            raise
+    # In a segment table, the further columns may have any name.
+    columns = dict(zip(("path", "start", "end"), SEGMENT_COLUMNS, strict=True))
+    return columns | {name: name for name in ("id", "fps") if name in rows[0]}
+
+
+def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict[str, str]:
     by_role: dict[str, list[str]] = {}
     # PySceneDetect repeats each time in seconds as a frame number, which counts from 1.
     names = [name for name in rows[0] if "Scene Number" not in rows[0] or column_unit(name) != "frames"]

@@ -1,4 +1,4 @@
-"""Format detection and row readers for plain lists, CSV, JSON and Excel workbooks."""
+"""Format detection and row readers for plain lists, CSV, JSON, Parquet and Excel workbooks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from itertools import chain, repeat
 from typing import IO, Any
 
 from ...errors import SettingsError, one_line_message, short_repr
-from .cells import NumberedLines, TableRow, cell_text, has_media_suffix, looks_like_path, try_parse_time
+from ...outputs.segments.csv import is_escaped
+from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffix, looks_like_path, try_parse_time
 from .columns import PATH_ROLES, column_role, is_header
 from .edl import is_edl_line, read_edl_rows
 from .label_files import CONVERT_HINT, CUT_LIST, read_label_rows
@@ -168,7 +169,7 @@ def _read_csv_rows(
     if re.match(r'"\d+"', line) and len(_split_cells(line, separator)) == len(names) + 1:  # R adds row numbers
         names = ["", *names]
     marks = ("# ",) if not names[0] or column_role(names[0]) else ()  # the first cell of `tag,path` may be `# dog`
-    swallowed = re.compile(rf"\n.*(\t|\.[a-z]\w{{2,3}}({re.escape(separator)}|\n|$))")  # rows inside a stray quote
+    names = [name[1:] if is_escaped(name) else name for name in names]
     number = first
     texts = chain([line], (line for _, line in lines))
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
@@ -178,14 +179,22 @@ def _read_csv_rows(
             filled = [cell for cell in cells if cell.strip()]
             if not filled or (cells[0].startswith(marks if len(filled) > 1 else "#") and not is_name(cells[0])):
                 continue
-            if "\n" in "".join(filled) and any(map(swallowed.search, filled)):
+            if "\n" in "".join(filled) and any(_contains_rows(cell, separator) for cell in filled):
                 raise SettingsError(f"{place}: a cell continues to line {number - 1}; double any quotes inside cells")
             if any(cells[len(names) :]):
                 counts = f"{len(cells)} cells, but {len(names)} columns ({', '.join(names)})"
                 raise SettingsError(f"{place}: {counts}; a cell with {separator!r} in it needs quotes")
-            yield TableRow(place, dict(zip(names, chain(cells, repeat("")), strict=False)), separator)
+            values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in cells)
+            yield TableRow(place, dict(zip(names, chain(values, repeat("")), strict=False)), separator)
     except csv.Error as error:
         raise SettingsError(f"line {number}: invalid CSV ({error}); double any quotes inside cells") from None
+
+
+def _contains_rows(cell: str, separator: str) -> bool:
+    """Return whether a stray quote has made the following rows part of a cell."""
+    continued = cell.partition("\n")[2]
+    cells = re.split(f"[{separator}\n]", continued)
+    return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
 
 
 def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
@@ -248,6 +257,20 @@ def _names_video(item: Any) -> bool:
         return isinstance(item, str) and has_media_suffix(item)
     texts = [(name, cell) for name, cell in item.items() if isinstance(cell, str)]
     return any(column_role(name) in ("file", "video", "video_id") or has_media_suffix(cell) for name, cell in texts)
+
+
+def read_parquet_rows(content: bytes) -> Iterator[TableRow]:
+    try:
+        import pyarrow as pa
+        import pyarrow.parquet as pq
+    except ImportError:
+        raise SettingsError('Parquet needs an extra: pip install "video_features[datasets]"') from None
+    try:
+        batches = pq.ParquetFile(pa.BufferReader(content)).iter_batches()
+        for number, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches), 1):
+            yield TableRow(f"row {number}", cells)
+    except (pa.ArrowException, OSError) as error:
+        raise SettingsError(f"a damaged Parquet file ({one_line_message(error)})") from None
 
 
 def read_workbook_rows(file: IO[bytes], is_name: Callable[[str], bool]) -> Iterable[TableRow]:

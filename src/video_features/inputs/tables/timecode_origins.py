@@ -22,7 +22,7 @@ class TimecodeOrigins:
     def to_elapsed(self, timecodes: dict[str, Timecode], path: str, row: TableRow, fps: Decimal) -> dict[str, str]:
         """Return non-drop timecodes relative to the file's first frame, or {} to keep the row's own."""
         base = max(1, round(fps))
-        origin, seconds = self._probe(path, row.is_event) if row.origin is None else (row.origin, None)
+        origin, seconds = self._probe(path, row.is_event)[:2] if row.origin is None else (row.origin, None)
         if origin is None or any(timecode.frames >= base for timecode in timecodes.values()):
             return {}
 

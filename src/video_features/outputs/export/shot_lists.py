@@ -12,7 +12,8 @@ from ...results.vectors import SHOTS
 from ...storage import open_storage
 from ...storage.locations import Location
 from ..readers.base import SavedOutput
-from .segment_writers import MAX_EDL_EVENTS, ExportSegment, segments_to_csv, segments_to_edls, segments_to_otio
+from ..segments import SegmentRow, render_segments
+from ..segments.edl import MAX_EDL_EVENTS, render_edls
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +30,7 @@ def select_shot_outputs(outputs: Iterable[SavedOutput], format: str) -> list[Sav
 
 def write_shot_lists(outputs: Iterable[SavedOutput], format: str, target: Location) -> Iterator[Outcome]:
     """Write the files, replacing existing ones, and yield an outcome for each video."""
-    storage, segments = open_storage(target), dict[str, list[ExportSegment]]()
+    storage, segments = open_storage(target), dict[str, list[SegmentRow]]()
     outcomes: list[tuple[Outcome, str | None]] = []  # each with the stem of its files
     for output in outputs:
         stem, location = SHOTS if format == "csv" else output.name, output.source
@@ -41,22 +42,22 @@ def write_shot_lists(outputs: Iterable[SavedOutput], format: str, target: Locati
             continue
         times = zip(shots.start_seconds.tolist(), shots.end_seconds.tolist(), strict=True)
         segments.setdefault(stem, [])
-        segments[stem] += (ExportSegment(location, max(0, start), end, shots.fps) for start, end in times)
+        segments[stem] += (SegmentRow(location, max(0, start), end, fps=shots.fps) for start, end in times)
         outcomes.append((Outcome(location, SHOTS, "done", "", shots), stem))
     written: dict[str | None, tuple[Location, ...]] = {None: ()}
     for stem, items in segments.items():
         files = _render_shot_files(stem, list(dict.fromkeys(items)), format)  # a video may be saved in two formats
-        for name, text in files.items():
-            storage.write(name, text.encode("utf-8", "surrogateescape"))
+        for name, content in files.items():
+            storage.write(name, content)
         written[stem] = tuple(map(storage.location, files))
     yield from (replace(outcome, files=written[stem]) for outcome, stem in outcomes)
 
 
-def _render_shot_files(stem: str, segments: list[ExportSegment], format: str) -> dict[str, str]:
-    """Return {file name: text}."""
+def _render_shot_files(stem: str, segments: list[SegmentRow], format: str) -> dict[str, bytes]:
+    """Return {file name: content}."""
     if format != "edl":
-        return {f"{stem}.{format}": segments_to_csv(segments) if format == "csv" else segments_to_otio(segments)}
-    texts = segments_to_edls(segments)
+        return {f"{stem}.{format}": render_segments(segments, format)}
+    texts = render_edls(segments)
     names = [f"{stem}.edl", *(f"{stem}.continued-{number}.edl" for number in range(2, len(texts) + 1))]
     if names[1:]:
         first, rest = escape_unprintable(names[0]), escape_unprintable(", ".join(names[1:]))

@@ -1,0 +1,20 @@
+"""The segment table, in which shots, search hits, sentences and labels are exchanged, and its file formats.
+
+Each public module is one format, named after its file suffix, with a function `write(rows, header, file)`. A format
+that needs an optional library names it and its extra in `REQUIRES`. `inputs/segment_tables.py` reads the files.
+"""
+
+from ._row import SEGMENT_COLUMNS, Header, SegmentRow
+from ._table import SegmentTable
+from ._writing import check_segment_path, list_segment_formats, render_segments, write_segments
+
+__all__ = [
+    "SEGMENT_COLUMNS",
+    "Header",
+    "SegmentRow",
+    "SegmentTable",
+    "check_segment_path",
+    "list_segment_formats",
+    "render_segments",
+    "write_segments",
+]

@@ -1,0 +1,59 @@
+"""What the formats for video editors share: they address frames by number, from each file's start timecode."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path, PurePath, PureWindowsPath
+
+from ...errors import MediaError, SettingsError, escape_unprintable
+from ...media.start_timecode import MediaRange, probe_range
+from ...storage.locations import is_remote
+from ._row import SegmentRow
+
+log = logging.getLogger(__name__)
+
+DEFAULT_FPS = 25.0  # for files without a frame rate
+
+
+@dataclass(frozen=True)
+class Edit:
+    """A row with both of its times, and what its file declares."""
+
+    path: str
+    start_seconds: float
+    end_seconds: float
+    fps: float | None
+    media: MediaRange
+
+    @property
+    def pure_path(self) -> PurePath:
+        """Windows paths are recognized on any system, as the features may have been extracted there."""
+        return PureWindowsPath(self.path) if PureWindowsPath(self.path).drive else Path(self.path)
+
+    def to_frame_range(self, fps: float) -> tuple[int, int]:
+        """Return the half-open range of frames, at least one frame long."""
+        first = round(self.start_seconds * fps)
+        return first, max(first + 1, round(self.end_seconds * fps))
+
+
+def to_edits(rows: Iterable[SegmentRow]) -> list[Edit]:
+    probe, edits = cache(_probe), []
+    for row in rows:
+        media = probe(row.path)
+        if (end := media.seconds if row.end_seconds is None else row.end_seconds) is None:
+            raise SettingsError(f"{row.path}: its duration is unknown, and a timeline needs an end; save as CSV")
+        edits.append(Edit(row.path, row.start_seconds or 0, end, row.fps or media.fps, media))
+    return edits
+
+
+def _probe(path: str) -> MediaRange:
+    if not is_remote(path):  # a URL in saved metadata lacks its credentials, and may come from anyone
+        with suppress(MediaError):
+            return probe_range(path)
+    message = "%s: not a readable local file, so its start timecode is assumed to be 00:00:00:00"
+    log.warning(message, escape_unprintable(path))
+    return MediaRange()

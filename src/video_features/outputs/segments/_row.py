@@ -1,0 +1,75 @@
+"""A row of a segment table, and the header that turns rows into cells."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from ...media.video_spec import Video
+
+SEGMENT_COLUMNS = ("path", "start_seconds", "end_seconds")
+
+
+@dataclass(frozen=True)
+class SegmentRow:
+    """A time range of a video, with any further columns. These are attributes too, as in `hit.score`.
+
+    Attributes:
+        path: The video's path or URL.
+        start_seconds: The start of the range. None is the start of the video.
+        end_seconds: The end of the range, exclusive. None is the end of the video.
+        columns: The further columns, as `{name: value}`.
+        fps: The frame rate of the source, if the times are those of its frames. CSV then has milliseconds.
+    """
+
+    path: str
+    start_seconds: float | None = None
+    end_seconds: float | None = None
+    columns: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    fps: float | None = field(default=None, repr=False, compare=False)
+
+    def __getattr__(self, name: str) -> Any:
+        columns = vars(self).get("columns", {})  # unset during unpickling
+        if name not in columns:
+            raise AttributeError(f"no column {name!r}; this row has {', '.join([*SEGMENT_COLUMNS, *columns])}")
+        return columns[name]
+
+    def to_video(self) -> Video:
+        """Return the time range as an input of `extract`, named after the `id` column if there is one."""
+        name = self.columns.get("id")
+        return Video(self.path, self.start_seconds, self.end_seconds, None if name in (None, "") else str(name))
+
+
+@dataclass(frozen=True)
+class Header:
+    """The columns of a table.
+
+    Attributes:
+        columns: The further columns, as `{name: type}`. A type of None is inferred from the values.
+        range_names: What the path, the start and the end are called.
+    """
+
+    columns: Mapping[str, type | None]
+    range_names: tuple[str, str, str] = SEGMENT_COLUMNS
+
+    @property
+    def types(self) -> dict[str, type | None]:
+        """All columns, in order."""
+        return {**dict(zip(self.range_names, (str, float, float), strict=True)), **self.columns}
+
+    def to_dict(self, row: SegmentRow) -> dict[str, Any]:
+        """Return a row's cells as plain Python values, with None for missing ones."""
+        values = [row.path, row.start_seconds, row.end_seconds, *map(row.columns.get, self.columns)]
+        return dict(zip([*self.range_names, *self.columns], map(_to_builtin, values), strict=True))
+
+
+def _to_builtin(value: Any) -> Any:
+    if isinstance(value, np.floating):
+        value = float(str(value))  # float32 0.1 is 0.1, not 0.10000000149011612
+    elif isinstance(value, np.generic | np.ndarray):
+        value = value.tolist()
+    return None if isinstance(value, float) and not math.isfinite(value) else value

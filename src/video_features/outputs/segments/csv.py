@@ -1,0 +1,57 @@
+"""CSV in UTF-8, which is safe to open in a spreadsheet.
+
+A spreadsheet would run `=A1` as a formula, and turn `007` or `1-2` into a number or a date. Such text gets a leading
+apostrophe, which our reader removes:
+
+    =A1 → '=A1      007 → '007      '=A1 → ''=A1      'tis → 'tis
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import math
+import re
+from collections.abc import Iterable
+from typing import IO, Any
+
+from ._row import Header, SegmentRow
+
+FORMULA = re.compile(r"'*[=+\-@\s].*", re.DOTALL)  # leading whitespace may be trimmed
+VALUE = re.compile(r"'*([$€£(.]*\d[\d\s.,:/%)-]*(e[+-]?\d+|[ap]m)?|true|false)", re.IGNORECASE)
+
+
+def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
+    text = io.TextIOWrapper(file, "utf-8", "surrogateescape", newline="")  # file names need not be UTF-8
+    writer = csv.writer(text, lineterminator="\n")
+    writer.writerow(_format_cell(name, is_name=True) for name in header.types)
+    for row in rows:
+        (_, path), (_, start), (_, end), *cells = header.to_dict(row).items()
+        times = (_format_seconds(seconds, row.fps) for seconds in (start, end))
+        others = (_format_cell(value, is_name=name == "id") for name, value in cells)
+        writer.writerow([_format_cell(path, is_name=True), *times, *others])
+    text.detach()
+
+
+def is_escaped(cell: str) -> bool:
+    """Return whether a cell starts with the apostrophe that marks it as text."""
+    return cell.startswith("'") and bool(FORMULA.fullmatch(cell) or VALUE.fullmatch(cell))
+
+
+def _format_cell(value: Any, *, is_name: bool) -> Any:
+    """Escape text. Names such as the id `007` are left alone if possible: other programs look up files by them."""
+    if isinstance(value, list | dict):
+        value = json.dumps(value, ensure_ascii=False, default=str)
+    if not isinstance(value, str):
+        return value
+    needs_escape = FORMULA.fullmatch(value) or is_escaped(value) or (not is_name and VALUE.fullmatch(value))
+    return f"'{value}" if needs_escape else value
+
+
+def _format_seconds(seconds: float | None, fps: float | None) -> str | float | None:
+    """Round the time of a frame down, or a program that does not snap to frames would lose that frame."""
+    if seconds is None or not fps:
+        return seconds
+    digits = 3 if fps <= 250 else 6  # a time must stay closer to its frame than to the previous one
+    return f"{math.floor(round(10**digits * seconds, 6)) / 10**digits:.{digits}f}"

@@ -1,0 +1,19 @@
+"""A JSON array with one object per row."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+from collections.abc import Iterable
+from typing import IO
+
+from ._row import Header, SegmentRow
+
+
+def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
+    count = 0
+    file.write(b"[")
+    for count, row in enumerate(rows, 1):
+        text = textwrap.indent(json.dumps(header.to_dict(row), indent=2, default=str), "  ")
+        file.write(f"{',' if count > 1 else ''}\n{text}".encode())
+    file.write(b"\n]\n" if count else b"]\n")

@@ -1,0 +1,46 @@
+"""An OpenTimelineIO timeline with one track."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import IO
+from urllib.parse import quote
+
+from ...errors import escape_unprintable
+from ...media.timeline.timecodes import Timecode
+from ...storage.locations import is_remote
+from ._edits import DEFAULT_FPS, Edit, to_edits
+from ._row import Header, SegmentRow
+
+REQUIRES = {"opentimelineio": "otio"}
+
+
+def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
+    from opentimelineio import opentime, schema
+
+    def time_range(first: int, count: int, fps: float) -> opentime.TimeRange:
+        return opentime.TimeRange(opentime.RationalTime(first, fps), opentime.RationalTime(count, fps))
+
+    track, edits = schema.Track(), to_edits(rows)
+    # The last segment may end after the declared duration, and a missing file declares none.
+    stops = dict(sorted((edit.path, edit.to_frame_range(edit.fps or DEFAULT_FPS)[1]) for edit in edits))
+    for edit in edits:
+        fps = edit.fps or DEFAULT_FPS
+        origin = (edit.media.timecode or Timecode()).to_frames(max(1, round(fps)))
+        first, stop = edit.to_frame_range(fps)
+        available = time_range(origin, max(stops[edit.path], round((edit.media.seconds or 0) * fps)), fps)
+        reference = schema.ExternalReference(_to_file_url(edit), available)
+        name = escape_unprintable(edit.pure_path.name)
+        track.append(schema.Clip(name, reference, time_range(origin + first, stop - first, fps)))
+    file.write(schema.Timeline("video_features", [track]).to_json_string().encode())
+
+
+def _to_file_url(edit: Edit) -> str:
+    path = edit.pure_path
+    if is_remote(edit.path) or not path.is_absolute():
+        return edit.path
+    if isinstance(path, Path):
+        return path.as_uri()
+    escaped = quote(path.as_posix(), safe="/:", errors="surrogateescape")
+    return f"file:{escaped}" if escaped.startswith("//") else f"file:///{escaped}"

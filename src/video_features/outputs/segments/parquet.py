@@ -1,0 +1,47 @@
+"""Parquet, with one typed column per column of the table."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable
+from itertools import islice
+from typing import IO, Any
+
+from ...errors import SettingsError, escape_unprintable, one_line_message
+from ...storage.locations import NOT_UTF8
+from ._row import Header, SegmentRow
+
+REQUIRES = {"pyarrow": "datasets"}
+ARROW_TYPES: dict[type | None, str] = {str: "string", float: "float64", int: "int64", bool: "bool", None: "null"}
+ROW_GROUP_SIZE = 1 << 15
+
+
+def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
+    """Spool the row groups to disk first: a column's type is only known after its last value."""
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    schema = pa.schema({name: pa.type_for_alias(ARROW_TYPES[kind]) for name, kind in header.types.items()})
+    records, sizes = (_to_record(row, header) for row in rows), []
+    with tempfile.TemporaryFile() as spool:
+        while group := list(islice(records, ROW_GROUP_SIZE)):
+            try:
+                table = pa.Table.from_pylist(group)
+                schema = pa.unify_schemas([schema, table.schema], promote_options="permissive")
+            except (pa.ArrowException, OverflowError) as error:
+                reason = one_line_message(error)
+                raise SettingsError(f"a Parquet column holds one type ({reason}); save as CSV or JSON") from None
+            pq.write_table(table, buffer := pa.BufferOutputStream())
+            sizes.append(spool.write(buffer.getvalue()))
+        spool.seek(0)
+        with pq.ParquetWriter(file, schema) as writer:
+            for size in sizes:
+                writer.write_table(pq.ParquetFile(pa.BufferReader(spool.read(size))).read().cast(schema))
+
+
+def _to_record(row: SegmentRow, header: Header) -> dict[str, Any]:
+    """Parquet strings must be UTF-8, unlike file names."""
+    return {
+        name: escape_unprintable(value) if isinstance(value, str) and NOT_UTF8.search(value) else value
+        for name, value in header.to_dict(row).items()
+    }

@@ -1,0 +1,12 @@
+"""A list of the rows' videos, one path per line, without times."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import IO
+
+from ._row import Header, SegmentRow
+
+
+def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
+    file.writelines(f"{row.path}\n".encode("utf-8", "surrogateescape") for row in rows)

@@ -1,0 +1,131 @@
+"""The segment table: what one command writes, the others and other programs read."""
+
+import csv
+import json
+import pickle
+from fractions import Fraction
+
+import numpy as np
+import pandas as pd
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from opentimelineio import adapters
+
+from support.media_files import gray_frames, write_video
+from video_features import SegmentRow, SegmentTable, SettingsError, Video, read_list, read_segment_table
+from video_features.outputs.segments import parquet, write_segments
+
+# The characters that start a formula, from OWASP's page on CSV injection, and text that spreadsheets convert.
+CONVERTED_TEXTS = ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", " =1", "007", "3", "1e5", "1-2", "12:30", "50%", "TRUE"]
+OTHER_TEXTS = ["'tis", "'=1", "''007", 'a "b", c; d', "two lines\nsee notes.txt", "NA", "日本語", "3 dogs"]
+
+
+def table_of(texts):
+    return SegmentTable(
+        SegmentRow(f"/videos/{k}.mp4", k + 0.25, k + 1 / 3, {"text": text, "rank": k, "score": -k / 7, "keep": k > 1})
+        for k, text in enumerate(texts)
+    )
+
+
+@pytest.mark.parametrize("format", ["csv", "json", "parquet"])
+def test_columns_read_back_unchanged(format, tmp_path):
+    table = table_of(CONVERTED_TEXTS + OTHER_TEXTS)
+    table.save(tmp_path / "new" / f"table.{format}")
+    read = read_segment_table(tmp_path / "new" / f"table.{format}")
+    assert read == table
+    assert [type(value) for value in read[0].columns.values()] == [str, int, float, bool]
+    assert read_list(tmp_path / "new" / f"table.{format}")[1] == Video("/videos/1.mp4", 1.25, 1 + 1 / 3)
+
+
+@settings(max_examples=200, deadline=None)
+@given(st.lists(st.text("ab01.,;'\"=+-@#e \t\né", min_size=1, max_size=6), min_size=1, max_size=3))
+def test_any_text_reads_back_from_csv(tmp_path_factory, texts):
+    table_of(texts).save(path := tmp_path_factory.getbasetemp() / "texts.csv")
+    assert [row.text for row in read_segment_table(path)] == texts
+
+
+def test_csv_marks_only_the_text_that_a_spreadsheet_would_convert(tmp_path):
+    table_of([*CONVERTED_TEXTS, "'tis", "3 dogs"]).save(tmp_path / "table.csv")
+    with (tmp_path / "table.csv").open(newline="") as file:
+        rows = list(csv.DictReader(file))
+    assert [row["text"] for row in rows] == [*(f"'{text}" for text in CONVERTED_TEXTS), "'tis", "3 dogs"]
+    assert float(rows[1]["score"]) == -1 / 7
+
+
+def test_names_are_escaped_only_where_they_are_formulas(tmp_path):
+    table = SegmentTable(
+        [SegmentRow("=a.mp4", columns={"id": "007", "=x": 1}), SegmentRow("b.mp4", 1, 2, {"id": "-b"})]
+    )
+    table.save(tmp_path / "table.csv")
+    assert (tmp_path / "table.csv").read_text().splitlines() == [
+        "path,start_seconds,end_seconds,id,'=x",
+        "'=a.mp4,,,007,1",
+        "b.mp4,1,2,'-b,",
+    ]
+    assert read_segment_table(tmp_path / "table.csv") == table
+    assert read_list(tmp_path / "table.csv") == [row.to_video() for row in table]
+
+
+def test_other_programs_read_numpy_values_and_missing_ones(tmp_path):
+    values = [np.float32(0.1), float("nan"), None]
+    table = SegmentTable(SegmentRow("a.mp4", np.float64(0), 1, {"score": value}) for value in values)
+    table.save(tmp_path / "table.json")
+    assert [row["score"] for row in json.loads((tmp_path / "table.json").read_text())] == [0.1, None, None]
+    table.save(tmp_path / "table.parquet")
+    pd.testing.assert_frame_equal(pd.read_parquet(tmp_path / "table.parquet"), table.to_pandas(), check_dtype=False)
+
+
+def test_parquet_column_takes_its_type_from_all_row_groups(tmp_path, monkeypatch):
+    monkeypatch.setattr(parquet, "ROW_GROUP_SIZE", 1)
+    rows = (SegmentRow("a.mp4", 0, 1, {"x": value}) for value in (None, 1, 2.5))
+    write_segments(rows, tmp_path / "table.parquet")
+    assert pd.read_parquet(tmp_path / "table.parquet")["x"].tolist()[1:] == [1.0, 2.5]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "columns"),
+    [
+        ("t.csv", "video;start;duration;label;ID\nv.mp4;1,5;2;run;007\n", {"id": "007", "duration": 2, "label": "run"}),
+        ("t.csv", "path,start_seconds,end_seconds,source_path\nv.mp4,1.5,3.5,b.mov\n", {"source_path": "b.mov"}),
+        ("v.txt", "1.500000\t3.500000\tbird song\n", {"label": "bird song"}),
+        ("v.srt", "1\n00:00:01,500 --> 00:00:03,500\n<i>Hello</i>\nthere\n\n", {"text": "Hello there"}),
+        ("v.vtt", "WEBVTT\n\n00:01.500 --> 00:03.500\n<v Ann>1 &lt; 2\n\nNOTE no text\n", {"text": "1 < 2"}),
+    ],
+)
+def test_foreign_tables_keep_their_further_columns(name, content, columns, tmp_path):
+    (tmp_path / "v.mp4").touch()
+    (tmp_path / name).write_text(content)
+    table = read_segment_table(tmp_path / name, video_root=tmp_path)
+    assert list(table) == [SegmentRow(str(tmp_path / "v.mp4"), 1.5, 3.5, columns)]
+
+
+def test_table_is_saved_to_and_read_from_object_storage():
+    table_of(["a"]).save("memory://segment-tables/table.csv")
+    assert read_segment_table("memory://segment-tables/table.csv") == table_of(["a"])
+    with pytest.raises(SettingsError, match=r"other\.csv: cannot be read"):
+        read_segment_table("memory://segment-tables/other.csv")
+
+
+def test_timeline_takes_a_missing_rate_and_end_from_the_video(tmp_path):
+    video = write_video(tmp_path / "a.mp4", gray_frames(20), fps=Fraction(10))
+    SegmentTable([SegmentRow(str(video), 0.5)]).save(tmp_path / "table.otio")
+    (clip,) = adapters.read_from_file(str(tmp_path / "table.otio")).find_clips()
+    start, duration = clip.source_range.start_time, clip.source_range.duration
+    assert (start.rate, start.value, duration.value) == (10, 5, 15)
+
+
+def test_failed_save_keeps_the_previous_file(tmp_path):
+    (tmp_path / "table.parquet").write_text("previous")
+    with pytest.raises(SettingsError, match="one type"):
+        table_of(["a", 1]).save(tmp_path / "table.parquet")
+    with pytest.raises(SettingsError, match=r"use one of \.csv"):
+        table_of(["a"]).save(tmp_path / "table.xml")
+    assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("table.parquet", "previous")]
+
+
+def test_rows_have_their_columns_as_attributes():
+    table = pickle.loads(pickle.dumps(table_of(["a", "b"])))
+    assert table[1:][0].text == "b"
+    with pytest.raises(AttributeError, match="text, rank, score"):
+        _ = table[0].label
