@@ -116,6 +116,11 @@ class Extractor:
         """Whether embeddings come with class predictions."""
         return any(stream.labels is not None for stream in self.streams)
 
+    @property
+    def has_texts(self) -> bool:
+        """Whether each time step comes with a text."""
+        return self.streams[0].has_texts
+
     def extract(
         self,
         source: Source | Video,

@@ -13,12 +13,13 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from fractions import Fraction
+from pathlib import Path
 
 import numpy as np
 
 from ..errors import MediaError, failure_reason
 from ..media import AudioChunk, Frame, MediaSource, Track
-from ..outputs.buffers import MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
+from ..outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
 from ..outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
 from ..results import Features, LazyArrays, Prediction
 from ..runtimes.timing import add_timing
@@ -188,7 +189,7 @@ class FeaturePipeline:
     def _build_features(self) -> Features:
         assert self._source_metadata is not None
         streams = self._streams
-        values = LazyArrays({key: self._buffers[key].finish(len(spans)) for key, spans in self._spans.items()})
+        values = LazyArrays({stream.key: self._finish_values(stream) for stream in streams})
         spans, steps = self._spans[streams[0].key], streams[0].steps
         pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
         shapes = {key: list(array.shape) for key, array in values.items()}
@@ -211,7 +212,14 @@ class FeaturePipeline:
             predictions=predictions or None,
             record=OutputMetadata(self._provenance, self._source_metadata, shapes, runtimes).as_json(),
             scales=scales or None,
+            texts=[span.text for span in spans] if streams[0].has_texts else None,
         )
+
+    def _finish_values(self, stream: Stream) -> Array | Path:
+        buffer, count = self._buffers[stream.key], len(self._spans[stream.key])
+        if count:
+            return buffer.finish(count)
+        return stream.make_empty_values().astype(np.int8 if isinstance(buffer, QuantizingBuffer) else stream.dtype)
 
 
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:

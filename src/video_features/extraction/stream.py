@@ -94,8 +94,9 @@ class Stream:
         margin: Extra repeats of the first and the last item, for models that need context on both sides.
         steps: Yield one embedding per time step of a window. Each window's features then have time as their first
             axis, which `row_shape` omits.
-        join: With `steps`, creates the object that merges the steps of consecutive windows. By default,
-            `OverlapJoiner`.
+        join: Creates the object that turns the outputs of consecutive windows into time steps, of which there may be
+            none. With `steps`, the default is `OverlapJoiner`.
+        has_texts: Whether `join` gives the span of each time step a text. These become `Features.texts`.
         usual_length: See `ModelSpec`.
         collate: Combines the items of a window into one model input: an array or a list of arrays.
         collate_at: Returns the `collate` function for a video's average frame rate, if it depends on that.
@@ -129,6 +130,7 @@ class Stream:
     margin: int = 0
     steps: TimeSteps | None = None
     join: Callable[[], StepJoiner] | None = None
+    has_texts: bool = False
     usual_length: int | None = None
     collate: Callable[[Sequence[Any]], Any] = single_item
     collate_at: Callable[[Fraction], Callable[[Sequence[Any]], Any]] | None = None
@@ -177,6 +179,10 @@ class Stream:
         """Whether a long video's embeddings may not fit in memory, because they are large or many."""
         are_many = self.steps is not None and self.join is None
         return callable(self.row_shape) or are_many or math.prod(self.row_shape) > LARGE_EMBEDDING_SIZE
+
+    def make_empty_values(self) -> Array:
+        """Return the array of a video without time steps, (0, *row_shape)."""
+        return np.zeros((0, *(() if callable(self.row_shape) else self.row_shape)), self.dtype)
 
     @property
     def run(self) -> ModelRunner:

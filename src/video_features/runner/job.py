@@ -102,7 +102,8 @@ class Job:
             for extractor in extractors:
                 shapes = [None if callable(stream.row_shape) else stream.row_shape for stream in extractor.streams]
                 settings = get_recorded_settings(extractor.settings)
-                sink.check_compatible(Provenance(extractor.feature, settings, {}, {}), shapes, extractor.extras)
+                provenance = Provenance(extractor.feature, settings, {}, {})
+                sink.check_compatible(provenance, shapes, extractor.extras, has_texts=extractor.has_texts)
         check_engine_output_path(run, self.root)
         self._config.with_weights(extractors)
         warn_once = cache(partial(log.warning, "%s; recomputing"))  # a video may be checked several times
@@ -279,8 +280,11 @@ def print_features(features: Features) -> None:
     """Print each array with its key, maximum, mean and minimum, in the reference tool's format."""
     for key, array in features.arrays().items():
         print(key)
-        print(array)
-        print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
+        if array.dtype.kind == "U":
+            print(array.tolist())  # NumPy would abbreviate a transcript
+        else:
+            print(array)
+            print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
         print()
 
 

@@ -261,13 +261,11 @@ class VideoInProgress:
 
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""
-        values = {
-            stream.key: np.zeros((0, *(() if callable(stream.row_shape) else stream.row_shape)), stream.dtype)
-            for stream in extractor.streams
-        }
+        values = {stream.key: stream.make_empty_values() for stream in extractor.streams}
         feature, shapes = extractor.feature, {key: list(array.shape) for key, array in values.items()}
         metadata = {**self._checker.provenance[feature].as_json(), "shapes": shapes}
-        features = Features(values, np.zeros(0), np.zeros(0), fps=np.nan, record=metadata)
+        texts: list[str] | None = [] if extractor.has_texts else None
+        features = Features(values, np.zeros(0), np.zeros(0), fps=np.nan, record=metadata, texts=texts)
         reason = failure_reason(error, self.task.video.shown)
         self.outcomes[feature] = Outcome(self.task.location, feature, NOT_APPLICABLE, reason, features)
 
