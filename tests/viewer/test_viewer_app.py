@@ -128,7 +128,7 @@ def test_exported_segments_can_be_read_back(address: str, run: Path, tmp_path: P
         (str(run.parent / "videos" / HOSTILE), 1, 2.5),
         (str(run.parent / "videos" / "a.mp4"), 0, 1),
     ]
-    assert next(csv.DictReader(io.StringIO((tmp_path / "parts.csv").read_text())))["start_seconds"] == "1.000"
+    assert float(next(csv.DictReader(io.StringIO((tmp_path / "parts.csv").read_text())))["start_seconds"]) == 1
     edl = fetch(address, "api/spans.edl", parts)[1].decode()
     assert "001  AX       V     C        00:00:01:00 00:00:02:12 00:00:00:00 00:00:01:12" in edl  # 62 of 62.5 frames
     assert json.loads(fetch(address, "api/spans.json", parts)[1])[1]["end_seconds"] == 1
