@@ -1,0 +1,68 @@
+"""A stand-in for `speech` that needs no model: the level of each half second of audio is the number of a word."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from fractions import Fraction
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+
+from plugins.colour import network
+from video_features.extraction import Extractor, Stream
+from video_features.extraction.time_steps import EmbeddingSpan, TimedEmbedding
+from video_features.media.timeline.windows import AudioWindow, Window
+from video_features.settings import AudioSettings
+from video_features.weights import Weights
+
+RATE, WORD_SAMPLES = 16_000, 8_000
+LEVEL_PER_WORD = 1000  # of 16-bit samples
+SILENCE = ""
+VOCABULARY = (
+    SILENCE,
+    *("Hello,", "world.", "Good", "bye!", "Déjà", "vu?"),
+    *("你好", "世界。", " Python", "🙂"),
+    *('"quoted"', "<b>bold</b>", "<img src=x onerror=alert(1)>", "a&amp;b", "-->", "{\\an8}", "two\n\nlines"),
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings(AudioSettings):
+    pass
+
+
+def dictate(words: Sequence[str]) -> npt.NDArray[np.int16]:
+    """Return audio, int16 (n, 1), in which word k lasts from k / 2 to (k + 1) / 2 seconds."""
+    levels = np.array([LEVEL_PER_WORD * VOCABULARY.index(word) for word in words], np.int16)
+    return np.repeat(levels, WORD_SAMPLES)[:, None]
+
+
+def measure_level(samples: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+    return np.array([np.median(samples)], np.float32)
+
+
+class WordJoiner:
+    def push(self, window: TimedEmbedding) -> Iterator[TimedEmbedding]:
+        if word := VOCABULARY[round(float(window.value[0]) * 32768 / LEVEL_PER_WORD)]:
+            span = EmbeddingSpan(window.span.seconds, window.span.end_seconds, text=word)
+            yield TimedEmbedding(span, np.array([0.75], np.float32))
+
+    def finish(self) -> Iterator[TimedEmbedding]:
+        return iter(())
+
+
+def build(settings: Settings, *, predict: bool) -> Extractor:
+    stream = Stream(
+        key="speech",
+        model="dictation",
+        weights=Weights(path=Path(__file__)),
+        build_model=network,
+        embedding_shape=(1,),
+        preprocess=measure_level,
+        join=WordJoiner,
+        has_texts=True,
+    )
+    window = AudioWindow(RATE, Window(1, 1), WORD_SAMPLES, Fraction(WORD_SAMPLES, RATE))
+    return Extractor(feature="speech", settings=settings, streams=[stream], audio=window)
