@@ -249,7 +249,7 @@ class Features:
         """Plot the features over time, and return the Matplotlib figure.
 
         Similar embeddings get similar colors. With predictions, each top class gets a heat map row. For optical flow,
-        a curve shows the mean magnitude in pixels.
+        a curve shows the mean magnitude in pixels. `quality` has a curve per measure, and `speech` a bar per sentence.
 
         Raises:
             ValueError: There are no time steps.

@@ -1,4 +1,4 @@
-"""Reduces features to lanes: strips of colors, class probabilities or motion over time, for plots and the viewer.
+"""Reduces features to lanes: strips of colors, curves or time ranges, for plots and the viewer.
 
 A lane has a limited number of bins, so a long video puts several time steps into each:
 
@@ -18,8 +18,11 @@ import numpy as np
 import numpy.typing as npt
 
 from .predictions import Prediction
+from .quality_measures import MEASURE_UNITS, QUALITY, split_measures
+from .transcript import split_sentences
 from .vectors import (
     SHOTS,
+    SPEECH,
     FeaturesLike,
     Floats,
     Vectors,
@@ -46,14 +49,15 @@ class Lane:
     """One array of a feature, drawn over time in M bins.
 
     Attributes:
-        key: The array's key, such as `clip` or `rgb`.
+        key: The array's key, such as `clip` or `rgb`, or the name of a quality measure.
         edges: (M + 1,) bin edges.
         colors: (M, 3) RGB, similar for similar embeddings. None for a lane of curves.
-        curves: `{label: (M,)}` class probabilities, or the mean flow magnitude.
-        unit: The unit of the curves, `probability` or `pixels`.
-        layers: For shots, segments, and windows with overlaps or gaps: layers of (n, 2) time ranges, which do not
-            overlap within a layer.
-        is_exact: False if bins cover several steps. Classes then show their maximum, other lanes the middle step.
+        curves: `{label: (M,)}` class probabilities, the mean flow magnitude, or a quality measure.
+        unit: The unit of the curves, such as `probability` or `pixels`.
+        layers: For shots, sentences, segments, and windows with overlaps or gaps: layers of (n, 2) time ranges, which
+            do not overlap within a layer.
+        is_exact: False if bins cover several steps. Classes then show their maximum, measures their mean, and other
+            lanes the middle step.
     """
 
     key: str
@@ -90,8 +94,13 @@ class LaneBuilder:
         features = self._features
         if SHOTS in features.values:
             return [self._build_segment_lane(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
-        lanes = list(self._iter_value_lanes(bounds, {} if palettes is None else palettes))
-        lanes += self._iter_window_lanes(first, stop)
+        if SPEECH in features.values:
+            lanes = [self._sentence_lane]
+        elif QUALITY in features.values:
+            lanes = list(self._iter_curve_lanes(QUALITY, bounds, None))
+        else:
+            lanes = list(self._iter_value_lanes(bounds, {} if palettes is None else palettes))
+            lanes += self._iter_window_lanes(first, stop)
         return [*lanes, self._build_segment_lane("segments", np.array(self._segments))] if self._segments else lanes
 
     def iter_curves_around(self, seconds: float, radius: int) -> Iterator[Lane]:
@@ -112,6 +121,11 @@ class LaneBuilder:
     def _build_segment_lane(self, key: str, times: Seconds) -> Lane:
         """Alternate segments between two layers, so that every cut is visible."""
         return Lane(key, self._edges[[0, -1]], layers=[times[::2], times[1::2]])
+
+    @cached_property
+    def _sentence_lane(self) -> Lane:
+        times = [(sentence.start_seconds, sentence.end_seconds) for sentence in split_sentences(self._features)]
+        return self._build_segment_lane("sentences", np.array(times))
 
     def _iter_window_lanes(self, first: int, stop: int) -> Iterator[Lane]:
         """Yield a lane of the windows if they overlap or leave gaps."""
@@ -137,6 +151,12 @@ class LaneBuilder:
         if is_flow(values.shape):
             motion = _mean_flow_magnitude(values, _get_middle_steps(bounds))
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
+        elif key == QUALITY:
+            measures = split_measures(values[bounds[0] : bounds[-1]], self._features.record)
+            for name, measure in measures.items():
+                if not np.isnan(measure).all():  # the loudness of a video without audio
+                    means = np.add.reduceat(measure, bounds[:-1] - bounds[0]) / np.diff(bounds)
+                    yield Lane(name, edges, curves={name: means}, unit=MEASURE_UNITS[name], is_exact=is_exact)
         elif key in self._classes:
             peaks = self._classes[key].get_peaks(bounds, max_classes)
             yield Lane(key, edges, curves=peaks, unit="probability", is_exact=is_exact)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
 
 MAX_PLOT_BINS = 2000
 FIGURE_WIDTH, STRIP_HEIGHT, CURVE_HEIGHT = 9.0, 0.45, 1.1  # inches
+CURVE_LABEL_WIDTH = 18  # characters
 TITLE_COLOR, LABEL_COLOR = "#24292f", "#656d76"
 
 
@@ -38,7 +40,7 @@ def draw_lanes(figure: Figure, lanes: list[Lane], title: str) -> Figure:
         if lane.unit == "probability":
             _draw_classes(figure, axes, lane)
         elif lane.curves:
-            _draw_motion(axes, lane)
+            _draw_curve(axes, lane)
         elif lane.layers:
             _draw_windows(axes, lane)
         else:
@@ -76,7 +78,9 @@ def _draw_classes(figure: Figure, axes: Axes, lane: Lane) -> None:
     colorbar.ax.tick_params(colors=LABEL_COLOR, labelsize=8)
 
 
-def _draw_motion(axes: Axes, lane: Lane) -> None:
-    axes.stairs(lane.curves["motion"], lane.edges, baseline=None, linewidth=1.2)
-    axes.set_ylabel(f"motion, {lane.unit}", fontsize=8, color=LABEL_COLOR)
-    axes.set_ylim(bottom=0)
+def _draw_curve(axes: Axes, lane: Lane) -> None:
+    ((label, values),) = lane.curves.items()
+    axes.stairs(values, lane.edges, baseline=None, linewidth=1.2, clip_on=False)
+    axes.set_ylabel(textwrap.fill(f"{label}, {lane.unit}", CURVE_LABEL_WIDTH), fontsize=8, color=LABEL_COLOR)
+    if values.min() >= 0:  # loudness is negative
+        axes.set_ylim(bottom=0)

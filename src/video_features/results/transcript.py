@@ -9,7 +9,6 @@ except next to a script that is written without spaces. Where such a text does h
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -35,7 +34,7 @@ ABBREVIATION = re.compile(r"\W*(Mrs?|Ms|Mme|Mlle|Dra?|Prof|Sra?|St|Nr|vs|e\.g|i\
 SENTENCE_PAUSE_SECONDS = 2.0  # ends a sentence even without punctuation
 MAX_SENTENCE_SECONDS = 30.0  # models sometimes omit all punctuation, and Thai has none
 # Weights for choosing where to divide a long phrase, in seconds of pause.
-MAX_SCORED_PAUSE_SECONDS, CLAUSE_BONUS, IMBALANCE_PENALTY = 1.0, 0.6, 1.5
+MAX_SCORED_PAUSE_SECONDS, CLAUSE_BONUS, IMBALANCE_PENALTY, PUNCTUATION_PENALTY = 1.0, 0.6, 1.5, 10.0
 
 
 @dataclass(frozen=True)
@@ -163,5 +162,5 @@ def _score_break(speech: FeaturesLike, words: range, index: int) -> float:
 def score_text_break(before: str, after: str) -> float:
     """Return how well text can be broken between two words: best after a comma, and worst before punctuation."""
     if not after.strip(CLOSERS + "".join((".", *SENTENCE_ENDS, *CLAUSE_ENDS))):
-        return -math.inf
+        return -PUNCTUATION_PENALTY
     return CLAUSE_BONUS if before.rstrip(CLOSERS).endswith(CLAUSE_ENDS) else 0.0

@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from os import PathLike
 from typing import Any
 
 import numpy as np
@@ -20,13 +21,15 @@ from ..analysis.search.ranking import ScoreCurve, SearchHit, search_by_class, se
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..results.lanes import Lane, Palette
-from ..results.vectors import Vectors, is_flow
+from ..results.transcript import get_words, restore_spacing, split_sentences
+from ..results.vectors import SPEECH, Vectors, is_flow
 from ..storage.atomic_write import short_hash
 from ..storage.locations import display_location, is_remote
 from .catalog import Catalog
 from .duplicate_samples import DuplicateSampler
 from .folder_watcher import FolderWatcher
 from .overview import class_totals, find_video_neighbors, map_points, spans_in_region
+from .segment_lanes import SegmentLane
 from .thumbnails import get_video_seconds, video_has_audio
 from .transcoding import get_browser_media_type
 
@@ -42,7 +45,10 @@ JsonObject = dict[str, Any]
 class ViewerApi:
     """One method per JSON endpoint. An unknown video or feature id raises SettingsError."""
 
-    def __init__(self, catalog: Catalog) -> None:
+    def __init__(self, catalog: Catalog, segments: Sequence[str | PathLike[str]] = ()) -> None:
+        self._tables = [SegmentLane(file) for file in segments]
+        for table in self._tables if catalog.is_complete else ():
+            table.warn_about_unknown_videos(catalog.videos.values())
         self._watcher = FolderWatcher(catalog)
         self._server_id = secrets.token_hex(4)  # lets an open tab detect a restart, which reassigns the ids
         self._loaded: list[CatalogFeatures] = []
@@ -113,7 +119,23 @@ class ViewerApi:
         previous, self._loaded = self._loaded, features
         for saved in set(previous) - set(features):
             saved.unload()
-        return [lanes_payload(saved, LANE_BINS, start, end, self.palettes(saved)) for saved in features]
+        lanes = [lanes_payload(saved, LANE_BINS, start, end, self.palettes(saved)) for saved in features]
+        return [*self.table_lanes(video_id), *lanes]
+
+    def table_lanes(self, video_id: int) -> list[JsonObject]:
+        """Return a lane for each segment table, in the form of a feature without an id."""
+        video = self.catalog.get_video(video_id)
+        return [_table_payload(table, video) for table in self._tables]
+
+    def transcript(self, feature_id: int) -> JsonObject:
+        """Return the sentences as lists of [start, end, word with its leading space], or the `problem` with them."""
+        try:
+            speech = self.catalog.get_features(feature_id).features
+        except OutputError as error:
+            return {"sentences": [], "problem": str(error)}
+        pieces = restore_spacing(get_words(speech))
+        words = list(zip(_to_list(speech.start_seconds), _to_list(speech.end_seconds), pieces, strict=True))
+        return {"sentences": [[words[index] for index in sentence.words] for sentence in split_sentences(speech)]}
 
     def palettes(self, saved: CatalogFeatures) -> dict[str, Palette]:
         """Return the palettes that an embedding space shares: the map's or, until it exists, the first video's."""
@@ -212,6 +234,14 @@ def lanes_payload(
         return {**header, "lanes": [], "problem": str(error)}
 
 
+def _table_payload(table: SegmentLane, video: CatalogVideo) -> JsonObject:
+    ranges = [vars(item) for item in table.iter_ranges(video, get_video_seconds(video))]
+    header = {"id": None, "title": table.title, "is_searchable": False, "sees_pictures": False}
+    if not ranges:
+        return {**header, "lanes": [], "problem": "The table has no rows for this video."}
+    return {**header, "lanes": [{"ranges": ranges}]}
+
+
 def _searchable_payload(features: Sequence[CatalogFeatures]) -> Iterator[JsonObject]:
     """Number repeated titles: a model can appear twice, with different weights or layers."""
     seen = Counter[str]()
@@ -239,7 +269,13 @@ def _feature_summary(saved: CatalogFeatures) -> JsonObject:
         num_steps = saved.num_steps
     recorded = saved.metadata.provenance.settings if saved.metadata else {}
     settings = {name: value for name, value in recorded.items() if value not in (None, False, "", [])}
-    return {"id": saved.id, "title": escape_unprintable(saved.title), "rows": num_steps, "settings": settings}
+    return {
+        "id": saved.id,
+        "title": escape_unprintable(saved.title),
+        "rows": num_steps,
+        "settings": settings,
+        "is_transcript": saved.output.feature == SPEECH,
+    }
 
 
 def _lane_payload(lane: Lane) -> JsonObject:

@@ -6,7 +6,7 @@ import os
 import secrets
 import socket
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from os import PathLike
 from typing import TYPE_CHECKING
@@ -32,13 +32,15 @@ def serve(
     host: str = "127.0.0.1",
     port: int | None = None,
     announce: Callable[[str], object],
+    segments: Sequence[str | PathLike[str]] = (),
 ) -> None:
     """Serve the viewer until interrupted, and pass its URL to `announce`.
 
     Unless `host` is a loopback address, the URL includes an access token. The default port is the first free one from
     8642. Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError without outputs.
+    Each of the `segments` files is shown as a lane.
     """
-    with prepare_server(output_path, host=host, port=port) as (url, server, listener):
+    with prepare_server(output_path, host=host, port=port, segments=segments) as (url, server, listener):
         # Outside the main thread, uvicorn installs no signal handlers, so Ctrl-C need not wait for open requests.
         thread = threading.Thread(target=server.run, args=[[listener]], name="server", daemon=True)
         thread.start()
@@ -49,7 +51,11 @@ def serve(
 
 @contextmanager
 def prepare_server(
-    output_path: str | PathLike[str], *, host: str = "127.0.0.1", port: int | None = None
+    output_path: str | PathLike[str],
+    *,
+    host: str = "127.0.0.1",
+    port: int | None = None,
+    segments: Sequence[str | PathLike[str]] = (),
 ) -> Iterator[tuple[str, Server, socket.socket]]:
     """Yield the URL, the server (not yet running) and its listening socket."""
     try:
@@ -59,7 +65,7 @@ def prepare_server(
     except ImportError as error:
         raise SettingsError(f'view needs an extra: pip install "video_features[view]" ({error})') from None
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
-    api = ViewerApi(Catalog(output_path, limit=INITIAL_OUTPUTS))
+    api = ViewerApi(Catalog(output_path, limit=INITIAL_OUTPUTS), segments)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import shutil
+from collections.abc import Sequence
 from contextlib import suppress
 from os import PathLike
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Any
 
 from ..analysis.search.catalog_items import CatalogVideo
 from ..errors import SettingsError, VideoFeaturesError, WriteError, escape_unprintable
+from ..results.vectors import SPEECH
 from .catalog import Catalog
 from .payloads import ViewerApi, lanes_payload, video_summary
 from .thumbnails import render_filmstrip
@@ -24,22 +26,32 @@ RESPONSES_FILE = "saved.js"  # the response to every request that the viewer can
 EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details from when zooming in
 
 
-def export_viewer(output_path: str | PathLike[str], folder: Path, name: str | None = None) -> Path:
-    """Write the viewer with one video, its filmstrip and its lanes, and return the path of `index.html`.
+def export_viewer(
+    output_path: str | PathLike[str],
+    folder: Path,
+    name: str | None = None,
+    *,
+    segments: Sequence[str | PathLike[str]] = (),
+) -> Path:
+    """Write the viewer with one video, its filmstrip, lanes and transcript, and return the path of `index.html`.
 
     `name` is the video's path, or its name with or without the suffix. It is optional if there is only one video.
+    Each of the `segments` files adds a lane.
     """
-    api = ViewerApi(Catalog(output_path))
+    api = ViewerApi(Catalog(output_path), segments)
     video = _select_video(list(api.catalog.videos.values()), name)
     title = escape_unprintable(video.name)
     details = {**api.video(video.id), "location": title, "folder": ""}  # do not reveal local paths
     videos = [{**video_summary(video), "folder": ""}]
+    lanes = [lanes_payload(saved, EXPORT_LANE_BINS) for saved in video.features]
     responses: dict[str, Any] = {
         "api/run": {"folder": title, "videos": videos, "searchable": [], "is_whole": True},
         f"api/videos/{video.id}": details,
-        f"api/videos/{video.id}/lanes": [lanes_payload(saved, EXPORT_LANE_BINS) for saved in video.features],
+        f"api/videos/{video.id}/lanes": [*api.table_lanes(video.id), *lanes],
     }
     for saved in video.features:
+        if saved.output.feature == SPEECH:
+            responses[f"api/features/{saved.id}/transcript"] = api.transcript(saved.id)
         with suppress(VideoFeaturesError):  # the viewer has no similarity button for this feature
             responses[f"api/features/{saved.id}/similarity"] = api.similarity(saved.id)
     try:

@@ -1,11 +1,12 @@
 "use strict";
 
-const HEIGHTS = { colors: 28, heat: 12, motion: 84, layer: 7 }; // pixels
+const HEIGHTS = { colors: 28, heat: 12, motion: 84, measure: 40, layer: 7 }; // pixels
 
 /** One lane of a feature: its canvases, and the values of its curves at the playhead. See payloads.py. */
 class Lane {
   constructor(feature, lane) {
     Object.assign(this, lane, { feature });
+    this.isMeasure = !["probability", "pixels"].includes(this.unit);
     const canvas = (description) => h("canvas", { role: "img", "aria-label": `${feature.title}: ${description}` });
     const legend = (...content) => h("p", { class: "legend" }, content);
     this.element = h("div", { class: "lane" });
@@ -17,7 +18,7 @@ class Lane {
     }
     for (const curve of this.curves) {
       Object.assign(curve, { canvas: canvas(`${this.unit} of ${curve.label}`), value: h("b") });
-      this.element.append(legend(`${shortLabel(curve.label)} `, curve.value), curve.canvas);
+      this.element.append(legend(`${shortLabel(curve.label)} `, curve.value, this.isMeasure && h("small", {}, ` ${this.unit}`)), curve.canvas);
     }
     if (this.unit === "probability") this.element.append(legend(colorLegend("0", "100%", this.is_exact ? "probability" : "probability, maximum per pixel")));
   }
@@ -28,8 +29,15 @@ class Lane {
     if (this.colours) this.drawColors(hiDpiContext(this.canvas, width, HEIGHTS.colors), x);
     for (const { canvas, values } of this.curves) {
       if (this.unit === "probability") this.drawHeat(hiDpiContext(canvas, width, HEIGHTS.heat), values, width, x);
+      else if (this.isMeasure) this.drawMeasure(hiDpiContext(canvas, width, HEIGHTS.measure), values, x);
       else drawSteps(hiDpiContext(canvas, width, HEIGHTS.motion), this.edges, values, x, HEIGHTS.motion, Math.max(0.01, ...values), " px");
     }
+  }
+
+  /** The axis includes 0, which is at the top for loudness. */
+  drawMeasure(context, values, x) {
+    const min = Math.min(0, ...values);
+    drawSteps(context, this.edges, values, x, HEIGHTS.measure, Math.max(min + 0.01, 0, ...values), "", min);
   }
 
   drawColors(context, x) {
@@ -69,7 +77,7 @@ class Lane {
     if (!known && this.curves.length && !exported) this.fetchExactValues(seconds);
     for (const { label, value } of this.curves) {
       const number = known?.curves.find((curve) => curve.label === label)?.values[binAt(known.edges, seconds)] ?? 0;
-      const [text, roughly] = this.unit === "probability" ? [percent(number), "up to "] : [`${number.toFixed(1)} px`, "about "];
+      const [text, roughly] = this.unit === "probability" ? [percent(number), "up to "] : [this.isMeasure ? number.toFixed(number < 0 ? 1 : 3) : `${number.toFixed(1)} px`, "about "];
       value.textContent = known ? (known.is_exact ? "" : roughly) + text : "";
     }
   }

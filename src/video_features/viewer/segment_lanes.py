@@ -1,0 +1,85 @@
+"""Shows a segment table, such as labels or predictions, as a lane of labeled time ranges."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from pathlib import PurePath
+from typing import Any
+
+from ..analysis.search.catalog_items import CatalogVideo
+from ..errors import escape_unprintable, pluralize
+from ..inputs.segment_tables import read_segment_table
+from ..outputs.segments import SegmentRow
+from ..storage.locations import canonical_location, display_location
+
+log = logging.getLogger(__name__)
+
+LABEL_COLUMNS = ("label", "text")  # the first that exists is written on the bars
+MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
+
+
+@dataclass(frozen=True)
+class LabeledRange:
+    """A row of the table. The field names are JSON keys.
+
+    Attributes:
+        details: The other columns, as text.
+        color: The number of the label, which is the same in all videos.
+        layer: Overlapping ranges are stacked.
+    """
+
+    start: float
+    end: float
+    label: str
+    details: str
+    color: int
+    layer: int
+
+
+class SegmentLane:
+    """The rows of a table, looked up by video. Raises SettingsError if the file cannot be read."""
+
+    def __init__(self, file: str | os.PathLike[str]) -> None:
+        table = read_segment_table(file)
+        self.title = escape_unprintable(PurePath(display_location(os.fspath(file))).name)
+        self._label_column = next((name for name in LABEL_COLUMNS if name in table.columns), "")
+        self._colors = {label: number for number, label in enumerate(dict.fromkeys(map(self._get_label, table)))}
+        self._rows = defaultdict[str, list[SegmentRow]](list)
+        for row in table:
+            is_name = PurePath(row.path).name == row.path and not os.path.lexists(row.path)
+            self._rows[row.path if is_name else display_location(canonical_location(row.path))].append(row)
+
+    def warn_about_unknown_videos(self, videos: Collection[CatalogVideo]) -> None:
+        known = {name for video in videos for name in _list_names(video)}
+        if unknown := [name for name in self._rows if name not in known]:
+            count, example = pluralize(len(unknown), "video"), escape_unprintable(unknown[0])
+            log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
+
+    def iter_ranges(self, video: CatalogVideo, video_seconds: float) -> Iterator[LabeledRange]:
+        """Yield the rows of a video, ordered by their start."""
+        rows = (row for name in _list_names(video) for row in self._rows.get(name, ()))
+        layer_ends: list[float] = [0.0] * MAX_LAYERS
+        for row in sorted(rows, key=lambda row: row.start_seconds or 0):
+            start, end = row.start_seconds or 0, video_seconds if row.end_seconds is None else row.end_seconds
+            layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
+            layer_ends[layer], label = end, self._get_label(row)
+            others = {name: value for name, value in row.columns.items() if name != self._label_column}
+            details = ", ".join(f"{name} {text}" for name, value in others.items() if (text := _format_cell(value)))
+            yield LabeledRange(start, end, label, details, self._colors[label], layer)
+
+    def _get_label(self, row: SegmentRow) -> str:
+        return _format_cell(row.columns.get(self._label_column))
+
+
+def _list_names(video: CatalogVideo) -> list[str]:
+    """Return what a table may call a video: its path, or its file name with or without the suffix."""
+    path = PurePath(video.key)
+    return list(dict.fromkeys((display_location(video.key), path.name, path.stem)))
+
+
+def _format_cell(value: Any) -> str:
+    return "" if value is None else str(round(value, 3) if isinstance(value, float) else value)
