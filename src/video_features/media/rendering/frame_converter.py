@@ -16,7 +16,7 @@ from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
 from ...errors import MediaError
 from ..container import Container
-from ..source import RGB, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
+from ..source import RGB, DecodedFrame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop
 from .frame_filters import BT601, Cropper, Scaler, create_scaler
@@ -82,6 +82,7 @@ class FrameConverter:
         return LazyFrame(
             lambda: self._render(frame_to_cpu(decoded), tags, orientation),
             lambda: None if needs_cpu else get_yuv_planes(decoded, self._scaler, orientation),
+            lambda: DecodedFrame(frame_to_cpu(decoded), *orientation),
         )
 
     def _crop(self, decoded: VideoFrame) -> VideoFrame:
