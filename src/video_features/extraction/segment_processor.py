@@ -7,6 +7,7 @@ from typing import Any
 
 from ..media import AudioChunk, Frame
 from ..runtimes.memory_budget import get_memory_budget
+from .algorithm_stream import AlgorithmStream, Chain
 from .batching import Batcher
 from .preprocessing_chunk import InputItem, estimate_frame_bytes
 from .sampling.base import Sampler
@@ -35,7 +36,12 @@ class SegmentProcessor:
         on_frame: Callable[[Any], object] | None = None,
     ) -> None:
         self.sampler = sampler
-        self._chains = {stream.key: StreamChain(stream, batch_size, batcher) for stream in streams}
+        self._chains: dict[str, Chain] = {
+            stream.key: stream.create_chain(stream, sampler)
+            if isinstance(stream, AlgorithmStream)
+            else StreamChain(stream, batch_size, batcher)
+            for stream in streams
+        }
         self._joiners = {
             stream.key: (stream.join or OverlapJoiner)() for stream in streams if stream.steps or stream.join
         }
@@ -44,7 +50,7 @@ class SegmentProcessor:
         self._on_frame = on_frame
         self._items: list[InputItem] = []  # selected, but too few for a chunk
         self._frame_size: tuple[int, int] | None = None
-        chunk_size = max(stream.chain()[0].state.chunk_size for stream in streams)
+        chunk_size = max((link.state.chunk_size for stream in streams for link in stream.chain()[:1]), default=1)
         # Sparse frames arrive slowly, so each is sent on without waiting for the next.
         self._chunk_size = self._max_chunk_size = 1 if build_frame_filter([sampler]) else chunk_size
 
