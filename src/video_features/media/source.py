@@ -81,6 +81,7 @@ class Frame:
         rgb: uint8 (H, W, 3). Converted on first use, in the calling thread, so unused frames cost nothing.
         size: Stored height and width, for memory estimates. None if unknown, and for skipped frames.
         is_damaged: Whether the decoder marked the frame as corrupt, as after packet loss.
+        is_keyframe: Whether the file marks the frame as a keyframe. True for images.
     """
 
     def __init__(
@@ -91,26 +92,26 @@ class Frame:
         size: tuple[int, int] | None = None,
         *,
         is_damaged: bool = False,
+        is_keyframe: bool = True,
     ) -> None:
         self.seconds = self.source_seconds = seconds
         self.end_seconds = end_seconds
         self.size = size
         self.is_damaged = is_damaged
-        self._to_rgb: Callable[[], RGB] | None = to_rgb
+        self.is_keyframe = is_keyframe
+        self._to_rgb = to_rgb
         self._rgb: RGB | None = None
         self._lock = threading.Lock()
 
     @property
     def rgb(self) -> RGB:
         with self._lock:
-            if self._to_rgb is not None:
+            if self._rgb is None:
                 self._rgb = self._to_rgb()
-                self._to_rgb = None  # release the decoder's buffer
-        assert self._rgb is not None
-        return self._rgb
+            return self._rgb
 
     def planes(self) -> YuvPlanes | None:
-        """Return the YUV planes for conversion on a device, or None if only `rgb` is available."""
+        """Return the YUV planes, or None if only `rgb` is available. This does not depend on who has used `rgb`."""
         with self._lock:
             return self._to_rgb.planes() if isinstance(self._to_rgb, LazyFrame) else None
 
@@ -121,7 +122,8 @@ class Frame:
 
     def retimed(self, seconds: Fraction, end_seconds: Fraction) -> Frame:
         """Return this frame at another time. The RGB conversion is shared."""
-        frame = Frame(seconds, end_seconds, LazyFrame(lambda: self.rgb, self.planes, self.decoded), self.size)
+        pixels = LazyFrame(lambda: self.rgb, self.planes, self.decoded)
+        frame = Frame(seconds, end_seconds, pixels, self.size, is_keyframe=self.is_keyframe)
         frame.source_seconds = self.source_seconds
         return frame
 
@@ -257,6 +259,16 @@ PLAYBACK_READ_OPTIONS = ReadOptions(tone_map="mobius", container_crop=True)
 
 # (start, end) in seconds → whether any frame displayed in that range is needed.
 FramePredicate = Callable[[Fraction, Fraction], bool]
+
+
+@dataclass(frozen=True)
+class KeyframePredicate:
+    """A `FramePredicate` that wants mostly keyframes. The decoder then decodes no other frames just to check them."""
+
+    wants: FramePredicate
+
+    def __call__(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        return self.wants(seconds, end_seconds)
 
 
 @dataclass(frozen=True)

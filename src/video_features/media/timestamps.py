@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import chain, pairwise
@@ -67,6 +67,10 @@ class FrameTimes:
 
     starts: Sequence[Fraction]  # ascending
     end: Fraction  # of the last frame
+    keyframes: Container[int] | None = None  # their indices; if None, every frame counts as one
+
+    def is_keyframe(self, index: int) -> bool:
+        return self.keyframes is None or index in self.keyframes
 
     def start_of(self, index: int) -> Fraction:
         """Return the start of a frame, or the video's end for an index past the last frame."""

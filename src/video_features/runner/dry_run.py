@@ -21,6 +21,7 @@ from ..results.vectors import SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
+from ..settings.visual_settings import get_min_change
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .request import Request
@@ -39,7 +40,8 @@ class Plan:
         seconds: The declared duration, or None if there is none or the file cannot be read.
         fps: The average frame rate, or None if no feature uses frames.
         is_estimate: Whether the numbers are estimates. They are if the file declares no frame count or audio duration,
-            if a variable frame rate is resampled, or if there are shots or segments.
+            if a variable frame rate is resampled, or if there are shots or segments. With `min_change`, they are upper
+            bounds.
         frames: The number of frames that each feature would use.
         sound_seconds: The seconds of audio that each feature would use.
         shapes: The output shapes, as {feature: {key: (N, …)}}.
@@ -79,6 +81,8 @@ def plan_videos(request: Request) -> Iterator[Plan]:
                 raise
     if any(extractor.feature == SHOTS for extractor in extractors):
         log.info("A dry run does not detect shots: a video whose shots are not saved yet counts as one shot")
+    if any(get_min_change(extractor.settings) is not None for extractor in extractors):
+        log.info("A dry run does not compare frames: with min_change, the numbers are upper bounds")
     recipe = get_recipe_to_write(request, extractors)
     videos = collect_videos(request.videos, run.pattern, run.output_path)
     if has_several_videos(videos):

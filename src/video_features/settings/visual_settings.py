@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from contextlib import suppress
-from typing import Literal
+from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
 from .bounds import EXTRACTION_TOTAL_BOUNDS, FPS_BOUNDS, STACK_SIZE_BOUNDS, STEP_SIZE_BOUNDS, Bounds
@@ -14,6 +14,9 @@ from .feature_settings import FeatureSettings, check_stream_selector, processing
 
 RENDERING_SETTINGS = ("tone_map", "bit_depth", "background", "container_crop")
 MAX_SMALL_CLIP_FRAMES = 64
+FRAME_SKIPPING_SETTINGS = ("keyframes", "min_gap_seconds", "max_gap_seconds", "min_change")
+DEFAULT_MIN_GAP_SECONDS = 1.0
+DEFAULT_MAX_GAP_SECONDS = 10.0
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -201,11 +204,85 @@ class FrameSettings(VisualSettings):
         changes_network=False,
         bounds=EXTRACTION_TOTAL_BOUNDS,
     )
+    keyframes: bool = processing_setting(
+        False,
+        "Decode only keyframes; each embedding lasts until the next. With extraction_fps, at most that many per "
+        "second.",
+    )
+    min_gap_seconds: float | None = processing_setting(
+        None,
+        "With keyframes: skip those that follow the last selected frame sooner than this.  [default: 1, or as "
+        "extraction_fps implies; at most half of max_gap_seconds]",
+        metavar="SECONDS",
+        bounds=Bounds(0, 1_000_000, "that is one frame in eleven days"),
+    )
+    max_gap_seconds: float | None = processing_setting(
+        None,
+        "With keyframes: add frames where they are further apart than this.  [default: 10; at least twice "
+        "min_gap_seconds]",
+        metavar="SECONDS",
+        bounds=Bounds(0.001, 2_000_000, "from one frame a millisecond to one in three weeks"),
+    )
+    min_change: float | None = processing_setting(
+        None,
+        "Skip a frame, and extend the previous embedding, unless the mean brightness or color of some small region "
+        "has changed by this fraction of the full range since the last embedded frame. 0.04 suits most videos.",
+        metavar="FRACTION",
+        bounds=Bounds(0, 1, "it is a fraction of the range from black to white; try 0.04"),
+    )
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.extraction_fps is not None and self.extraction_total is not None:
             raise SettingsError("extraction_fps and extraction_total are mutually exclusive: give only one of them")
+        if (gaps := get_keyframe_gaps(self)) is None:
+            for name in ("min_gap_seconds", "max_gap_seconds"):
+                if _get_frame_setting(self, name) is not None:
+                    raise SettingsError(f"{name} applies only to keyframes: add keyframes (--keyframes), or remove it")
+            return
+        if self.extraction_total is not None:
+            raise SettingsError("keyframes and extraction_total are mutually exclusive: give only one of them")
+        # Record the gaps in effect, so that giving a default explicitly changes nothing.
+        for name, seconds in zip(("min_gap_seconds", "max_gap_seconds"), gaps, strict=True):
+            if _is_frame_setting(self, name):
+                object.__setattr__(self, name, seconds)
+
+
+def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
+    """Return the minimum and maximum gap in seconds, or None without `keyframes`. Raises SettingsError on conflict."""
+    if not _get_frame_setting(settings, "keyframes"):
+        return None
+    shortest, longest = _get_frame_setting(settings, "min_gap_seconds"), _get_frame_setting(settings, "max_gap_seconds")
+    cause = f"min_gap_seconds={shortest or 0:g}"
+    if (fps := getattr(settings, "extraction_fps", None)) is not None and 1 / fps > (shortest or 0):
+        shortest, cause = 1 / fps, f"the {1 / fps:g} s between frames at extraction_fps={fps:g}"
+    if shortest is None:
+        shortest = min(DEFAULT_MIN_GAP_SECONDS, (longest or DEFAULT_MAX_GAP_SECONDS) / 2)
+    if longest is None:
+        longest = max(DEFAULT_MAX_GAP_SECONDS, 2 * shortest)
+    if longest < shortest:
+        raise SettingsError(f"max_gap_seconds={longest:g} is less than {cause}; raise it or remove it")
+    return float(shortest), float(longest)
+
+
+def get_min_change(settings: FeatureSettings) -> float | None:
+    """Return `min_change`, or None if it is not set or the feature has no such setting."""
+    min_change: float | None = _get_frame_setting(settings, "min_change")
+    return min_change
+
+
+def explain_per_frame_setting(name: str, feature: str) -> str:
+    """Return the error message for one of `FRAME_SKIPPING_SETTINGS` on a clip, flow or audio model."""
+    return f"{name} applies only to models that embed single frames, such as clip, and not to {feature}; remove it"
+
+
+def _get_frame_setting(settings: FeatureSettings, name: str) -> Any:
+    return getattr(settings, name) if _is_frame_setting(settings, name) else None
+
+
+def _is_frame_setting(settings: FeatureSettings, name: str) -> bool:
+    """Return False if the feature lacks the setting, or if a plug-in has an unrelated one of the same name."""
+    return settings.__dataclass_fields__.get(name) is FrameSettings.__dataclass_fields__[name]
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

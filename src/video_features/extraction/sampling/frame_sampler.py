@@ -15,7 +15,9 @@ from ...media.timeline.frame_rates import ConstantRate, as_fraction, rate_for_to
 from ...media.timeline.segments import Segment, format_seconds
 from ...media.timestamps import FrameTimes, GapFinder, TimestampFaults
 from ...settings import ClipSettings, FrameSettings, VisualSettings
+from ...settings.visual_settings import get_min_change
 from .base import Sampler
+from .change_filter import ChangeFilter
 
 SPARSE_RATIO = 2  # with at least this many source frames per selected frame, the others are not decoded
 
@@ -29,6 +31,8 @@ class FrameSampler(Sampler):
         frames      A B [C D E F G] H I J
         ticks        ^           ^
         selected                 G            not I, as in the full video
+
+    With `min_change`, the selected frames then pass through a `ChangeFilter`. All counts are those before it.
 
     Args:
         read_frame_times: Returns the presentation times, and may scan the file. Without it, the header is trusted.
@@ -64,6 +68,9 @@ class FrameSampler(Sampler):
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = TimestampFaults("gap")
+        min_change = get_min_change(settings)
+        self._change_filter = None if min_change is None else ChangeFilter(min_change)
+        self.has_uneven_steps = min_change is not None
 
     @property
     def fps(self) -> Fraction:  # type: ignore[override]
@@ -148,15 +155,21 @@ class FrameSampler(Sampler):
 
     def push(self, sample: Frame) -> Iterator[Frame]:
         """Yield the frame once per tick that selects it, with the tick's time; without a grid, once."""
-        yield from self._apply_limit(self._select(sample))
+        yield from self._filter(self._select(sample))
         is_over = self.segment.ends_by(sample.end_seconds)
         self.is_done = is_over if self._rate is None else self._has_all_ticks and (is_over or self.num_selected > 0)
         if self.is_done:
-            yield from self._apply_limit(self._select_remaining())
+            yield from self._filter(self._select_remaining())
         self.is_done |= self.num_selected == self._limit
 
     def finish(self) -> Iterator[Frame]:
-        return self._apply_limit(self._select_remaining())
+        yield from self._filter(self._select_remaining())
+        if self._change_filter is not None:
+            yield from self._change_filter.finish()
+
+    def _filter(self, frames: Iterator[Frame]) -> Iterator[Frame]:
+        frames = self._apply_limit(frames)
+        return frames if self._change_filter is None else self._change_filter.push(frames)
 
     def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:
         for frame in islice(frames, self._limit - self.num_selected):
@@ -167,13 +180,10 @@ class FrameSampler(Sampler):
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
         end = sample.end_seconds if self._gap_finder is None else self._effective_end(sample, self._gap_finder)
-        position = self.frame_range.position(sample.seconds, end)
-        start = self.frame_range.effective_start(sample.seconds, end)
-        is_on_screen = position == RangePosition.INSIDE or (position == RangePosition.BEFORE and start < end)
-        if is_on_screen and not self._is_full_video:
-            self._last = sample.retimed(start, end)
+        position = self._locate(sample, end)
         if (rate := self._rate) is None:
             if position == RangePosition.INSIDE:
+                start = self.frame_range.effective_start(sample.seconds, end)
                 yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
             return
         filled, grid = rate.ticks(sample.seconds, end), ConstantRate(rate.fps, rate.origin)
@@ -187,6 +197,15 @@ class FrameSampler(Sampler):
                 self._early_ticks = ticks
         elif (frame := sample if position == RangePosition.INSIDE else self._last) is not None:
             yield from self._repeat_at_ticks(frame, ticks, grid)
+
+    def _locate(self, sample: Frame, end: Fraction) -> RangePosition:
+        """Return the position of a frame that ends at `end`, and remember the frame if the segment displays it."""
+        position = self.frame_range.position(sample.seconds, end)
+        start = self.frame_range.effective_start(sample.seconds, end)
+        is_on_screen = position == RangePosition.INSIDE or (position == RangePosition.BEFORE and start < end)
+        if is_on_screen and not self._is_full_video:
+            self._last = sample.retimed(start, end)
+        return position
 
     def _select_remaining(self) -> Iterator[Frame]:
         """Yield the last frame for the remaining ticks, or once if the segment has no tick."""
@@ -229,6 +248,8 @@ class FrameSampler(Sampler):
 
     @property
     def is_count_exact(self) -> bool:
+        if self._change_filter is not None:
+            return False
         takes_all = self._requested_fps is None and self.segment == Segment()
         return self.track.is_length_stated and (takes_all or self._total is not None or self.track.has_constant_rate)
 

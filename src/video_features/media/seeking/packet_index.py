@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from fractions import Fraction
+from functools import cached_property
 from itertools import pairwise
 from typing import Any, overload
 
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MP4, iter_packets
-from ..file_track import decode_track
+from ..file_track import BROADCAST_FORMATS, decode_track
 from ..parsers.nal_units import NalParser
 from ..timestamps import MAX_GAP_SECONDS, FrameTimes
 from ..video.video_track import VideoFileTrack, is_repeat_packet
@@ -35,11 +36,16 @@ class PacketIndex:
     can_skip_nonreference: bool = False
     file_end: Fraction = Fraction(0)  # the end of the last packet of any stream, in seconds
     last_duration: Fraction = Fraction(0)  # of the last frame, in seconds; 0 if not declared
-    can_skip_gops: bool = False  # the dependencies are reliable too, and the first packet is a keyframe
+    can_skip_gops: bool = False  # the dependencies are reliable too, and no displayed packet precedes all keyframes
 
     def frame_times(self, track: VideoFileTrack) -> FrameTimes:
         starts = _LazyFrameStarts(self, track.container.start_ticks(track.stream), Fraction(track.stream.time_base))
-        return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps))
+        return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
+
+    @cached_property
+    def _displayed_keyframes(self) -> set[int]:
+        keyframes = set(self.keyframes)
+        return {index for index, packet in enumerate(self.display_order) if packet in keyframes}
 
     def seek_ticks(self, packet: int) -> int:
         """Return the timestamp to seek to for a packet: the smaller of PTS and DTS, as containers may use either."""
@@ -131,6 +137,9 @@ def _build_packet_index(track: VideoFileTrack) -> PacketIndex | None:
             packets.can_skip_nonreference = False  # frames of a higher temporal layer may refer to such a frame
     if not packets.pts or not stream.time_base:
         return None
+    if track.container.format in BROADCAST_FORMATS and packets.keyframes and (first := packets.keyframes[0]):
+        # The recording starts in the middle of a GOP. Nothing before its first keyframe can be decoded.
+        displayed = [k for k in displayed if k >= first and packets.pts[k] >= packets.pts[first]]
     packets.file_end = track.container.latest_seconds(ends)
     packets.display_order = sorted(displayed, key=packets.pts.__getitem__)
     if displayed:
@@ -156,13 +165,13 @@ def _has_reliable_times(stream: Any, packets: PacketIndex) -> bool:
 
 def _has_ordered_gops(packets: PacketIndex) -> bool:
     """Return whether each keyframe is displayed after all earlier packets, and its GOP after the previous keyframe."""
-    if not packets.keyframes or packets.keyframes[0] != 0:
+    if not packets.keyframes or packets.keyframes[0] > min(packets.display_order, default=0):
         return False
     gops = list(pairwise([*packets.keyframes, len(packets.pts)]))
     latest_pts = None
     for (before, _), (first, stop) in zip([(0, 0), *gops], gops, strict=False):
         pts = packets.pts[first:stop]
-        if first and (latest_pts is None or pts[0] <= latest_pts or min(pts) <= packets.pts[before]):
+        if latest_pts is not None and (pts[0] <= latest_pts or min(pts) <= packets.pts[before]):
             return False
         latest_pts = max(pts) if latest_pts is None else max(latest_pts, *pts)
     return True

@@ -8,6 +8,7 @@ frames                 0–1 1–2 2–3 …      each lasts until the next one 
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Iterable, Iterator
 from fractions import Fraction
 from functools import cached_property
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from ..seeking.packet_index import PacketIndex
 
 MAX_DECODER_PIXELS = 300_000_000  # across all frames that are decoded at once; half a gigabyte at 8 bits
+MAX_DELAYED_FRAMES = 256  # far more than reordering and decoder threads hold back
 
 
 class VideoFileTrack(VideoTrackMetadata):
@@ -49,6 +51,7 @@ class VideoFileTrack(VideoTrackMetadata):
         self._last_duration = 0  # of the latest packet, in ticks
         self._repeated_until = Fraction(0)  # the end of the latest repeat packet, in seconds
         self._incomplete: set[int | None] = set()  # PTS of packets with missing data
+        self._keyframe_pts: deque[int | None] = deque(maxlen=MAX_DELAYED_FRAMES)  # of the latest keyframe packets
         # Each of FFmpeg's decoder threads holds a frame. FFmpeg starts one more than there are cores, at most 16.
         threads = MAX_DECODER_PIXELS // max(1, stream.codec_context.width * stream.codec_context.height)
         if threads < min(16, (os.cpu_count() or 1) + 1):
@@ -69,6 +72,8 @@ class VideoFileTrack(VideoTrackMetadata):
     def _decode_packet(self, packet: Packet[Any]) -> Iterable[VideoFrame]:
         if packet.size:
             self._packet_count += 1
+            if packet.is_keyframe:
+                self._keyframe_pts.append(packet.pts)
             if not packet.is_discard:
                 self._last_duration = packet.duration or 0
             if packet.is_corrupt and self.codec == "hevc":  # FFmpeg's HEVC decoder does not mark its frames
@@ -113,7 +118,10 @@ class VideoFileTrack(VideoTrackMetadata):
         if end - start > MAX_GAP_SECONDS:
             self._check_end(start, end)
         size, is_damaged = (decoded.height, decoded.width), decoded.is_corrupt or decoded.pts in self._incomplete
-        return Frame(start, end, self._converter.to_lazy_frame(decoded), size, is_damaged=is_damaged)
+        # Prefer the packet's flag, as the packet index does. The decoder's flag may differ.
+        is_keyframe = bool(decoded.key_frame) if decoded.pts is None else decoded.pts in self._keyframe_pts
+        pixels = self._converter.to_lazy_frame(decoded)
+        return Frame(start, end, pixels, size, is_damaged=is_damaged, is_keyframe=is_keyframe)
 
     def _check_end(self, start: Fraction, end: Fraction) -> None:
         """Reject an hour-long frame that overruns the declared end: resampling would repeat it thousands of times."""

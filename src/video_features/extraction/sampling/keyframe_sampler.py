@@ -1,0 +1,157 @@
+"""Selects the keyframes of a video."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from fractions import Fraction
+from functools import cache, cached_property
+from typing import NoReturn
+
+from ...errors import MediaError
+from ...media import Frame, FrameTrack
+from ...media.seeking.keyframe_times import estimate_keyframe_times, get_keyframe_times
+from ...media.source import KeyframePredicate
+from ...media.timeline.frame_ranges import RangePosition
+from ...media.timeline.frame_rates import as_fraction
+from ...media.timeline.keyframe_selection import KeyframeSelector
+from ...media.timeline.segments import Segment
+from ...media.timestamps import FrameTimes
+from ...settings import VisualSettings
+from ...settings.visual_settings import get_keyframe_gaps
+from .base import Sampler
+from .frame_sampler import FrameSampler
+
+
+@dataclass
+class _Plan:
+    """The time steps that a sampler will yield, in seconds, or the error that it will raise."""
+
+    starts: list[Fraction] = field(default_factory=list)
+    ends: list[Fraction] = field(default_factory=list)
+    error: MediaError | None = None
+
+    def steps_from(self, seconds: Fraction, end_seconds: Fraction) -> range:
+        """Return the indices of the steps that start in a time range."""
+        return range(bisect_left(self.starts, seconds), bisect_left(self.starts, end_seconds))
+
+
+class KeyframeSampler(FrameSampler):
+    """Selects the first frame of the segment, and from there on keyframes (see `KeyframeSelector`).
+
+    If the file has a packet index, the selection runs ahead on its timestamps, so that the decoder can skip all other
+    frames. Otherwise, the same selection runs on the decoded frames. See `FrameSampler` for the arguments.
+    """
+
+    def __init__(
+        self,
+        settings: VisualSettings,
+        track: FrameTrack,
+        segment: Segment | None = None,
+        read_frame_times: Callable[[], FrameTimes] | None = None,
+        has_own_grid: bool = False,
+    ) -> None:
+        super().__init__(settings, track, segment, read_frame_times, has_own_grid)
+        gaps = get_keyframe_gaps(settings)
+        assert gaps is not None
+        self._requested_fps = None  # it has only set the minimum gap
+        self.has_uneven_steps = True
+        self._settings = settings
+        self._selector = KeyframeSelector(*map(as_fraction, gaps))
+
+    @property
+    def is_sparse(self) -> bool:
+        return True
+
+    def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        return self._plan is None or bool(self._plan.steps_from(seconds, end_seconds))
+
+    def expected_count(self) -> int:
+        plan = self._plan or self._make_plan(estimate_keyframe_times(self.track, self._read_frame_times))
+        if plan.error is not None:
+            raise plan.error
+        return len(plan.starts)
+
+    @property
+    def is_count_exact(self) -> bool:
+        is_known = self._plan is not None or not hasattr(self.track, "packet_index")
+        return is_known and self._change_filter is None
+
+    @cached_property
+    def _plan(self) -> _Plan | None:
+        times = get_keyframe_times(self.track)
+        return None if times is None else self._make_plan(times)
+
+    @cached_property
+    def _followed_plan(self) -> _Plan | None:
+        """The plan, unless the decoder has not indexed the file: for a short segment, that would not pay off."""
+        return self._plan if getattr(self.track, "was_indexed", False) else None
+
+    def _make_plan(self, times: FrameTimes) -> _Plan:
+        """Run another sampler over frames without pixels."""
+        planner, plan = KeyframeSampler(self._settings, self.track, self.segment), _Plan()
+        try:
+            for frame in planner._select_from_times(times):
+                plan.starts.append(frame.seconds)
+                plan.ends.append(frame.end_seconds)
+        except MediaError as error:  # it must fail only this feature, not the decoder that asks for the plan
+            return _Plan(error=error)
+        self._gaps_found = planner._gaps_found
+        return plan
+
+    def _select_from_times(self, times: FrameTimes) -> Iterator[Frame]:
+        first = max(0, bisect_left(times.starts, self.segment.start) - 2) if self.segment.start else 0
+        for index in range(first, len(times.starts)):
+            start, end = times.start_of(index), times.start_of(index + 1)
+            yield from self._select_next(Frame(start, end, _fail_without_pixels, is_keyframe=times.is_keyframe(index)))
+            if self.segment.ends_by(end):
+                break
+        yield from self._select_last()
+
+    def _select(self, sample: Frame) -> Iterator[Frame]:
+        if (plan := self._followed_plan) is None:
+            return self._select_next(sample)
+        if plan.error is not None:
+            raise plan.error
+        steps = plan.steps_from(sample.seconds, sample.end_seconds)
+        return (sample.retimed(plan.starts[step], plan.ends[step]) for step in steps)
+
+    def _select_remaining(self) -> Iterator[Frame]:
+        return self._select_last() if self._followed_plan is None else iter(())
+
+    def _select_next(self, sample: Frame) -> Iterator[Frame]:
+        end = sample.end_seconds if self._gap_finder is None else self._effective_end(sample, self._gap_finder)
+        if self._locate(sample, end) == RangePosition.INSIDE:
+            self._last = None
+            yield from self._selector.push(sample.retimed(self.frame_range.effective_start(sample.seconds, end), end))
+            if end < sample.end_seconds:  # start over after a gap in the timestamps
+                yield from self._selector.finish()
+
+    def _select_last(self) -> Iterator[Frame]:
+        yield from self._selector.finish()
+        yield from super()._select_remaining()  # a segment in which no frame starts
+
+
+def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | None:
+    """Return a filter of the frames that the samplers will select, or None unless all of them select keyframes."""
+    keyframe_samplers = []
+    for sampler in samplers:
+        if isinstance(sampler, KeyframeSampler):
+            keyframe_samplers.append(sampler)
+        elif isinstance(sampler, FrameSampler):
+            return None
+
+    @cache  # the plans are merged, as there is one for each of a video's segments
+    def get_starts() -> list[Fraction] | None:
+        plans = [sampler._plan for sampler in keyframe_samplers]
+        return None if None in plans else sorted(start for plan in plans if plan for start in plan.starts)
+
+    def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
+        return (starts := get_starts()) is None or bisect_left(starts, seconds) < bisect_left(starts, end_seconds)
+
+    return KeyframePredicate(wants) if keyframe_samplers else None
+
+
+def _fail_without_pixels() -> NoReturn:
+    raise AssertionError("the pixels of a planned frame were requested")
