@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,6 +13,9 @@ from ..settings.parsing import check_not_empty
 from ..storage.locations import absolute_path, is_remote
 from .completion import complete_folder, output_path_argument
 from .error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
+
+if TYPE_CHECKING:
+    from ..outputs.export.segment_exports import Per
 
 CONVERT_FORMATS = (
     "parquet",
@@ -23,6 +27,9 @@ CONVERT_FORMATS = (
     "npy",
     "pickle",
     "csv",
+    "json",
+    "srt",
+    "vtt",
     "edl",
     "otio",
 )
@@ -40,15 +47,23 @@ CONVERT_FORMATS = (
     shell_complete=complete_folder,
     help="Target folder or URL.  [default: OUTPUT_PATH-FORMAT]",
 )
-@click.option("--overwrite", is_flag=True, help="Replace converted outputs that have different settings.")
+@click.option(
+    "--per",
+    type=click.Choice(["shot", "sentence", "word"]),
+    help="Export one row or cue per shot, sentence or word. With it, parquet is a segment table too.",
+)
+@click.option("--overwrite", is_flag=True, help="Replace converted outputs with other settings, and other subtitles.")
 @click.option("--verify", is_flag=True, help="Read converted outputs in full, and convert damaged ones again.")
-def convert(output_path: str, to: str, into: str | None, overwrite: bool, verify: bool) -> None:
+def convert(output_path: str, to: str, into: str | None, per: Per | None, overwrite: bool, verify: bool) -> None:
     """Convert the finished outputs in OUTPUT_PATH to another format. The originals are kept.
 
     \b
     parquet, lance, hdf5 and webdataset store many videos per file:
       video-features convert output --format parquet
-    csv, edl and otio are shot lists, for `extract` and for video editors.
+    srt and vtt are subtitles from speech, named after each video:
+      video-features convert output --to srt --into videos
+    csv and json are tables of shots, sentences and words, for `extract` and `cut`.
+    edl and otio are shot lists for video editors.
     Conversions are resumable. Outputs of v-iashin/video_features can be converted too.
     """
     from tqdm import tqdm
@@ -59,7 +74,7 @@ def convert(output_path: str, to: str, into: str | None, overwrite: bool, verify
     has_name = is_remote(output_path) or Path(output_path).name not in ("", "..")
     target = into or f"{output_path.rstrip('/') if has_name else absolute_path(output_path)}-{to}"
     counts: Counter[str] = Counter()
-    outcomes = convert_outputs(output_path, to, target, overwrite=overwrite, verify=verify)
+    outcomes = convert_outputs(output_path, to, target, overwrite=overwrite, verify=verify, per=per)
     with tqdm(outcomes, unit=" outputs", leave=False, disable=None) as progress_bar:
         for outcome in progress_bar:
             counts[outcome.status] += 1

@@ -12,7 +12,7 @@ from ..errors import SettingsError, VideoFeaturesError, failure_reason
 from ..outputs.base import Sink
 from ..outputs.datasets.background_packing import BackgroundPacker, create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
-from ..outputs.export.shot_lists import SHOT_LIST_FORMATS, select_shot_outputs, write_shot_lists
+from ..outputs.export.segment_exports import SEGMENT_FORMATS, Per, export_segments
 from ..outputs.file_names import ExtraFiles
 from ..outputs.formats import list_format_names, normalize_format
 from ..outputs.provenance import OutputMetadata
@@ -34,6 +34,7 @@ def convert(
     *,
     overwrite: bool = False,
     verify: bool = False,
+    per: Per | None = None,
 ) -> Iterator[Outcome]:
     """Convert the finished outputs in a folder to another format, and yield an outcome for each.
 
@@ -49,36 +50,39 @@ def convert(
     Args:
         output_path: The `output_path` of a run, or a folder inside it, as a local path or a URL. It is not modified.
             Outputs of the reference tool, v-iashin/video_features, are supported.
-        to: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy" or "pickle". Shots can also be exported as
-            "csv", "edl" or "otio"; those files are always rewritten.
+        to: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy" or "pickle". Shots and speech can also be
+            exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
+            ("edl", "otio"). Tables and timelines are always rewritten.
         into: The folder or URL to write to.
-        overwrite: Replace outputs in `into` that come from other settings or another video.
+        overwrite: Replace outputs in `into` that come from other settings or another video, and other subtitles.
         verify: Read the outputs in `into` in full, and convert damaged ones again.
+        per: Export one row or cue per "shot", "sentence" or "word". With it, "parquet" is a segment table too.
 
     Raises:
-        SettingsError: The format is unknown, or one folder contains the other.
+        SettingsError: The format is unknown, one folder contains the other, or there are no shots or words to export.
         OutputError: `output_path` does not exist, or `into` is not writable.
     """
     check_not_empty("output_path", fspath(output_path))
     check_not_empty("into", fspath(into))
     source, target = parse_location(output_path), parse_location(into)
-    if _are_nested(source, target):
+    # Parquet, and a plug-in with the name of a segment format, hold features unless `per` asks for segments.
+    is_export = per is not None or (to in SEGMENT_FORMATS and f"save_{to}" not in list_format_names())
+    if _is_inside(target, source) or (_is_inside(source, target) and not is_export):
         raise SettingsError(
             f"{display_location(target)}: give a folder outside of {display_location(source)}, which is never modified"
         )
     outputs = iter_outputs(source)
-    if to in SHOT_LIST_FORMATS and f"save_{to}" not in list_format_names():  # a plug-in may have the name
-        return warn_if_unconsumed(write_shot_lists(select_shot_outputs(outputs, to), to, target), "convert")
+    if is_export:
+        return warn_if_unconsumed(export_segments(outputs, to, target, per=per, overwrite=overwrite), "convert")
     on_extraction = normalize_format(f"save_{to}" if to == "print" else to)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     return warn_if_unconsumed(_convert_all(outputs, create_sink(run, cache_listings=True), run), "convert")
 
 
-def _are_nested(source: Location, target: Location) -> bool:
-    if isinstance(source, Path) and isinstance(target, Path):
-        source, target = source.resolve(), target.resolve()
-        return source.is_relative_to(target) or target.is_relative_to(source)
-    return f"{source}/".startswith(f"{target}/") or f"{target}/".startswith(f"{source}/")
+def _is_inside(inner: Location, outer: Location) -> bool:
+    if isinstance(inner, Path) and isinstance(outer, Path):
+        return inner.resolve().is_relative_to(outer.resolve())
+    return f"{inner}/".startswith(f"{outer}/")
 
 
 def _convert_all(outputs: Iterator[SavedOutput], sink: Sink, run: RunSettings) -> Iterator[Outcome]:

@@ -1,0 +1,192 @@
+"""Exports saved shots and speech as segment tables, as subtitles, or as timelines for video editors.
+
+csv, json, parquet    shots.csv, sentences.csv, words.csv    one file for all videos
+srt, vtt, edl, otio   talk.srt                               one file per video, named as players expect
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
+from ...results import Features, LazyFeatures, Outcome
+from ...results.cues import split_cues
+from ...results.transcript import Phrase, get_words, make_phrase, split_sentences
+from ...results.vectors import SHOTS, SPEECH
+from ...settings import unknown_name_message
+from ...storage import Storage, open_storage
+from ...storage.locations import Location, display_location
+from ..readers.base import SavedOutput
+from ..segments import SegmentRow, render_segments, write_segments
+from ..segments.edl import MAX_EDL_EVENTS, render_edls
+
+log = logging.getLogger(__name__)
+
+Per = Literal["shot", "sentence", "word"]
+TABLE_FORMATS, SUBTITLE_FORMATS, TIMELINE_FORMATS = ("csv", "json", "parquet"), ("srt", "vtt"), ("edl", "otio")
+SEGMENT_FORMATS = (*TABLE_FORMATS, *SUBTITLE_FORMATS, *TIMELINE_FORMATS)
+SPEECH_COLUMNS = {"text": str, "probability": float}
+
+
+@dataclass(frozen=True)
+class _Unit:
+    """What one row is. `name` is also the stem of its table, and `iter_rows` takes the video's path and features."""
+
+    name: str
+    feature: str
+    iter_rows: Callable[[str, Features], Iterator[SegmentRow]]
+    columns: Mapping[str, type] = field(default_factory=dict)
+
+
+def _iter_shot_rows(path: str, shots: Features) -> Iterator[SegmentRow]:
+    for start, end in zip(shots.start_seconds.tolist(), shots.end_seconds.tolist(), strict=True):
+        yield SegmentRow(path, max(0, start), end, fps=shots.fps)
+
+
+def _make_speech_unit(name: str, split: Callable[[Features], Iterable[Phrase]]) -> _Unit:
+    def iter_rows(path: str, speech: Features) -> Iterator[SegmentRow]:
+        probabilities = speech.read_float32(SPEECH)
+        for phrase in split(speech):
+            probability = round(float(probabilities[phrase.words].mean()), 4)
+            start, end = round(max(0.0, phrase.start_seconds), 3), round(phrase.end_seconds, 3)
+            yield SegmentRow(path, start, end, {"text": phrase.text, "probability": probability})
+
+    return _Unit(name, SPEECH, iter_rows, SPEECH_COLUMNS)
+
+
+def _split_words(speech: Features) -> Iterator[Phrase]:
+    return (make_phrase(speech, range(index, index + 1)) for index in range(len(get_words(speech))))
+
+
+UNITS = {
+    "shot": _Unit(SHOTS, SHOTS, _iter_shot_rows),
+    "sentence": _make_speech_unit("sentences", split_sentences),
+    "word": _make_speech_unit("words", _split_words),
+}
+CUES = _make_speech_unit("cues", split_cues)
+
+
+def export_segments(
+    outputs: Iterable[SavedOutput], format: str, target: Location, *, per: str | None, overwrite: bool
+) -> Iterator[Outcome]:
+    """Return an iterator that writes the files, and yields an outcome for each output that goes into them.
+
+    Raises SettingsError if there is nothing to export in this format, or if a video has two different transcripts.
+    """
+    units = _choose_units(format, per)
+    features = list(dict.fromkeys(unit.feature for unit in units))
+    if not (outputs := [output for output in outputs if output.feature in features]):
+        what = format if per is None else f"{format} per {per}"
+        hint = "; for spoken sentences, add --per sentence" if format in TIMELINE_FORMATS and per is None else ""
+        raise SettingsError(
+            f"{what} is a format for {' or '.join(features)}, and the folder has no such outputs: "
+            f"`video-features extract {features[0]}` computes them{hint}"
+        )
+    _check_single_transcripts(outputs)
+    if format in TABLE_FORMATS:
+        return _write_tables(outputs, units, format, target)
+    return _write_video_files(outputs, units[0], format, target, overwrite=overwrite)
+
+
+def _choose_units(format: str, per: str | None) -> list[_Unit]:
+    if per is None and format in TABLE_FORMATS:
+        return list(UNITS.values())
+    if per is None:
+        return [CUES if format in SUBTITLE_FORMATS else UNITS["shot"]]
+    if per not in UNITS:
+        raise SettingsError(unknown_name_message("per", per, list(UNITS)))
+    if format not in SEGMENT_FORMATS:
+        raise SettingsError(f"per={per} writes time ranges, which {format} cannot hold; use csv, json or parquet")
+    if format in SUBTITLE_FORMATS and UNITS[per].feature != SPEECH:
+        raise SettingsError(f"{format} needs text, which a {per} does not have; omit --per, or use csv")
+    return [UNITS[per]]
+
+
+def _check_single_transcripts(outputs: Iterable[SavedOutput]) -> None:
+    first: dict[object, SavedOutput] = {}
+    for output in (output for output in outputs if output.feature == SPEECH):
+        other = first.setdefault((output.source, output.metadata.source.segment), output)
+        if other.metadata.provenance.get_compared_settings() != output.metadata.provenance.get_compared_settings():
+            files = " and ".join(display_location(item.files[0]) for item in (other, output))
+            raise SettingsError(f"{output.source} has two transcripts, {files}; convert the folder of one of them")
+
+
+def _write_tables(
+    outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, target: Location
+) -> Iterator[Outcome]:
+    storage, errors = open_storage(target), dict[SavedOutput, VideoFeaturesError]()
+    files: dict[str, list[Location]] = {}  # by feature
+    for unit in units:
+        if groups := _group_by_name(output for output in outputs if output.feature == unit.feature).values():
+            rows = (row for group in groups for row in _load_rows(group, unit, errors))
+            write_segments(rows, location := storage.location(f"{unit.name}.{format}"), unit.columns)
+            files.setdefault(unit.feature, []).append(location)
+    yield from (_make_outcome(output, files[output.feature], errors.get(output)) for output in outputs)
+
+
+def _write_video_files(
+    outputs: Sequence[SavedOutput], unit: _Unit, format: str, target: Location, *, overwrite: bool
+) -> Iterator[Outcome]:
+    storage = open_storage(target)
+    for name, group in _group_by_name(outputs).items():
+        errors: dict[SavedOutput, VideoFeaturesError] = {}
+        rows, files = _load_rows(group, unit, errors), {}
+        try:
+            files = {} if len(errors) == len(group) else _render_files(name, rows, format)
+            for file, content in files.items():
+                if format in SUBTITLE_FORMATS and not overwrite:
+                    _check_no_other_subtitles(storage, file, content)
+                storage.write(file, content)
+        except VideoFeaturesError as error:
+            errors = dict.fromkeys(group, error)
+        yield from (_make_outcome(output, map(storage.location, files), errors.get(output)) for output in group)
+
+
+def _group_by_name(outputs: Iterable[SavedOutput]) -> dict[str, list[SavedOutput]]:
+    groups: dict[str, list[SavedOutput]] = {}
+    for output in outputs:
+        groups.setdefault(output.name, []).append(output)
+    return groups
+
+
+def _load_rows(
+    outputs: Iterable[SavedOutput], unit: _Unit, errors: dict[SavedOutput, VideoFeaturesError]
+) -> list[SegmentRow]:
+    """Return each row once, as a video may be saved in two formats. Unreadable outputs are added to `errors`."""
+    rows: list[SegmentRow] = []
+    for output in outputs:
+        try:
+            rows += unit.iter_rows(output.source, output.load())
+        except VideoFeaturesError as error:
+            errors[output] = error
+    return list(dict.fromkeys(rows))
+
+
+def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, bytes]:
+    """Return {file name: content}."""
+    if format != "edl":
+        return {f"{stem}.{format}": render_segments(rows, format)}
+    texts = render_edls(rows)
+    names = [f"{stem}.edl", *(f"{stem}.continued-{number}.edl" for number in range(2, len(texts) + 1))]
+    if names[1:]:
+        first, rest = escape_unprintable(names[0]), escape_unprintable(", ".join(names[1:]))
+        log.warning("%s: an EDL holds %d events; the list continues in %s", first, MAX_EDL_EVENTS, rest)
+    return dict(zip(names, texts, strict=True))
+
+
+def _check_no_other_subtitles(storage: Storage, name: str, content: bytes) -> None:
+    """Subtitles go next to the videos, where a file of that name may be someone's own work."""
+    if storage.size(name) is not None and storage.read(name) != content:
+        location = display_location(storage.location(name))
+        raise OutputError(f"{location} exists with other content, and was kept; overwrite (--overwrite) replaces it")
+
+
+def _make_outcome(output: SavedOutput, files: Iterable[Location], error: VideoFeaturesError | None) -> Outcome:
+    location = output.source
+    if error is not None:
+        return Outcome(location, output.feature, "failed", failure_reason(error, location), error=type(error).__name__)
+    features = LazyFeatures(output.load, output.metadata_json).with_name(output.name)
+    return Outcome(location, output.feature, "done", "", features, tuple(files))

@@ -1,0 +1,45 @@
+"""What the subtitle formats share: each row is a cue, whose text is the column `text` or `label`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ...errors import SettingsError
+from ._row import SegmentRow
+
+TEXT_COLUMNS = ("text", "label")
+UNPRINTABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+
+
+class Cue(NamedTuple):
+    start_ms: int
+    end_ms: int
+    text: str  # without empty lines, which would end the cue
+
+    def format_times(self, decimal_mark: str) -> str:
+        return f"{_format_time(self.start_ms, decimal_mark)} --> {_format_time(self.end_ms, decimal_mark)}"
+
+
+def to_cues(rows: Iterable[SegmentRow]) -> list[Cue]:
+    """Return the rows that have text, ordered by their start. Raises SettingsError if they cannot be subtitles."""
+    rows = list(rows)
+    if len(paths := list(dict.fromkeys(row.path for row in rows))) > 1:
+        raise SettingsError(f"subtitles belong to one video, but the rows include {paths[0]} and {paths[1]}; use CSV")
+    return sorted((cue for cue in map(_to_cue, rows) if cue.text), key=lambda cue: cue.start_ms)
+
+
+def _to_cue(row: SegmentRow) -> Cue:
+    column = next((name for name in TEXT_COLUMNS if name in row.columns), None)
+    if column is None or row.end_seconds is None:
+        raise SettingsError(f"{row.path}: subtitles need an end time and a column `text` or `label`; use CSV")
+    text = "" if row.columns[column] is None else str(row.columns[column])
+    lines = (UNPRINTABLE.sub(" ", line).strip() for line in text.splitlines())
+    start = max(0, round(1000 * (row.start_seconds or 0)))
+    return Cue(start, max(start + 1, round(1000 * row.end_seconds)), "\n".join(filter(None, lines)))
+
+
+def _format_time(milliseconds: int, decimal_mark: str) -> str:
+    seconds, milliseconds = divmod(milliseconds, 1000)
+    return f"{seconds // 3600:02d}:{seconds // 60 % 60:02d}:{seconds % 60:02d}{decimal_mark}{milliseconds:03d}"
