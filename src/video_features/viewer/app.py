@@ -86,6 +86,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/videos/{id:int}/lanes", lanes),
         _route("/api/videos/{id:int}/preview", preview),
         _route("/api/features/{id:int}/similarity", lambda request, id: api.similarity(id)),
+        _route("/api/features/{id:int}/transcript", lambda request, id: api.transcript(id)),
         _route("/api/features/{id:int}/values", lambda request, id: api.values(id, _get_seconds(request))),
         _route("/api/features/{id:int}/overview", lambda request, id: api.overview(id)),
         _route("/api/features/{id:int}/duplicates", duplicates),
