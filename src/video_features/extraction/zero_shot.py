@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import base64
-import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
-from ..runtimes.base import Array, import_torch
-from ..runtimes.cache_limit import TEXT_CACHE_FOLDER, cache_entry_path, evict_cache_entries, mark_used
-from ..storage.disk_cache import read_cache_entry, write_cache_entry
+from ..runtimes.base import Array
+from .text_cache import load_or_compute
 
 
 def to_unit_length(vectors: Array) -> Array:
@@ -21,13 +20,29 @@ def to_unit_length(vectors: Array) -> Array:
 
 
 @dataclass(frozen=True)
+class Calibration:
+    """How a model turns the similarity of an embedding and a text into a logit: `scale` times it, plus `bias`.
+
+    Attributes:
+        scale: The learned inverse temperature.
+        bias: Only models with a sigmoid loss (SigLIP) have one. The sigmoid of their logit is a probability, while the
+            logits of other models are meaningful only relative to other texts, through a softmax.
+        is_cosine: Whether the similarity is the cosine, or else the dot product of unnormalized embeddings.
+    """
+
+    scale: float
+    bias: float | None = None
+    is_cosine: bool = True
+
+
+@dataclass(frozen=True)
 class ZeroShotHead:
-    """Maps embeddings (B, D) to logits (B, texts): `scale` times the similarity to each text, plus `bias`."""
+    """Maps embeddings (B, D) to logits (B, texts). See `Calibration` for the other fields."""
 
     texts: Array  # text embeddings, float32 (texts, D)
     scale: float
-    bias: float | None = None  # only models with a sigmoid loss (SigLIP) have one; they use sigmoid instead of softmax
-    is_cosine: bool = True  # otherwise the dot product
+    bias: float | None = None
+    is_cosine: bool = True
 
     def __call__(self, embeddings: Array) -> Array:
         if self.is_cosine:
@@ -42,20 +57,15 @@ class ZeroShotPrompts:
     """The texts to classify by."""
 
     texts: tuple[str, ...]
-    build_head: Callable[[tuple[str, ...], Path], ZeroShotHead]  # embeds texts with a checkpoint; may import PyTorch
+    build_head: Callable[[tuple[str, ...], Path], ZeroShotHead]  # embeds texts with a checkpoint
 
     def load_head(self, checkpoint: Path, model_key: str) -> ZeroShotHead:
         """Return the head, from the cache if these texts were embedded before. `model_key` identifies the model."""
-        key = json.dumps([model_key, self.texts])
-        path = cache_entry_path(TEXT_CACHE_FOLDER, key)
-        if (cached := read_cache_entry(path, key)) is not None:
-            mark_used(path)
-            fields = json.loads(cached)
-            texts = np.frombuffer(base64.b64decode(fields.pop("texts")), "<f4").reshape(len(self.texts), -1)
-            return ZeroShotHead(texts, **fields)
-        import_torch()
-        head = self.build_head(self.texts, checkpoint)
-        encoded = base64.b64encode(head.texts.astype("<f4").tobytes()).decode()
-        write_cache_entry(path, key, json.dumps({**vars(head), "texts": encoded}))
-        evict_cache_entries(keep=path)
-        return head
+
+        def build() -> dict[str, Any]:
+            head = self.build_head(self.texts, checkpoint)
+            return {**vars(head), "texts": base64.b64encode(head.texts.astype("<f4").tobytes()).decode()}
+
+        fields = load_or_compute([model_key, self.texts], build)
+        texts = np.frombuffer(base64.b64decode(fields.pop("texts")), "<f4").reshape(len(self.texts), -1)
+        return ZeroShotHead(texts, **fields)

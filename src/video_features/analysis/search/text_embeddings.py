@@ -12,8 +12,8 @@ import numpy as np
 
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream
+from ...extraction.zero_shot import Calibration
 from ...results.vectors import Vectors
-from ...runtimes.base import import_torch
 from ...storage.atomic_write import write_file_atomically
 from ...storage.text_files import read_text_file
 
@@ -24,6 +24,11 @@ def load_text_encoder(extractor: Extractor) -> Callable[[Sequence[str]], Vectors
     """Return a function that embeds texts as (n, D). The extractor's weights need not be loaded."""
     stream, encode = _load_text_tower(extractor)
     return lambda texts: np.asarray(stream.postprocess(encode(texts), ()), np.float32)
+
+
+def load_calibration(extractor: Extractor) -> Calibration | None:
+    """Return the model's logit scale and bias, or None if its text encoder has none. Cached after the first call."""
+    return getattr(_load_text_tower(extractor)[1], "calibration", None)
 
 
 def embed_queries(file: str, folder: Path, extractor: Extractor) -> int:
@@ -72,6 +77,4 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
             f"{stream.model} has no text encoder, or none for this --pool; use clip, pe_av, hf_image with SigLIP or "
             "CLIP, hf_audio with CLAP, or hf_video with X-CLIP or VideoPrism LVT"
         )
-    path = stream.local_weights.path
-    import_torch()
-    return stream, stream.load_text_encoder(path)
+    return stream, stream.load_text_encoder(stream.local_weights.path)

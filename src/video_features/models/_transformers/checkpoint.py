@@ -18,23 +18,22 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-import numpy as np
-import numpy.typing as npt
-
 from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction import Stream, identity, normalize_embeddings
-from ...extraction.zero_shot import ZeroShotHead, ZeroShotPrompts
+from ...extraction.zero_shot import ZeroShotPrompts
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import fetch_command, resolve_weights
 from ...weights.revisions import is_hub_name, split_revision
 from ...weights.shards import checkpoint_names
+from .._text.text_encoder import TextEncoder, build_zero_shot_head
 
 if TYPE_CHECKING:
     from torch import nn
 
+    from .._text.text_tower import TextTower
+
 T = TypeVar("T")
-TextEmbedder = Callable[[Sequence[str]], npt.NDArray[np.float32]]
 
 WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
 CONFIG_FILE = "config.json"
@@ -94,7 +93,7 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
         digest.update(f"{file.name} {file.stat().st_size} ".encode())
         digest.update(file.read_bytes())
     weights = select_weights(settings.weights, weights)
-    return TransformersCheckpoint(feature, name, weights, files[0].parent, digest.hexdigest())
+    return TransformersCheckpoint(feature, name, weights, files[0].parent, digest.hexdigest(), settings.runtime)
 
 
 def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
@@ -125,6 +124,7 @@ class TransformersCheckpoint:
     weights: Weights
     folder: Path  # holds the config files
     digest: str  # SHA-256 of their names and contents
+    runtime: str = "auto"  # of the text encoder
 
     @property
     def display_name(self) -> str:
@@ -212,21 +212,23 @@ class TransformersCheckpoint:
         return getattr(modeling, class_name)(modeling.load(path, self.folder), **options)
 
     def build_prompts(self, texts: tuple[str, ...]) -> ZeroShotPrompts | None:
-        return ZeroShotPrompts(texts, self._load_zero_shot_head) if texts else None
+        head = functools.partial(build_zero_shot_head, self.load_text_encoder)
+        return ZeroShotPrompts(texts, head) if texts else None
 
-    def _load_zero_shot_head(self, texts: tuple[str, ...], path: Path) -> ZeroShotHead:
-        folder = self.fetch_tokenizer()
-        from .modeling_transformers import build_transformers_zero_shot_head, load
-
-        return build_transformers_zero_shot_head(load(path, folder), folder, texts)
-
-    def load_text_encoder(self, path: Path) -> TextEmbedder:
+    def load_text_encoder(self, path: Path) -> TextEncoder:
         """See `Stream.load_text_encoder`."""
-        folder = self.fetch_tokenizer()
-        from .modeling_transformers import embed_transformers_texts, load
+        return self.wrap_text_tower(_load_text_tower, path)
 
-        model = load(path, folder)
-        return lambda texts: embed_transformers_texts(model, folder, texts).numpy()
+    def wrap_text_tower(self, load_tower: Callable[..., TextTower], path: Path, *options: str) -> TextEncoder:
+        """Return the encoder that runs `load_tower(path, folder, *options)`, fetching the tokenizer if needed."""
+        folder = self.fetch_tokenizer()
+        return TextEncoder(
+            self.display_name,
+            functools.partial(load_tower, path, folder, *options),
+            files=[path, *(folder / name for name in TOKENIZER_FILES if (folder / name).is_file())],
+            variant=" ".join([self.digest, *options]),
+            runtime=self.runtime,
+        )
 
     def fetch_tokenizer(self) -> Path:
         """Download the tokenizer into `folder` if needed, and return the folder."""
@@ -239,6 +241,12 @@ class TransformersCheckpoint:
                 f"{self.name}: expected a tokenizer in {' or '.join(VOCABULARY_FILES)} of {self.folder}, found none"
             )
         return self.folder
+
+
+def _load_text_tower(path: Path, folder: Path) -> TextTower:
+    from .modeling_text import TransformersTextTower
+
+    return TransformersTextTower(path, folder)
 
 
 def _infer_output_shape(checkpoint: TransformersCheckpoint, *arguments: Any) -> list[int]:

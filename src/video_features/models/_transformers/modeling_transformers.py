@@ -23,16 +23,13 @@ from torch import Tensor, nn
 from transformers.utils import logging as library_logging
 
 from ...errors import SettingsError, WeightsError, one_line_message
-from ...extraction.zero_shot import ZeroShotHead
 from ...weights import read_checkpoint
 
 _loading_lock = threading.RLock()  # loading triggers lazy imports, and we change the library's logging meanwhile
 MAX_LISTED_TENSORS = 3  # in an error message
-FULL_PADDING_TYPES = ("videoprism", "siglip", "siglip2")  # trained on text padded to the maximum length
 # wav2vec 2.0's mask embedding, and the step counter of batch normalization
 TRAINING_ONLY_TENSORS = re.compile(r"(^|\.)(masked_spec_embed|num_batches_tracked)$")
 UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2")  # we use their tokens or logits, never the pooler's output
-LOGIT_SCALES = ("logit_scale", "logit_scale_a")  # X-CLIP's, and CLAP's audio-to-text scale
 
 # The library prints complaints about its own docstrings, and warns about a missing loss when a model is exported.
 vars(import_module("transformers.utils.auto_docstring"))["print"] = lambda *texts, **options: None
@@ -236,37 +233,6 @@ def infer_encoder_output_shape(
         pixels = torch.empty(1, *input_shape)
         output = compute_embeddings(model, pixels) if is_embedding else compute_tokens(model, pixels, layer)
     return tuple(output.shape[1:])
-
-
-def embed_transformers_texts(model: Any, folder: Path, texts: Sequence[str]) -> Tensor:
-    """Return the text embeddings (texts, D), using the tokenizer in `folder`."""
-    with torch.inference_mode():
-        embeddings: Tensor = model.get_text_features(**tokenize_texts(model.config, folder, texts)).pooler_output
-    return embeddings
-
-
-def tokenize_texts(config: Any, folder: Path, texts: Sequence[str]) -> dict[str, Tensor]:
-    """Return the input of the text encoder, using the tokenizer in `folder` and the full model's `config`."""
-    tokenizer = transformers.AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
-    text_config, model_type = config.text_config, config.model_type
-    offset = (
-        text_config.pad_token_id + 1 if model_type == "clap" else 0
-    )  # RoBERTa's positions start after the padding ID
-    positions = text_config.max_position_embeddings - offset
-    max_length = min(tokenizer.model_max_length, positions)
-    padding = "max_length" if model_type in FULL_PADDING_TYPES else True
-    is_siglip = model_type in ("siglip", "siglip2")  # trained on lowercase text, without an attention mask
-    texts = [text.lower() if is_siglip else text for text in texts]
-    inputs = tokenizer(texts, padding=padding, truncation=True, max_length=max_length, return_tensors="pt")
-    names = ("input_ids",) if is_siglip else ("input_ids", "attention_mask")
-    return {name: inputs[name] for name in names if name in inputs}
-
-
-def build_transformers_zero_shot_head(model: Any, folder: Path, texts: Sequence[str]) -> ZeroShotHead:
-    """Build a zero-shot classifier with the model's own logit scale and bias."""
-    scale = next((getattr(model, name).exp().item() for name in LOGIT_SCALES if hasattr(model, name)), 1.0)
-    bias = model.logit_bias.item() if hasattr(model, "logit_bias") else None
-    return ZeroShotHead(embed_transformers_texts(model, folder, texts).numpy(), scale, bias)
 
 
 class AudioEncoder(nn.Module):

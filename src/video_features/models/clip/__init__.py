@@ -10,6 +10,7 @@ whose open_clip config asks for it.
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -17,7 +18,8 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ...errors import SettingsError
 from ...extraction import Extractor, ModelCard, Paper, Stream, from_pil, identity, normalize_embeddings
-from ...extraction.zero_shot import ZeroShotHead, ZeroShotPrompts
+from ...extraction.zero_shot import ZeroShotPrompts
+from ...runtimes.base import Array
 from ...settings import setting
 from ...weights import Weights, disk_cached
 from ...weights.resolve import resolve_weights
@@ -25,6 +27,7 @@ from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
 from .._library_transforms import build_image_transform
 from .._patches import PatchSettings
+from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from .licenses import get_repository_license
 from .open_clip_catalog import (
     OPENAI_ARCHITECTURES,
@@ -41,7 +44,7 @@ from .open_clip_catalog import (
 if TYPE_CHECKING:
     from torch import nn
 
-    from .modeling_clip import TextEncoder
+    from .._text.text_tower import TextTower
 
 PAPER = Paper(
     key="radford2021learning",
@@ -149,7 +152,8 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     transform = info["transform"]
     if isinstance(transform, dict) and settings.preprocessing == HERO:
         transform = {**transform, "rounds_centre_down": True}  # as FFmpeg does
-    load_head = partial(_load_zero_shot_head, name, is_custom)
+    load_text_encoder = partial(_load_text_encoder, settings, is_custom)
+    load_head = partial(build_zero_shot_head, load_text_encoder)
     stream = Stream(
         key="clip",
         model=name,
@@ -163,7 +167,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         postprocess=normalize_embeddings if settings.normalize else identity,
         labels=list(prompts) or None,
         prompts=ZeroShotPrompts(tuple(prompts.values()), load_head) if prompts else None,
-        load_text_encoder=partial(_load_text_encoder, name, is_custom) if pool is None else None,
+        load_text_encoder=load_text_encoder if pool is None else None,
     )
     return Extractor(feature="clip", settings=settings, streams=[stream])
 
@@ -178,12 +182,6 @@ def _load_model(
     return build_image_encoder(clip, predict=predict, patches=patches)
 
 
-def _load_zero_shot_head(name: str, is_custom: bool, texts: tuple[str, ...], path: Path) -> ZeroShotHead:
-    from .modeling_clip import build_clip_zero_shot_head
-
-    return build_clip_zero_shot_head(*_load_clip(name, is_custom, path), texts)
-
-
 def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights) -> tuple[int, ...]:
     @disk_cached("open_clip_torch", "torch")
     def patch_shape(architecture: str, sha256: str, pool: str, layer: int | None) -> list[int]:
@@ -195,12 +193,31 @@ def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights
     return tuple(patch_shape(split_model_name(name)[0], file.sha256 if file else "", pool, layer))
 
 
-def _load_text_encoder(name: str, is_custom: bool, path: Path) -> TextEncoder:
-    from .modeling_clip import TextEncoder
+class ClipTextEncoder(TextEncoder):
+    """A `TextEncoder` that also returns per-token features."""
 
-    if name != CUSTOM:
+    def tokens(self, texts: Sequence[str]) -> list[Array]:
+        """Return the last layer's output for each text, float32 (tokens, width), without padding."""
+        results: list[Array] = []
+        for ids, _, features in self.run_batches(texts):
+            if features is None:
+                raise SettingsError(f"{self.name} does not expose token features; use one of OpenAI's models")
+            ends = ids.argmax(axis=1)  # the end-of-text token has the highest ID
+            results += [tokens[: end + 1] for tokens, end in zip(features, ends, strict=True)]
+        return results
+
+
+def _load_text_encoder(settings: Settings, is_custom: bool, path: Path) -> ClipTextEncoder:
+    if (name := settings.model_name) != CUSTOM:
         check_text_library(name, inspect_open_clip_model(name), predict=True)
-    return TextEncoder(*_load_clip(name, is_custom, path))
+    load_tower = partial(_load_text_tower, name, is_custom, path)
+    return ClipTextEncoder(name, load_tower, files=[path], variant=f"{name} {is_custom}", runtime=settings.runtime)
+
+
+def _load_text_tower(name: str, is_custom: bool, path: Path) -> TextTower:
+    from .modeling_clip import ClipTextTower
+
+    return ClipTextTower(*_load_clip(name, is_custom, path))
 
 
 def _load_clip(name: str, is_custom: bool, path: Path) -> tuple[Any, str]:

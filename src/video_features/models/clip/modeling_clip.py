@@ -1,4 +1,4 @@
-"""Loads open_clip models as image encoders, text encoders and zero-shot classifiers.
+"""Loads open_clip models as image and text encoders.
 
 Radford et al.: Learning Transferable Visual Models From Natural Language Supervision, 2021,
 https://arxiv.org/abs/2103.00020. The implementation is https://github.com/mlfoundations/open_clip.
@@ -8,15 +8,13 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-import numpy as np
-import numpy.typing as npt
 import open_clip
 import torch
 from open_clip.convert import convert_state_dict
@@ -25,9 +23,9 @@ from open_clip.model import CLIP
 from open_clip.pretrained import get_pretrained_cfg
 from torch import Tensor, nn
 
-from ...errors import SettingsError, WeightsError, one_line_message
+from ...errors import WeightsError, one_line_message
 from ...extraction.heads import TwoPassClassifier, WithHead
-from ...extraction.zero_shot import ZeroShotHead
+from ...extraction.zero_shot import Calibration
 from ...weights import (
     ModelVariants,
     StateDict,
@@ -38,6 +36,8 @@ from ...weights import (
 )
 from ...weights.meta_init import build_without_init
 from .._patches.modeling_patches import PatchEncoder, infer_patch_output_shape
+from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_open_clip_tokenizer
+from .._text.text_tower import TextTower
 
 DEFAULT_VIT_WIDTH = 768  # for configs without a width
 HEAD_WIDTH = 64  # per attention head, in all OpenAI models
@@ -62,11 +62,6 @@ def build_image_encoder(clip: Any, *, predict: bool, patches: PatchEncoder | Non
     if patches is None:
         return WithHead(ImageEncoder(clip), nn.Identity() if predict else None)
     return TwoPassClassifier(patches, ImageEncoder(clip)) if predict else WithHead(patches, None)
-
-
-def build_clip_zero_shot_head(clip: Any, architecture: str, texts: Sequence[str]) -> ZeroShotHead:
-    bias = None if getattr(clip, "logit_bias", None) is None else clip.logit_bias.item()
-    return ZeroShotHead(embed_clip_texts(clip, architecture, texts).numpy(), clip.logit_scale.exp().item(), bias)
 
 
 def build_clip_patch_encoder(clip: Any, pool: str, layer: int | None) -> PatchEncoder:
@@ -99,38 +94,31 @@ def infer_clip_patch_shape(architecture: str, path: Path | None, pool: str, laye
     return infer_patch_output_shape(build_clip_patch_encoder(clip, pool, layer), (3, height, width))
 
 
-def embed_clip_texts(clip: Any, architecture: str, texts: Sequence[str]) -> Tensor:
-    """Return text embeddings (texts, D), not normalized. `architecture` selects the open_clip tokenizer."""
-    with torch.inference_mode():
-        token_ids = open_clip.get_tokenizer(architecture)(list(texts))
-        embeddings: Tensor = clip.eval().encode_text(token_ids, normalize=False)
-    return embeddings
-
-
-class TextEncoder:
-    """Computes sentence embeddings or per-token features. `architecture` selects the open_clip tokenizer."""
+class ClipTextTower(TextTower):
+    """The text side of an open_clip model, not normalized. `architecture` selects the tokenizer."""
 
     def __init__(self, clip: Any, architecture: str) -> None:
-        self._clip = clip
-        self._architecture = architecture
+        super().__init__()
+        self.clip = clip
+        self._tokenizer = open_clip.get_tokenizer(architecture)
 
-    def __call__(self, texts: Sequence[str]) -> npt.NDArray[np.float32]:
-        """Return float32 (texts, D)."""
-        return embed_clip_texts(self._clip, self._architecture, texts).numpy()
-
-    def tokens(self, texts: Sequence[str]) -> list[npt.NDArray[np.float32]]:
-        """Return the last layer's output for each text, float32 (tokens, width), without padding."""
-        last_layer = getattr(getattr(self._clip, "text", self._clip), "ln_final", None)
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
+        last_layer = getattr(getattr(self.clip, "text", self.clip), "ln_final", None)
         if last_layer is None:
-            raise SettingsError(f"{self._architecture} does not expose token features; use one of OpenAI's models")
+            return self.clip.encode_text(tokens[0], normalize=False), None
         outputs: list[Tensor] = []
-        hook = last_layer.register_forward_hook(lambda module, inputs, output: outputs.append(output))
-        try:
-            self(texts)
-        finally:
-            hook.remove()
-        ends = open_clip.get_tokenizer(self._architecture)(list(texts)).argmax(dim=-1)  # EOT has the highest token ID
-        return [output[: end + 1].numpy() for output, end in zip(outputs[0], ends, strict=True)]
+        with last_layer.register_forward_hook(lambda module, inputs, output: outputs.append(output)):
+            return self.clip.encode_text(tokens[0], normalize=False), outputs[0]
+
+    def tokenize(self, text: str) -> Tokens:
+        return self._tokenizer([text]).tolist()
+
+    def convert_tokenizer(self) -> PortableTokenizer:
+        return convert_open_clip_tokenizer(self._tokenizer)
+
+    def get_calibration(self) -> Calibration:
+        bias = getattr(self.clip, "logit_bias", None)
+        return Calibration(self.clip.logit_scale.exp().item(), None if bias is None else bias.item())
 
 
 def load_open_clip(

@@ -20,15 +20,18 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Window
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
-from ...extraction.zero_shot import ZeroShotHead, ZeroShotPrompts
+from ...extraction.zero_shot import ZeroShotPrompts
 from ...media.timeline.frame_rates import as_fraction
 from ...settings import AudioSettings, ClipSettings, setting
 from ...weights import Weights
-from .._transformers.checkpoint import TextEmbedder, TransformersCheckpoint, locate_weights, open_checkpoint
+from .._text.text_encoder import TextEncoder, build_zero_shot_head
+from .._transformers.checkpoint import TransformersCheckpoint, locate_weights, open_checkpoint
 from .._transformers.image_processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
 
 if TYPE_CHECKING:
     from torch import nn
+
+    from .._text.text_tower import TextTower
 
 Floats = npt.NDArray[np.float32]
 
@@ -106,6 +109,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
             "give a rate such as 1.6, 2, 5, 12.5 or 25"
         )
     preprocess, collate = _get_input_functions(checkpoint, info, modality)
+    load_text_encoder = partial(_load_text_encoder, checkpoint, modality)
     stream = checkpoint.build_stream(
         settings,
         build_model=partial(_load_model, checkpoint, modality, predict),
@@ -113,9 +117,9 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         preprocess=preprocess,
         window=Window() if modality == "audio" else window,
         collate=collate,
-        load_text_encoder=partial(_load_text_encoder, checkpoint, modality),
+        load_text_encoder=load_text_encoder,
         labels=labels,
-        prompts=ZeroShotPrompts(texts, partial(_load_zero_shot_head, checkpoint, modality)) if texts else None,
+        prompts=ZeroShotPrompts(texts, partial(build_zero_shot_head, load_text_encoder)) if texts else None,
     )
     audio = None
     if modality == "audio":  # windows that cover the same time as the clips would
@@ -179,19 +183,11 @@ def _load_model(checkpoint: TransformersCheckpoint, modality: str, predict: bool
     return PeAv(load(path, checkpoint.folder), modality, predict=predict)
 
 
-def _load_zero_shot_head(
-    checkpoint: TransformersCheckpoint, modality: str, texts: tuple[str, ...], path: Path
-) -> ZeroShotHead:
-    from .modeling_pe_av import embed_pe_av_texts, get_text_head, load
-
-    model = load(path, checkpoint.folder)
-    _, scale, bias = get_text_head(model, modality)
-    embeddings = embed_pe_av_texts(model, modality, checkpoint.fetch_tokenizer(), texts).numpy()
-    return ZeroShotHead(embeddings, scale.item(), bias.item(), is_cosine=False)
+def _load_text_encoder(checkpoint: TransformersCheckpoint, modality: str, path: Path) -> TextEncoder:
+    return checkpoint.wrap_text_tower(_load_text_tower, path, modality)
 
 
-def _load_text_encoder(checkpoint: TransformersCheckpoint, modality: str, path: Path) -> TextEmbedder:
-    from .modeling_pe_av import embed_pe_av_texts, load
+def _load_text_tower(path: Path, folder: Path, modality: str) -> TextTower:
+    from .modeling_pe_av import PeAvTextTower
 
-    model, folder = load(path, checkpoint.folder), checkpoint.fetch_tokenizer()
-    return lambda texts: embed_pe_av_texts(model, modality, folder, texts).numpy()
+    return PeAvTextTower(path, folder, modality)

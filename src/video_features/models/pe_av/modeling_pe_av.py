@@ -6,17 +6,17 @@ https://arxiv.org/abs/2512.19687.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-import torch
 from torch import Tensor, nn
 from torch.nn.functional import interpolate
 
-from .._transformers.modeling_transformers import load, tokenize_texts
+from ...extraction.zero_shot import Calibration
+from .._transformers.modeling_text import TransformersTextTower
+from .._transformers.modeling_transformers import load
 
-__all__ = ["PeAv", "embed_pe_av_texts", "get_text_head", "load"]
+__all__ = ["PeAv", "PeAvTextTower", "load"]
 
 
 class PeAv(nn.Module):
@@ -50,7 +50,7 @@ def _align_video_to_audio(video_hidden_state: Tensor, audio_hidden_state: Tensor
     return interpolate(video_hidden_state.transpose(1, 2), size=steps, mode="nearest").transpose(1, 2)
 
 
-def get_text_head(model: Any, modality: str) -> tuple[Any, Tensor, Tensor]:
+def _get_text_head(model: Any, modality: str) -> tuple[Any, Tensor, Tensor]:
     """Return the projection from the text encoder into a modality's embedding space, and its logit scale and bias."""
     if modality == "both":
         return model.text_audio_video_head, model.text_audio_video_logit_scale, model.text_audio_video_logit_bias
@@ -61,10 +61,18 @@ def get_text_head(model: Any, modality: str) -> tuple[Any, Tensor, Tensor]:
     return video.text_video_head, video.text_video_logit_scale, video.text_video_logit_bias
 
 
-def embed_pe_av_texts(model: Any, modality: str, folder: Path, texts: Sequence[str]) -> Tensor:
-    """Return text embeddings (texts, D) in the modality's space, using the tokenizer in `folder`."""
-    head, _, _ = get_text_head(model, modality)
-    with torch.inference_mode():
-        output = model.text_model(**tokenize_texts(model.config, folder, texts), output_hidden_states=True)
-        embeddings: Tensor = head(output.hidden_states[-1][:, 0])
-    return embeddings
+class PeAvTextTower(TransformersTextTower):
+    """Embeds texts in the space of one modality."""
+
+    def __init__(self, path: Path, folder: Path, modality: str) -> None:
+        super().__init__(path, folder)
+        self._modality = modality
+
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
+        (ids, mask), (head, _, _) = tokens, _get_text_head(self.model, self._modality)
+        output = self.model.text_model(input_ids=ids, attention_mask=mask, output_hidden_states=True)
+        return head(output.hidden_states[-1][:, 0]), None
+
+    def get_calibration(self) -> Calibration:
+        _, scale, bias = _get_text_head(self.model, self._modality)
+        return Calibration(scale.item(), bias.item(), is_cosine=False)

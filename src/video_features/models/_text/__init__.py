@@ -1,0 +1,1 @@
+"""Text encoders and tokenizers that need neither PyTorch nor transformers after their first run."""

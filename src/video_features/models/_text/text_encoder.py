@@ -1,0 +1,116 @@
+"""`TextEncoder`: embeds texts on the CPU, with a model and a tokenizer that are converted once and cached."""
+
+from __future__ import annotations
+
+import importlib.util
+import json
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import asdict
+from functools import cached_property
+from itertools import groupby
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from ...extraction.text_cache import load_or_compute
+from ...extraction.zero_shot import Calibration, ZeroShotHead
+from ...outputs.provenance import get_library_versions
+from ...runtimes.base import Array, ModelSpec, Placement, import_torch
+from ...runtimes.devices import CPU
+from ...runtimes.fallbacks import report_fallback
+from ...runtimes.model_runner import ModelRunner, resolve_runtime
+from ...storage.disk_cache import code_digest
+from ...weights.digests import get_file_digests
+from .portable_tokenizer import PortableTokenizer, Tokens, describe_tokenizer
+
+if TYPE_CHECKING:
+    from .text_tower import TextTower
+
+# Each input shape is a conversion of its own, so OpenVINO gets one text at a time, and texts of varying length are
+# padded to this many tokens, or to twice as many, and so on.
+MIN_PADDED_LENGTH = 80
+TORCH_BATCH_SIZE = 64
+
+
+class TextEncoder:
+    """Maps texts to float32 (texts, D).
+
+    Args:
+        name: The model name, for messages.
+        load_tower: Loads the model in PyTorch. With OpenVINO, it is called only until everything is cached.
+        files: The weights and the tokenizer files. With `variant`, they identify the encoder in the cache.
+        variant: Anything else that the encoder depends on.
+        runtime: The `runtime` setting.
+
+    Attributes:
+        name: How messages refer to the encoder.
+        calibration: How the model turns similarities into logits.
+
+    Raises:
+        WeightsError: The weights do not match the model.
+    """
+
+    def __init__(
+        self, name: str, load_tower: Callable[[], TextTower], *, files: Sequence[Path], variant: str, runtime: str
+    ) -> None:
+        self.name, self._load_tower = f"the text encoder of {name}", load_tower
+        self._placement = Placement(CPU, "auto" if runtime in ("auto", "openvino") else "torch")
+        digests = [get_file_digests(file, with_git_blob=False, reread=False).sha256 for file in files]
+        self._key = json.dumps(["text", digests, variant, code_digest(__name__), get_library_versions()])
+        calibration, self._padding = load_or_compute([self._key, "calibration and padding"], self._inspect_tower)
+        self.calibration = Calibration(**calibration)
+
+    def __call__(self, texts: Sequence[str]) -> Array:
+        return np.concatenate([embeddings for _, embeddings, _ in self.run_batches(texts)])
+
+    def run_batches(self, texts: Sequence[str]) -> Iterator[tuple[Array, Array, Array | None]]:
+        """Yield token IDs (B, n), embeddings (B, D), and token features (B, n, width) or None, in order."""
+        size = 1 if self._runner.runtime.pads else TORCH_BATCH_SIZE
+        inputs = (self._pad(self._tokenize(text)) for text in texts)
+        for _, group in groupby(enumerate(inputs), key=lambda item: (item[0] // size, len(item[1][0]))):
+            batch = [tokens for _, tokens in group]
+            yield np.stack([tokens[0] for tokens in batch]), *self._runner(batch)
+
+    def _pad(self, tokens: Tokens) -> list[Array]:
+        if self._padding is None:
+            return [np.array(values, np.int64) for values in tokens]
+        (pad_id, max_length), (ids, mask), length = self._padding, tokens, MIN_PADDED_LENGTH
+        while length < len(ids):
+            length *= 2
+        missing = min(length, max_length) - len(ids)
+        return [np.array(ids + [pad_id] * missing, np.int64), np.array(mask + [0] * missing, np.int64)]
+
+    def _inspect_tower(self) -> tuple[dict[str, Any], tuple[int, int] | None]:
+        return asdict(self._tower.get_calibration()), self._tower.get_padding()
+
+    @cached_property
+    def _tower(self) -> TextTower:
+        import_torch()
+        return self._load_tower()
+
+    @cached_property
+    def _runner(self) -> ModelRunner:
+        return ModelRunner(ModelSpec(self.name, lambda: self._tower, self._key, passes_are_long=True), self._placement)
+
+    @cached_property
+    def _tokenize(self) -> Callable[[str], Tokens]:
+        if resolve_runtime(self._placement) == "openvino":
+            description = self._describe_tokenizer()
+            if not isinstance(description, str):
+                return PortableTokenizer(**description)
+            report_fallback(f"{self.name}: {description}; tokenizing with PyTorch, which takes seconds to import")
+        return self._tower.tokenize
+
+    def _describe_tokenizer(self) -> dict[str, Any] | str:
+        if importlib.util.find_spec("tokenizers") is None:
+            return 'the tokenizers package is missing (pip install "video_features[openvino]")'
+        return load_or_compute(
+            [self._key, "tokenizer"], lambda: describe_tokenizer(self._tower.convert_tokenizer, self._tower.tokenize)
+        )
+
+
+def build_zero_shot_head(load_encoder: Callable[[Path], TextEncoder], texts: Sequence[str], path: Path) -> ZeroShotHead:
+    """Build a zero-shot classifier with the model's own calibration. See `ZeroShotPrompts.build_head`."""
+    encoder = load_encoder(path)
+    return ZeroShotHead(encoder(texts), **asdict(encoder.calibration))

@@ -1,0 +1,34 @@
+"""`TextTower`: the PyTorch side of a text encoder."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+
+from torch import Tensor, nn
+
+from ...extraction.zero_shot import Calibration
+from .portable_tokenizer import PortableTokenizer, Tokens
+
+
+class TextTower(nn.Module, ABC):
+    """The text side of a model with a joint embedding space, and its tokenizer."""
+
+    @abstractmethod
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
+        """`Tokens` as int64 (B, n) → embeddings (B, D), and token features (B, n, width) if the model has them."""
+
+    @abstractmethod
+    def tokenize(self, text: str) -> Tokens:
+        """Apply the library's own tokenizer."""
+
+    @abstractmethod
+    def convert_tokenizer(self) -> PortableTokenizer:
+        """Return the equivalent of `tokenize`. Raises AttributeError or LookupError if there is none."""
+
+    @abstractmethod
+    def get_calibration(self) -> Calibration:
+        """Return the logit scale and bias that the model has learned."""
+
+    def get_padding(self) -> tuple[int, int] | None:
+        """If `tokenize` does not pad to a fixed length, return the ID of the padding token and the maximum length."""
+        return None
