@@ -38,7 +38,7 @@ def check_model(feature: str, options: dict[str, str]) -> str:
             )
     models = ", ".join(dict.fromkeys(stream.model for stream in streams))
     shapes = ", ".join(f"{key} {values.shape}" for key, values in features.values.items())
-    return f"{models} → {shapes} with {streams[0].run.runtime.name}"
+    return f"{models} → {shapes} with {streams[0].run.runtime.name}" if streams else shapes
 
 
 def _settings(feature: str, options: dict[str, str]) -> dict[str, str]:
