@@ -83,6 +83,16 @@ def test_auto_takes_openvino_on_a_cpu(runtime: str) -> None:
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+@pytest.mark.parametrize("approximate", ["none", "tanh"])
+def test_gelu_matches_pytorch(runtime: str, approximate: str) -> None:
+    model, batch = nn.GELU(approximate), torch.cat([torch.linspace(-12, 12, 241), torch.tensor([-1e15, 1e15])])[None]
+    run = ModelRunner(spec(lambda: WithHead(model, None), f"gelu {approximate}"), CPU)
+    found, _ = run(list(batch.numpy()))
+    assert run.runtime.name.startswith("openvino")
+    np.testing.assert_allclose(found, model(batch.double()), rtol=1e-6, atol=1e-6)
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_bf16_needs_cpu_support(runtime: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bf16 = replace(CPU, precision="bf16")
     monkeypatch.setattr(openvino, "cpu_capabilities", lambda: ["FP32", "INT8", "BF16", "BIN"])

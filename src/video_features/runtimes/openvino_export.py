@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import logging
+import math
 import warnings
 from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
+import openvino.opset8 as opset
 import torch
 from openvino.frontend import FrontEndManager
 from openvino.frontend.pytorch.fx_decoder import TorchFXPythonDecoder
@@ -65,7 +67,23 @@ def export_to_openvino(model: nn.Module, method: str, batch: Any, leaves: Sequen
     passes = Manager()
     passes.register_pass(ConstantFolding())
     passes.run_passes(converted)
+    _rewrite_tanh_gelu(converted)
     return converted, expected
+
+
+def _rewrite_tanh_gelu(model: Any) -> None:
+    """Compute GELU's tanh form as x · sigmoid(2u), which equals x · (1 + tanh(u)) / 2.
+
+    With AVX2, OpenVINO's tanh is slow, and fusing it selects a slower kernel for the matrix product before it. The
+    rewrite saves a sixth of SigLIP's time.
+    """
+    scale = 2 * math.sqrt(2 / math.pi)
+    for node in model.get_ordered_ops():
+        if node.get_type_name() == "Gelu" and node.get_attributes().get("approximation_mode") == "TANH":
+            x = node.input_value(0)
+            linear, cubic = (opset.constant(factor, x.get_element_type()) for factor in (scale, 0.044715 * scale))
+            twice_u = opset.multiply(x, opset.multiply(x, x) * cubic + linear)
+            node.output(0).replace(opset.multiply(x, opset.sigmoid(twice_u)).output(0))
 
 
 def verify_export(compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
