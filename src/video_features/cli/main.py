@@ -65,9 +65,23 @@ for command in COMMANDS:
     show_default=True,
     help="Address to listen on. Remote clients need the access token in the printed URL.",
 )
+@click.option(
+    "--segments",
+    metavar="FILE",
+    multiple=True,
+    help="Show a table of time ranges, such as labels or predictions, as a lane. Can be repeated.",
+)
 @click.option("--export", metavar="DIR", help="Export one video as a static page, and exit.")
 @click.option("--video", metavar="NAME", help="With --export: the video to export, if there are several.")
-def view(output_path: str, opens: bool, port: int | None, host: str, export: str | None, video: str | None) -> None:
+def view(
+    output_path: str,
+    opens: bool,
+    port: int | None,
+    host: str,
+    segments: tuple[str, ...],
+    export: str | None,
+    video: str | None,
+) -> None:
     """Start a viewer for OUTPUT_PATH: play videos next to their features, and search them.
 
     The viewer runs locally and uploads nothing. It needs: pip install "video_features[view]".
@@ -76,7 +90,8 @@ def view(output_path: str, opens: bool, port: int | None, host: str, export: str
     if export is not None:
         from ..viewer.static_export import export_viewer
 
-        click.echo(f"{export_viewer(output_path, Path(export), video)}: open this file in a browser")
+        page = export_viewer(output_path, Path(export), video, segments=segments)
+        click.echo(f"{page}: open this file in a browser")
         return
     from ..viewer.serve import serve
 
@@ -85,7 +100,7 @@ def view(output_path: str, opens: bool, port: int | None, host: str, export: str
         if opens:
             click.launch(address)
 
-    serve(output_path, host=host, port=port, announce=announce)
+    serve(output_path, host=host, port=port, announce=announce, segments=segments)
 
 
 @cli.command(short_help="List the benchmark recipes, or describe one.")
