@@ -11,8 +11,9 @@ GROUPS = {
     COMMON_GROUP: "model_name finetuned_on extraction_fps output_path on_extraction device file_with_video_paths "
     "overwrite dry_run",
     MODEL_GROUP: "weights pool layer normalize show_pred pred_texts",
-    "Sampling and preprocessing": "extraction_total stack_size step_size hop_seconds tail first_clip segments per "
-    "resize crop_size crops side_size resize_to_smaller_edge preprocessing",
+    "Sampling and preprocessing": "extraction_total keyframes min_gap_seconds max_gap_seconds min_change stack_size "
+    "step_size hop_seconds tail first_clip segments per resize crop_size crops side_size resize_to_smaller_edge "
+    "preprocessing",
     "Input": "pattern video_root source_fps config recipe",
     "Output": "dtype flow_dtype preview layout input_root verify quiet log_json profile",
     "Devices and speed": "devices batch_size precision tf32 runtime decoder batch_across_videos memory_limit",

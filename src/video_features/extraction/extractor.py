@@ -33,7 +33,7 @@ from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import get_model_name, parse_settings
-from ..settings.visual_settings import FirstClipSettings
+from ..settings.visual_settings import FirstClipSettings, explain_per_frame_setting, get_keyframe_gaps, get_min_change
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command
 from .batching import Batcher
@@ -43,6 +43,7 @@ from .sampling.audio_sampler import AudioSampler
 from .sampling.audiovisual_sampler import AudioVisualSampler
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
+from .sampling.keyframe_sampler import KeyframeSampler
 from .segmentation import Segmentation
 from .stream import Stream, flatten_streams
 
@@ -90,6 +91,18 @@ class Extractor:
             stream.state.fetch_command = fetch_command(self.feature, get_model_name(self.settings))
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
+        self._check_frame_skipping()
+
+    def _check_frame_skipping(self) -> None:
+        """Refuse `keyframes` and `min_change` for a plug-in that has `FrameSettings`, but is no per-frame model."""
+        uses_keyframes = get_keyframe_gaps(self.settings) is not None
+        if not uses_keyframes and get_min_change(self.settings) is None:
+            return
+        has_windows = any(stream.window.size > 1 or stream.window.step > 1 for stream in self.all_streams())
+        if has_windows or self.sound is not None or self.sound_rate is not None:
+            raise SettingsError(
+                explain_per_frame_setting("keyframes" if uses_keyframes else "min_change", self.feature)
+            )
 
     def on(self, device: Device) -> Extractor:
         """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails."""
@@ -253,6 +266,8 @@ class Extractor:
         arguments = self.settings, source.frame_track(options), segment, lambda: read_frame_times(options), has_own_grid
         if isinstance(self.settings, FirstClipSettings) and self.settings.first_clip:
             return FrameSampler(*arguments, limit=max(stream.frames_per_row for stream in self.streams))
+        if get_keyframe_gaps(self.settings) is not None:
+            return KeyframeSampler(*arguments)
         if self.sound_rate is None:
             return FrameSampler(*arguments)
         return AudioVisualSampler(source.sound_track(options), self.sound_rate, *arguments)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ctypes
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
@@ -18,7 +18,7 @@ from pathlib import Path
 import numpy as np
 
 from ..errors import MediaError, failure_reason
-from ..media import AudioChunk, Frame, MediaSource, Track
+from ..media import AudioChunk, Frame, FramePredicate, MediaSource, Track
 from ..outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
 from ..outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
 from ..results import Features, LazyArrays, Prediction
@@ -29,6 +29,7 @@ from .finite_check import FiniteCheck
 from .sampling.audiovisual_sampler import share_resamplers
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
+from .sampling.keyframe_sampler import build_keyframe_filter
 from .segment_processor import KeyedEmbeddings, SegmentProcessor
 from .segmentation import MultiSegmentProcessor, Segmentation
 from .stream import Stream, check_min_length, count_embeddings, flatten_streams
@@ -244,11 +245,10 @@ def feed_pipelines(
     samplers = [pipeline.sampler for pipeline in active]
     share_resamplers(samplers)
     interleave = any(len(sampler.tracks) > 1 for sampler in samplers)
-    is_segmented = any(pipeline.segmentation for pipeline in pipelines)
     needed_tracks, position, decoding_seconds = set(consumers), 0.0, 0.0
     now = last_report = last_release = time.monotonic()
     try:
-        frame_filter = None if is_segmented else build_frame_filter(samplers)  # each segment has its own sampling grid
+        frame_filter = _choose_frame_filter(active)
         for track, sample in source.samples(needed_tracks, frame_filter, in_step=interleave):
             decoding_seconds += time.monotonic() - now
             for pipeline in tuple(consumers[track]):
@@ -276,6 +276,23 @@ def feed_pipelines(
         for pipeline in pipelines:
             pipeline.cancel()
         raise
+
+
+def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate | None:
+    """Return a filter of the frames that the pipelines need, or None if every frame has to be decoded."""
+    if (keyframe_filter := build_keyframe_filter(_iter_segment_samplers(pipelines))) is not None:
+        return keyframe_filter
+    if any(pipeline.segmentation for pipeline in pipelines):  # each segment has its own sampling grid
+        return None
+    return build_frame_filter([pipeline.sampler for pipeline in pipelines])
+
+
+def _iter_segment_samplers(pipelines: Sequence[FeaturePipeline]) -> Iterator[Sampler]:
+    for pipeline in pipelines:
+        if (segmentation := pipeline.segmentation) is None:
+            yield pipeline.sampler
+        else:
+            yield from map(segmentation.create_sampler, segmentation.segments)
 
 
 def release_free_memory() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 
@@ -37,6 +37,11 @@ class FlowSettings(FrameSettings):
     preview: bool = setting(
         False, "Also write a preview video that shows each frame above its color-coded flow.", changes_values=False
     )
+    # Flow needs evenly spaced frames. In a run with several features, these settings only apply to the others.
+    keyframes: ClassVar[bool] = False  # type: ignore[misc]
+    min_gap_seconds: ClassVar[None] = None  # type: ignore[misc]
+    max_gap_seconds: ClassVar[None] = None  # type: ignore[misc]
+    min_change: ClassVar[None] = None  # type: ignore[misc]
 
     @property
     def resized(self) -> tuple[tuple[int, ...], float | None]:

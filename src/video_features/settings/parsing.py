@@ -17,6 +17,7 @@ from ..errors import SettingsError, short_repr
 from ..storage.locations import Location, parse_location
 from .choices import literal_values, union_members, unknown_name_message
 from .raw_values import QuotedString, RawMapping
+from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
 
 log = logging.getLogger(__name__)
 
@@ -267,6 +268,8 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
     parsed: dict[str, Any] = {}
     for name, value in _flatten_parts(values, with_parts):
         if name not in names:
+            if name in FRAME_SKIPPING_SETTINGS:
+                raise SettingsError(explain_per_frame_setting(name, owner))
             see = f"video-features config {owner}"
             raise SettingsError(unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see))
         field, _, part = name.partition(".")
