@@ -18,6 +18,7 @@ from ..runtimes.forward_lock import retry_on_oom
 from ..runtimes.model_runner import concatenate_outputs
 from ..runtimes.thread_pools import get_thread_pools
 from .preprocessing_chunk import PreprocessingChunk
+from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .stream import Stream
 from .time_steps import EmbeddingSpan, TimedEmbedding
 from .zero_shot import ZeroShotHead
@@ -31,6 +32,7 @@ class ItemRef(NamedTuple):
     span: EmbeddingSpan
     chunk: PreprocessingChunk
     position: int
+    excerpt: AdaptiveExcerpt | None = None  # kept for `Stream.generate`
 
 
 @dataclass(frozen=True, eq=False)
@@ -147,6 +149,9 @@ def compute_embeddings(
     stream: Stream, size: int, shape: tuple[int, ...], windows: Sequence[PendingWindow]
 ) -> list[TimedEmbedding]:
     """Run the model on windows whose items have one shape, in passes of at most `size` inputs."""
+    if stream.generate is not None:
+        pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
+        return stream.run.generate(stream.generate, pairs, size)
     items = [[item.chunk.value(item.position) for item in window.items] for window in windows]
     crops = [(window, crop) for window in items for crop in range(stream.crops)]
     passes = []

@@ -39,6 +39,7 @@ from ..weights.resolve import check_weights_path, fetch_command
 from .batching import Batcher
 from .pipeline import FeaturePipeline, feed_pipelines
 from .range_warnings import warn_if_beyond_end
+from .sampling.adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
 from .sampling.audio_sampler import AudioSampler
 from .sampling.audiovisual_sampler import AudioVisualSampler
 from .sampling.base import Sampler
@@ -69,6 +70,7 @@ class Extractor:
         streams: The outputs. All have the same number of embeddings, with the same timestamps.
         sound: For audio models, the window of audio behind each embedding.
         sound_rate: For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
+        splitting: For audio models whose windows depend on the content. `sound` is then the longest window.
         shots: The shot detector, set on loading if `segments="shots"`.
         table: The segment table, set on loading if `segments` is a file.
     """
@@ -78,6 +80,7 @@ class Extractor:
     streams: Sequence[Stream] = field(repr=False)
     sound: AudioWindow | None = None
     sound_rate: int | None = None
+    splitting: AudioSplitting | None = field(default=None, repr=False)
     audio: InitVar[AudioWindow | None] = None
     audio_rate: InitVar[int | None] = None
     previews: InitVar[bool] = False  # ignored; plug-ins for version 0.1.0 pass it
@@ -221,6 +224,8 @@ class Extractor:
     def provenance(self) -> Provenance:
         """Return the feature name, settings, weights and library versions that determine the embeddings."""
         weights = {stream.key: WeightsMetadata.from_weights(stream.local_weights) for stream in self.all_streams()}
+        if self.splitting is not None:
+            weights |= {key: WeightsMetadata.from_weights(local) for key, local in self.splitting.local_weights.items()}
         settings = get_recorded_settings(self.settings)
         for stream in self.streams:
             if stream.configuration:
@@ -260,6 +265,8 @@ class Extractor:
     ) -> Sampler:
         """Return a sampler for one segment of the source. See `FrameSampler` for the arguments."""
         options = self._read_options
+        if self.sound is not None and self.splitting is not None:
+            return AdaptiveAudioSampler(self.splitting, self.sound, source.sound_track(options), segment, self.settings)
         if self.sound is not None:
             return AudioSampler(self.sound, source.sound_track(options), segment, self.settings)
         assert isinstance(self.settings, VisualSettings)

@@ -20,12 +20,13 @@ from ..runtimes.base import Array, ModelSpec, Placement, iter_leaves
 from ..runtimes.devices import default_batch_size
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..runtimes.model_runner import ModelRunner
+from ..runtimes.session import Session
 from ..weights import LocalWeights, Weights
 from ..weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
 from .preprocessing.array_ops import repeat_last, single_item
 from .sampling.audio_sampler import AudioSampler
 from .sampling.base import Sampler
-from .time_steps import StepJoiner, TimeSteps
+from .time_steps import StepJoiner, TimedEmbedding, TimeSteps
 from .zero_shot import ZeroShotPrompts, to_unit_length
 
 if TYPE_CHECKING:
@@ -97,6 +98,8 @@ class Stream:
         join: Creates the object that turns the outputs of consecutive windows into time steps, of which there may be
             none. With `steps`, the default is `OverlapJoiner`.
         has_texts: Whether `join` gives the span of each time step a text. These become `Features.texts`.
+        generate: For autoregressive models, replaces the forward pass and `postprocess`. It gets a session of the
+            runtime and a batch of (preprocessed audio, `AdaptiveExcerpt`) pairs, and returns one result per pair.
         usual_length: See `ModelSpec`.
         collate: Combines the items of a window into one model input: an array or a list of arrays.
         collate_at: Returns the `collate` function for a video's average frame rate, if it depends on that.
@@ -131,6 +134,7 @@ class Stream:
     steps: TimeSteps | None = None
     join: Callable[[], StepJoiner] | None = None
     has_texts: bool = False
+    generate: Callable[[Session, Sequence[Any]], Sequence[TimedEmbedding]] | None = None
     usual_length: int | None = None
     collate: Callable[[Sequence[Any]], Any] = single_item
     collate_at: Callable[[Fraction], Callable[[Sequence[Any]], Any]] | None = None
@@ -209,7 +213,7 @@ class Stream:
         classes = "zero-shot" if self.prompts else self.labels
         key = f"{self.key} {self.model} {self.local_weights.sha256}{self.configuration} {classes} {cache_key}"
         head = None if self.prompts is None else self.prompts.load_head(path, key)
-        passes_are_long = self.window != Window() or self.steps is not None
+        passes_are_long = self.window != Window() or self.steps is not None or self.generate is not None
         spec = ModelSpec(self.model, lambda: self._build(path), key, passes_are_long, self.usual_length)
         self.state.runner = ModelRunner(spec, placement, head)
         if (device := getattr(self.run.runtime, "preprocessing_device", None)) is not None:
@@ -322,7 +326,7 @@ def flatten_streams(streams: Sequence[Stream]) -> list[Stream]:
 
 def count_embeddings(streams: Sequence[Stream], sampler: Sampler, count: int) -> int:
     """Return the number of embeddings per stream for `count` selected frames or audio samples."""
-    if isinstance(sampler, AudioSampler) and any(stream.steps for stream in streams):
+    if isinstance(sampler, AudioSampler) and any(stream.steps or stream.generate for stream in streams):
         return sampler.count_steps(count)
     return min(stream.rows(sampler.count_items(count)) for stream in streams)
 

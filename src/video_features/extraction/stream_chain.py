@@ -22,6 +22,7 @@ from ..runtimes.thread_pools import get_thread_pools
 from ..runtimes.timing import timed
 from .batching import Batch, Batcher, ItemRef, PendingWindow
 from .preprocessing_chunk import InputItem, PreprocessingChunk
+from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .stream import Stream
 from .time_steps import EmbeddingSpan, TimedEmbedding
 from .window_planner import WindowPlanner
@@ -121,7 +122,7 @@ class _Stage:
         chunk = PreprocessingChunk(self._stream, items)
         self._pending_chunks.append(chunk.preprocessed)
         self._first_chunk = self._first_chunk or chunk.preprocessed
-        self._add([ItemRef(_get_span(item), chunk, position) for position, item in enumerate(items)])
+        self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
         self._check_memory()
 
     def repeat(self, count: int, missing: int) -> None:
@@ -221,6 +222,10 @@ class _Stage:
         if (max_batch_size := self._stream.rows_that_fit(window.size * first.nbytes)) < self._batch_size:
             self._batch_size = max_batch_size
             self.flush()  # the windows that were waiting for a batch of the old size
+
+
+def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> ItemRef:
+    return ItemRef(_get_span(item), chunk, position, item if isinstance(item, AdaptiveExcerpt) else None)
 
 
 def _get_span(item: InputItem) -> EmbeddingSpan:
