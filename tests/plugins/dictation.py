@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from pathlib import Path
+from typing import ClassVar
 
 import numpy as np
 import numpy.typing as npt
@@ -30,7 +31,7 @@ VOCABULARY = (
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(AudioSettings):
-    pass
+    per: ClassVar[None] = None
 
 
 def dictate(words: Sequence[str]) -> npt.NDArray[np.int16]:

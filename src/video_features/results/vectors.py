@@ -14,6 +14,8 @@ from .quality_measures import QUALITY
 Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
 SHOTS, SPEECH = "shots", "speech"
+SENTENCES = "sentences"
+SEGMENTING_FEATURES = {SHOTS: SHOTS, SENTENCES: SPEECH}  # {value of the setting `segments`: the feature it needs}
 NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # their only arrays hold measurements, and have the same names
 
 
