@@ -1,0 +1,123 @@
+"""Quality measures: motion, sharpness, exposure, black bars, freezes and loudness, without weights.
+
+Five frames per second are reduced to small grayscale images. Each is measured, and compared with its neighbors:
+
+    frames     . . A . . . . B . . . . C . .        the frame in the middle of each time step
+    steps     |   0.0   |   0.2   |   0.4   |       appearance from that frame, loudness from the step's audio
+    pairs           A → B     B → C                 the motion of a step is the mean of the pairs on both sides
+
+    quality   float32 (N, 8), with the columns of `MEASURE_UNITS`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from importlib.util import find_spec
+from typing import ClassVar
+
+from ...errors import NotApplicableError, SettingsError
+from ...extraction import Extractor, ModelCard, Paper
+from ...extraction.algorithm_stream import AlgorithmStream
+from ...media import MediaSource, ReadOptions
+from ...media.timeline.segments import Segment
+from ...media.timestamps import FrameTimes
+from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...settings import VisualSettings, setting
+from ...settings.feature_settings import check_stream_selector
+from ...weights import Weights
+from .quality_sampler import STEPS_PER_SECOND, QualitySampler
+
+PAPER = Paper(
+    key="kroeger2016fast",
+    title="Fast Optical Flow using Dense Inverse Search",
+    authors="Kroeger, Till and Timofte, Radu and Dai, Dengxin and Van Gool, Luc",
+    venue="European Conference on Computer Vision (ECCV)",
+    year=2016,
+    url="https://arxiv.org/abs/1603.03590",
+)
+CARD = ModelCard(
+    row="0.2 s of video, with one column per [measure](../training-set.md#measures).",
+    papers=(PAPER,),
+    colours={"bt601": "The measures are defined on the luma that the video stores"},
+)
+# Saved with the outputs. Increment it when a measure changes, so that old and new values are never mixed.
+MEASURES_VERSION = "1"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings(VisualSettings):
+    is_small = True
+    audio_stream: str | None = setting(
+        None,
+        "Audio stream to measure: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: "
+        "the default stream, then the one with the most channels]",
+        metavar="INDEX|LANGUAGE",
+        changes_network=False,
+    )
+    # Not settings of this feature: in a run with several features, they only apply to the others. The rate is fixed so
+    # that thresholds carry over between runs.
+    extraction_fps: ClassVar[float] = STEPS_PER_SECOND  # type: ignore[misc]
+    per: ClassVar[None] = None  # type: ignore[misc]
+    dtype: ClassVar[str] = "float32"  # type: ignore[misc]
+    weights: ClassVar[None] = None  # type: ignore[misc]
+    precision: ClassVar[str] = "fp32"  # type: ignore[misc]
+    tf32: ClassVar[bool] = False  # type: ignore[misc]
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_stream_selector(self, "audio_stream")
+
+
+class QualityExtractor(Extractor):
+    """Reads the audio too, if there is any."""
+
+    def segment_sampler(
+        self,
+        source: MediaSource,
+        segment: Segment | None,
+        read_frame_times: Callable[[ReadOptions], FrameTimes],
+        *,
+        has_own_grid: bool,
+    ) -> QualitySampler:
+        assert isinstance(self.settings, Settings)
+        options = self._read_options
+        video = source.frame_track(options)
+        try:
+            audio = source.sound_track(options)
+        except NotApplicableError:
+            audio = None
+        return QualitySampler(self.settings, video, audio, segment, lambda: read_frame_times(options), has_own_grid)
+
+
+def list_models() -> list[str]:
+    return []
+
+
+def published_weights(model_name: str) -> Weights:
+    raise SettingsError(f"{QUALITY} has no models and needs no weights")
+
+
+def has_opencv() -> bool:
+    """Return whether one of OpenCV's packages is installed. Any of them will do."""
+    return find_spec("cv2") is not None
+
+
+def build(settings: Settings, *, predict: bool) -> Extractor:
+    if not has_opencv():
+        raise SettingsError(f'{QUALITY} needs an extra: pip install "video_features[quality]"')
+    import cv2
+
+    from .gray_frames import to_small_gray
+    from .quality_chain import QualityChain
+
+    cv2.setNumThreads(1)  # the thread pools already use every core that this process may
+    stream = AlgorithmStream(
+        key=QUALITY,
+        model=QUALITY,
+        configuration=MEASURES_VERSION,
+        embedding_shape=(len(MEASURE_UNITS),),
+        preprocess=to_small_gray,
+        create_chain=QualityChain,
+    )
+    return QualityExtractor(feature=QUALITY, settings=settings, streams=[stream])

@@ -1,0 +1,91 @@
+"""Reduces frames to small grayscale images, and finds the area within their black bars."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import cv2
+import numpy as np
+import numpy.typing as npt
+
+from ...media import RGB
+
+Gray = npt.NDArray[np.uint8]
+
+MIN_SIDE = 360  # pixels; enough for the measures, even if bars take a quarter of it
+MAX_BLACK_LEVEL = 10  # of 255; lossy codecs do not keep bars at 0
+MIN_LIT_SHARE = 0.25  # of the pixels of a line, for it to be part of the image; subtitles and logos cover less
+MAX_BAR_LIT_SHARE = 0.05
+EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
+
+
+class ActiveArea(NamedTuple):
+    """The part of a frame within its black bars, in fractions of its height and width."""
+
+    top: float = 0.0
+    bottom: float = 1.0
+    left: float = 0.0
+    right: float = 1.0
+
+    @property
+    def share(self) -> float:
+        return max(0.0, self.bottom - self.top) * max(0.0, self.right - self.left)
+
+    def intersect(self, other: ActiveArea) -> ActiveArea:
+        top, left = max(self.top, other.top), max(self.left, other.left)
+        return ActiveArea(top, min(self.bottom, other.bottom), left, min(self.right, other.right))
+
+    def crop(self, gray: Gray) -> Gray:
+        """Return this area of a frame, without the smeared edges of the bars. It has at least one pixel."""
+        height, width = gray.shape
+        return gray[_to_slice(self.top, self.bottom, height), _to_slice(self.left, self.right, width)]
+
+
+def _to_slice(start: float, stop: float, length: int) -> slice:
+    first = min(round(start * length) + EDGE_LINES * (start > 0), length - 1)
+    return slice(first, max(first + 1, round(stop * length) - EDGE_LINES * (stop < 1)))
+
+
+def to_small_gray(rgb: RGB) -> Gray:
+    """Convert to luma, and halve it while the shorter side stays at least 360. uint8 (H, W, 3) → uint8 (h, w)."""
+    gray: Gray = cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY)
+    while min(gray.shape) >= 2 * MIN_SIDE:  # OpenCV has a much faster path for a factor of exactly two
+        height, width = (side // 2 for side in gray.shape)
+        gray = cv2.resize(gray[: 2 * height, : 2 * width], (width, height), interpolation=cv2.INTER_AREA)
+    return gray
+
+
+def get_scaled_size(gray: Gray, shorter_side: int) -> tuple[int, int]:
+    """Return (width, height) for this shorter side. An extremely long side is squeezed, to bound the work."""
+    height, width = (round(min(side / min(gray.shape), 8) * shorter_side) for side in gray.shape)
+    return width, height
+
+
+def resize(gray: Gray, size: tuple[int, int]) -> Gray:
+    """Resize to (width, height), without aliasing."""
+    return cv2.resize(gray, size, interpolation=cv2.INTER_AREA if size[1] <= len(gray) else cv2.INTER_CUBIC)
+
+
+def find_active_area(gray: Gray) -> ActiveArea:
+    """Detect black bars on all four sides. A black frame has none."""
+    is_lit = gray > MAX_BLACK_LEVEL
+    height, width = gray.shape
+    left, right = _find_bars(is_lit[::4].mean(axis=0))
+    top, bottom = _find_bars(is_lit[:, left : width - right : 4].mean(axis=1))
+    return ActiveArea(top / height, 1 - bottom / height, left / width, 1 - right / width)
+
+
+def _find_bars(lit_shares: npt.NDArray[np.float64]) -> tuple[int, int]:
+    """Return the number of lines in the bars at both ends, given the share of each line that is not black."""
+    (first, is_first_bar), (last, is_last_bar) = _measure_dark_end(lit_shares), _measure_dark_end(lit_shares[::-1])
+    if is_first_bar == is_last_bar:
+        return (first, last) if is_first_bar else (0, 0)
+    # Dark content hides the edge of one bar. Bars are usually symmetric.
+    return (first, min(first, last)) if is_first_bar else (min(first, last), last)
+
+
+def _measure_dark_end(lit_shares: npt.NDArray[np.float64]) -> tuple[int, bool]:
+    """Return the number of leading dark lines, and whether they are a bar: unlike dark content, it ends abruptly."""
+    count = int(np.argmax(lit_shares >= MIN_LIT_SHARE))
+    inner = lit_shares[: max(1, count - EDGE_LINES)]
+    return count, count > 0 and max(inner.mean(), inner[-1]) <= MAX_BAR_LIT_SHARE

@@ -1,0 +1,134 @@
+"""Splits the change between two frames into camera motion and object motion.
+
+1. Corners are tracked from the first frame to the second. The transform that most of them follow is the camera's.
+2. The second frame is warped back by that transform. After a pan or zoom over a still image, it equals the first.
+3. Wherever the two still differ, dense optical flow gives the motion of objects.
+4. If even the flow does not make them alike, the frames are unrelated, as at a cut.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import cv2
+import numpy as np
+import numpy.typing as npt
+
+from .gray_frames import Gray, find_active_area, get_scaled_size, resize
+
+Floats = npt.NDArray[np.float32]
+
+SHORTER_SIDE = 144  # pixels; the other lengths in this file refer to this size
+PATCH = (7, 7)  # differences are averaged over patches, to suppress noise
+NOISE_LEVELS = 2.5  # of 255; compression alone changes a patch by less
+MISALIGNMENT = 0.15  # pixels; resampling alone shifts an edge by less
+MAX_CORNERS, CORNER_DISTANCE = 150, 10  # spread out, so that the largest area wins and not the most detailed one
+MAX_ROUND_TRIP_ERROR = 1.0  # pixels, for a corner that is tracked forward and back
+TRACKING = {"winSize": (16, 16), "criteria": (cv2.TERM_CRITERIA_COUNT | cv2.TERM_CRITERIA_EPS, 10, 0.02)}
+MIN_TRACKS = 10
+MIN_BACKGROUND_SHARE = 0.25  # of the frame; tracks within a smaller area are an object on a plain background
+MIN_CORRELATION = 0.5  # of the aligned frames' details
+
+
+class Change(NamedTuple):
+    """The change between two frames.
+
+    Attributes:
+        camera: The mean displacement that the camera causes, in shorter sides of the frame.
+        objects: The mean displacement that remains, in the same unit.
+        is_related: Whether motion explains the change.
+    """
+
+    camera: float = 0.0
+    objects: float = 0.0
+    is_frozen: bool = False
+    is_related: bool = True
+
+
+def measure_change(first: Gray, second: Gray) -> Change:
+    area = find_active_area(first).intersect(find_active_area(second))
+    size = get_scaled_size(area.crop(first), SHORTER_SIDE)
+    first, second = (cv2.GaussianBlur(resize(area.crop(gray), size), (3, 3), 0) for gray in (first, second))
+    if not _find_differences(first, second, misalignment=0).any():
+        return Change(is_frozen=True)
+
+    pixels = np.dstack(np.meshgrid(*(np.arange(side, dtype=np.float32) for side in size)))  # (h, w, 2): x, y
+    moved = cv2.perspectiveTransform(pixels, _estimate_camera(first, _match_exposure(second, second, first)))
+    aligned = _warp(second, moved, fill=first)
+    aligned = _warp(_match_exposure(second, aligned, first), moved, fill=first)
+    objects = 0.0
+    if (differs := _find_differences(first, aligned, MISALIGNMENT)).any():
+        flow = _compute_flow(first, aligned)
+        objects = _mean_length(flow * differs[..., None])  # without a visible change, flow is only a guess
+        aligned = _warp(aligned, pixels + flow, fill=first)
+    is_related = _correlate_details(first, aligned) >= MIN_CORRELATION
+    return Change(_mean_length(moved - pixels), objects, is_related=is_related)
+
+
+def _match_exposure(image: Gray, aligned: Gray, reference: Gray) -> Gray:
+    """Scale an image by the gain from its aligned version to the reference. Fades and flicker are not motion."""
+    gains = (reference[::4, ::4] + 0.5) / (aligned[::4, ::4] + 0.5)
+    return cv2.convertScaleAbs(image, alpha=float(np.median(gains)))
+
+
+def _estimate_camera(first: Gray, second: Gray) -> npt.NDArray[np.float64]:
+    """Return the (3, 3) homography that moves the background, or the identity if there is too little of it."""
+    starts, ends = _track_corners(first, second)
+    if len(starts) < MIN_TRACKS or cv2.contourArea(cv2.convexHull(starts)) < MIN_BACKGROUND_SHARE * first.size:
+        return np.eye(3)
+    similarity, _ = cv2.estimateAffinePartial2D(starts, ends, method=cv2.LMEDS)
+    homography, _ = cv2.findHomography(starts, ends, cv2.LMEDS, maxIters=100)
+    camera = np.eye(3) if similarity is None else np.vstack([similarity, [0, 0, 1]])
+
+    def median_error(transform: npt.NDArray[np.float64]) -> float:
+        return float(np.median(np.linalg.norm(cv2.perspectiveTransform(starts, transform) - ends, axis=-1)))
+
+    # A turning camera needs the homography, which could also absorb object motion. So it has to fit much better.
+    return homography if homography is not None and 2 * median_error(homography) < median_error(camera) else camera
+
+
+def _track_corners(first: Gray, second: Gray) -> tuple[Floats, Floats]:
+    """Return the positions in both frames, (n, 1, 2) each, of the corners that can be tracked there and back."""
+    starts = cv2.goodFeaturesToTrack(first, MAX_CORNERS, qualityLevel=0.001, minDistance=CORNER_DISTANCE)
+    if starts is None:
+        return np.empty((0, 1, 2), np.float32), np.empty((0, 1, 2), np.float32)
+    ends, found, _ = cv2.calcOpticalFlowPyrLK(first, second, starts, None, **TRACKING)
+    returns, found_again, _ = cv2.calcOpticalFlowPyrLK(second, first, ends, None, **TRACKING)
+    is_reliable = (found & found_again).astype(bool) & (
+        np.linalg.norm(returns - starts, axis=-1) < MAX_ROUND_TRIP_ERROR
+    )
+    return starts[is_reliable[:, 0]], ends[is_reliable[:, 0]]
+
+
+def _warp(image: Gray, positions: Floats, fill: Gray) -> Gray:
+    """Sample an image at (h, w, 2) positions. Those outside it keep the value of `fill`."""
+    return cv2.remap(image, positions, None, cv2.INTER_LINEAR, dst=fill.copy(), borderMode=cv2.BORDER_TRANSPARENT)
+
+
+def _find_differences(first: Gray, second: Gray, misalignment: float) -> npt.NDArray[np.bool_]:
+    """Return where two images differ by more than noise and a shift of `misalignment` pixels explain."""
+    difference = cv2.absdiff(first, second).astype(np.float32)
+    if misalignment:
+        difference -= misalignment * cv2.magnitude(
+            *(cv2.Sobel(first, cv2.CV_32F, d, 1 - d, scale=1 / 8) for d in (0, 1))
+        )
+    return cv2.blur(difference, PATCH) > NOISE_LEVELS
+
+
+def _compute_flow(first: Gray, second: Gray) -> Floats:
+    algorithm = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_FAST)  # not thread-safe, but cheap to create
+    algorithm.setFinestScale(1)
+    algorithm.setPatchSize(6)  # small patches allow a deeper pyramid, and so faster objects
+    algorithm.setPatchStride(3)
+    algorithm.setVariationalRefinementIterations(0)
+    return algorithm.calc(first, second, None)
+
+
+def _mean_length(vectors: Floats) -> float:
+    return float(cv2.mean(cv2.magnitude(*cv2.split(vectors)))[0]) / SHORTER_SIDE
+
+
+def _correlate_details(first: Gray, second: Gray) -> float:
+    """Return the correlation of two high-pass filtered images. It is 1 if neither has any detail."""
+    a, b = (cv2.subtract(image, cv2.blur(image, PATCH), dtype=cv2.CV_32F) for image in (first, second))
+    return float((2 * (a * b).mean() + 1) / ((a * a).mean() + (b * b).mean() + 1))
