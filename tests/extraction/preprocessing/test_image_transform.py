@@ -46,6 +46,13 @@ def assert_equal_to_the_last_bit(library: Callable[[Any], torch.Tensor], sizes: 
         assert np.array_equal(found, expected), rgb.shape
 
 
+@pytest.mark.parametrize("interpolation", ["nearest", "bilinear", "bicubic", "lanczos"])
+def test_center_of_large_frames_matches_pil(interpolation: str) -> None:
+    resize = transforms.Resize(235, transforms.InterpolationMode(interpolation))
+    library = transforms.Compose([resize, transforms.CenterCrop(224), *TO_FLOATS])
+    assert_equal_to_the_last_bit(library, [(1080, 1920), (720, 1280), (817, 1919), (1920, 1080)])
+
+
 @pytest.mark.parametrize("name", resnet.NAMES)
 def test_matches_the_resnet_transform(name: str) -> None:
     assert_equal_to_the_last_bit(get_model_weights(name).IMAGENET1K_V1.transforms(), SIZES)

@@ -42,7 +42,11 @@ def resize_region(
     """
     library, source = get_array_module(images), images.shape[-2:]
     is_pil = bool(interpolation) and backend == "pil"
-    if is_pil and library is np:
+    lost_rows, lost_columns = source[0] - size[0], source[1] - size[1]
+    is_height_first = not interpolation or (
+        is_pil and PIL_MAY_RESIZE_HEIGHT_FIRST and lost_rows > max(0, 2 * lost_columns)
+    )
+    if is_pil and library is np and (is_height_first or not _is_narrow_region(source, size, region)):
         image = PIL.Image.fromarray(images.transpose(1, 2, 0))
         resized = np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()]))
         return crop_region(channels_first(resized), start, region)
@@ -54,14 +58,16 @@ def resize_region(
     if interpolation and library is np:
         return vertical.multiply(horizontal.multiply(images).swapaxes(-1, -2)).swapaxes(-1, -2)
     steps = [(-2, vertical), (-1, horizontal)]
-    lost_rows, lost_columns = source[0] - size[0], source[1] - size[1]
-    if interpolation and not (is_pil and PIL_MAY_RESIZE_HEIGHT_FIRST and lost_rows > max(0, 2 * lost_columns)):
-        steps.reverse()
-    for axis, axis_filter in steps:
+    for axis, axis_filter in steps if is_height_first else reversed(steps):
         images = axis_filter.accumulate(images, axis)
         if interpolation:  # both libraries round after each axis
             images = (images + (1 << (WEIGHT_BITS - 1)) >> WEIGHT_BITS).clamp_(0, 255).byte()
     return images
+
+
+def _is_narrow_region(source: Size, size: Size, region: Size) -> bool:
+    """Whether computing only the region beats PIL, which resizes the whole image. For a square in 1080p, by a third."""
+    return min(source) >= 720 and 3 * region[1] <= 2 * size[1]
 
 
 class Band(NamedTuple):
