@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from fractions import Fraction
 
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
@@ -38,10 +39,10 @@ def estimate_keyframe_times(track: FrameTrack, read_frame_times: Callable[[], Fr
     if not isinstance(track, VideoFileTrack):
         assert read_frame_times is not None
         return read_frame_times()  # of images, which are all keyframes
-    count = track.frame_count()
-    keyframes = _scan_keyframes(track) if track.container.is_local else _read_declared_keyframes(track)
-    starts = [track.start_seconds + index / track.fps for index in range(count)]
-    return FrameTimes(starts, track.start_seconds + count / track.fps, keyframes)
+    count, start = track.frame_count(), track.start_seconds
+    step = (track.end_seconds - start) / count if track.end_seconds and track.end_seconds > start else 1 / track.fps
+    keyframes = _scan_keyframes(track) if track.container.is_local else _read_declared_keyframes(track, step)
+    return FrameTimes([start + index * step for index in range(count)], start + count * step, keyframes)
 
 
 def _scan_keyframes(track: VideoFileTrack) -> set[int]:
@@ -53,7 +54,7 @@ def _scan_keyframes(track: VideoFileTrack) -> set[int]:
     return keyframes
 
 
-def _read_declared_keyframes(track: VideoFileTrack) -> set[int]:
+def _read_declared_keyframes(track: VideoFileTrack, step: Fraction) -> set[int]:
     """Return the keyframes in the container's own index, which spares a download."""
     ticks = [entry.timestamp for entry in track.stream.index_entries if entry.is_keyframe]
-    return {round((tick - ticks[0]) * track.stream.time_base * track.fps) for tick in ticks}
+    return {round((tick - ticks[0]) * track.stream.time_base / step) for tick in ticks}
