@@ -14,10 +14,11 @@ from ..extraction.stream import check_min_length, count_embeddings
 from ..inputs.videos import collect_videos, iter_tasks
 from ..media import MediaSource, ReadOptions, iter_samples, open_source
 from ..media.video_spec import Video
-from ..models.loading import add_shots_feature, build_extractors, has_several_videos, match_labels_by_stem
+from ..models.loading import build_extractors, has_several_videos, match_labels_by_stem
+from ..models.segmenting_features import add_segmenting_features
 from ..outputs.readers.load_features import load_features
 from ..results import Features
-from ..results.vectors import SHOTS
+from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
@@ -69,7 +70,7 @@ def plan_videos(request: Request) -> Iterator[Plan]:
     run = request.run
     extractors: list[Extractor] = []
     weights_errors: dict[str, str] = {}  # by feature
-    features = add_shots_feature(request.features, run.output_path)
+    features = add_segmenting_features(request.features, run.output_path)
     for name, settings in features.items():
         try:
             (extractor,) = build_extractors({name: settings}, predict=run.show_pred, source_fps=run.source_fps)
@@ -81,6 +82,8 @@ def plan_videos(request: Request) -> Iterator[Plan]:
                 raise
     if any(extractor.feature == SHOTS for extractor in extractors):
         log.info("A dry run does not detect shots: a video whose shots are not saved yet counts as one shot")
+    if any(get_segmentation_settings(settings)[0] == SENTENCES for settings in features.values()):
+        log.info("A dry run does not transcribe: a video whose speech is not saved yet counts as one sentence")
     if any(get_min_change(extractor.settings) is not None for extractor in extractors):
         log.info("A dry run does not compare frames: with min_change, the numbers are upper bounds")
     recipe = get_recipe_to_write(request, extractors)
@@ -95,8 +98,9 @@ def _plan_video(video: Video, extractors: list[Extractor], run: RunSettings, rec
     location = video.location
     try:
         with open_source(video.source, fps=run.source_fps, array_name=video.path, segment=video.segment) as source:
-            has_shots = any(extractor.feature == SHOTS for extractor in extractors)
-            plan = _plan_source(location, source, extractors, _load_saved_shots(video, run) if has_shots else None)
+            names = (extractor.feature for extractor in extractors if extractor.feature in SEGMENTING_FEATURES.values())
+            saved = {name: features for name in names if (features := _load_saved(name, video, run)) is not None}
+            plan = _plan_source(location, source, extractors, saved)
             if recipe is not None:
                 plan.files.update(_plan_recipe_files(recipe, run.output_path, video.named(source.identity.name), plan))
             return plan
@@ -104,11 +108,11 @@ def _plan_video(video: Video, extractors: list[Extractor], run: RunSettings, rec
         return Plan(location, reasons={extractor.feature: failure_reason(error, location) for extractor in extractors})
 
 
-def _load_saved_shots(video: Video, run: RunSettings) -> Features | None:
+def _load_saved(feature: str, video: Video, run: RunSettings) -> Features | None:
     with suppress(OutputError):
         for task in iter_tasks([video], run):
             if run.output_path is not None and task.error is None:
-                return load_features(join_location(run.output_path, SHOTS), video=task.name, feature=SHOTS)
+                return load_features(join_location(run.output_path, feature), video=task.name, feature=feature)
     return None
 
 
@@ -129,7 +133,9 @@ def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, 
     return files
 
 
-def _plan_source(location: str, source: MediaSource, extractors: list[Extractor], shots: Features | None) -> Plan:
+def _plan_source(location: str, source: MediaSource, extractors: list[Extractor], saved: dict[str, Features]) -> Plan:
+    """`saved` has the shots and the speech of the video, as far as they are in the output folder."""
+
     @cache
     def frame_size(options: ReadOptions) -> tuple[int, int]:
         height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
@@ -141,11 +147,11 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
         feature = extractor.feature
         try:
             track, sampler = extractor.track(source), extractor.sampler(source)
-            segmentation = extractor.division(source, shots if extractor.shots else None)
+            segments, per = get_segmentation_settings(extractor.settings)
+            segmentation = extractor.division(source, saved.get(SEGMENTING_FEATURES.get(segments or "", "")))
             samplers = map(segmentation.create_sampler, segmentation.segments) if segmentation else [sampler]
             counts = [segment_sampler.expected_count() for segment_sampler in samplers]  # frames or audio samples
             count = sum(counts)
-            segments, per = get_segmentation_settings(extractor.settings)
             seconds = max(filter(None, (seconds, track.end_seconds)), default=None)
             is_estimate = is_estimate or not sampler.is_count_exact or feature == SHOTS or segments is not None
             if extractor.sound is None:
@@ -154,12 +160,13 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
                 plan.sound_seconds[feature] = count / extractor.sound.rate
             if not count:
                 sampler.check_start(track.end_seconds)
-            check_min_length(feature, extractor.streams, sampler, max(counts, default=0))
+            if counts:  # a video without speech has no sentences
+                check_min_length(feature, extractor.streams, sampler, max(counts))
             size = partial(frame_size, ReadOptions.of(extractor.settings))
             steps_per_segment = [count_embeddings(extractor.streams, sampler, n) for n in counts]
             steps = sum(map(bool, steps_per_segment) if per else steps_per_segment)
-            if shots and feature == SHOTS:
-                steps = len(shots)
+            if feature in saved:
+                steps = len(saved[feature])
             plan.shapes[feature] = {stream.key: (steps, *_step_shape(stream, size)) for stream in extractor.streams}
         except NotApplicableError as error:
             plan.not_applicable[feature] = failure_reason(error, location)
