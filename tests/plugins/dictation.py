@@ -1,4 +1,4 @@
-"""A stand-in for `speech` that needs no model: the level of each half second of audio is the number of a word."""
+"""`speech` without a model: the level of each half second of audio is the number of a word."""
 
 from __future__ import annotations
 
@@ -21,12 +21,8 @@ from video_features.weights import Weights
 RATE, WORD_SAMPLES = 16_000, 8_000
 LEVEL_PER_WORD = 1000  # of 16-bit samples
 SILENCE = ""
-VOCABULARY = (
-    SILENCE,
-    *("Hello,", "world.", "Good", "bye!", "Déjà", "vu?"),
-    *("你好", "世界。", " Python", "🙂"),
-    *('"quoted"', "<b>bold</b>", "<img src=x onerror=alert(1)>", "a&amp;b", "-->", "{\\an8}", "two\n\nlines"),
-)
+MARKUP = ('"quoted"', "<b>bold</b>", "<img src=x onerror=alert(1)>", "a&amp;b", "-->", "{\\an8}", "two\n\nlines", "42")
+VOCABULARY = (SILENCE, "Hello,", "world.", "Good", "bye!", "Déjà", "vu?", "你好", "世界。", " Python", "🙂", *MARKUP)
 
 
 @dataclass(frozen=True, kw_only=True)
