@@ -52,6 +52,14 @@ def test_overlapping_windows_are_averaged_unless_they_are_the_grid() -> None:
     assert both.values["frames"][:, 0].tolist() == [0.5, 1.5, 2.5]
 
 
+def test_nearest_takes_the_long_step_that_covers_the_cell() -> None:
+    slides = make("slides", (0, 60, 1), (60, 61, 2))
+    slides = replace(slides, record={**slides.record, "settings": {"min_change": 0.04}})
+    assert align([slides, make("grid", (57, 60.1, 0))], like="grid", method="nearest").values["slides"].tolist() == [
+        [1]
+    ]
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_mean_matches_brute_force(seed: int) -> None:
     random = np.random.default_rng(seed)

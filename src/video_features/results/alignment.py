@@ -22,7 +22,7 @@ from ..errors import SettingsError, short_repr
 from .features import Features, Outcome
 from .lazy_arrays import LazyArrays
 from .selectors import matches_selector
-from .time_ranges import NANOSECONDS, Times, check_timestamps, to_nanosecond_ranges
+from .time_ranges import NANOSECONDS, Times, check_timestamps, has_uneven_steps, to_nanosecond_ranges
 
 Method = Literal["mean", "nearest"]
 Missing = Literal["error", "drop", "nan", "nearest"]
@@ -50,7 +50,7 @@ def align(
             Its embeddings stay as they are.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,
             and does not normalize the result. "nearest" takes the one whose center is closest to the cell's, and the
-            earlier one in a tie.
+            earlier one in a tie; with `keyframes` or `min_change`, the one that covers the cell's center.
         missing: What to do with a cell that a feature does not cover, because it ends earlier or has a gap: raise an
             "error", "drop" the cell from all features, fill it with "nan", or repeat the "nearest" time step.
 
@@ -115,6 +115,7 @@ class Resampler:
         self._order = np.argsort(starts, kind="stable")
         self._starts, self._ends = starts[self._order], ends[self._order]
         self._cell_starts, self._cell_ends = cell_starts, cell_ends
+        self._has_uneven_steps = has_uneven_steps(features.record.get("settings", {}))
         self._latest_ends = np.maximum.accumulate(self._ends)
         # The steps before `first` end before the cell, and those from `stop` on start after it.
         self._first = np.searchsorted(self._latest_ends, cell_starts, "right")
@@ -135,6 +136,8 @@ class Resampler:
                     result[row] = array[self._order[self._find_neighbor(cell)]]
             elif method == "nearest":
                 distances = np.abs(self._starts[steps] + self._ends[steps] - start - end)
+                if self._has_uneven_steps:  # measure from the edges, as the center of a long step may be far away
+                    distances -= self._ends[steps] - self._starts[steps]
                 result[row] = array[self._order[steps[distances.argmin()]]]
             else:
                 overlaps = np.minimum(self._ends[steps], end) - np.maximum(self._starts[steps], start)

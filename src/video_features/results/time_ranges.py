@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 import numpy as np
 import numpy.typing as npt
 
@@ -15,6 +18,11 @@ def to_nanosecond_ranges(start_seconds: npt.ArrayLike, end_seconds: npt.ArrayLik
     """Return the starts and ends of half-open ranges. A range without a duration lasts for one nanosecond."""
     starts, ends = (np.rint(np.asarray(times, np.float64) * NANOSECONDS) for times in (start_seconds, end_seconds))
     return starts, np.maximum(ends, starts + 1)
+
+
+def has_uneven_steps(settings: Mapping[str, Any]) -> bool:
+    """Return whether recorded settings make each embedding last from its frame until the next one that was embedded."""
+    return not settings.get("per") and (settings.get("keyframes") is True or settings.get("min_change") is not None)
 
 
 def check_timestamps(start_seconds: Times, end_seconds: Times, label: str) -> None:
