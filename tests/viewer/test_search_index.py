@@ -1,4 +1,4 @@
-"""The search index reads each file once, and agrees with a brute-force search."""
+"""The search index is built once, and agrees with a brute-force search."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ def check_best(found: Any) -> None:
     video, row = np.unravel_index(cosines.argmax(), cosines.shape)
     best = found["spans"][0]
     assert (best["name"], best["best"]) == (f"{video:02}.mp4", row + 0.5)
-    assert best["score"] == pytest.approx(cosines.max(), abs=3e-3)
+    assert best["score"] == pytest.approx(cosines.max(), abs=1e-4)
 
 
 def test_first_response_searches_a_shortlist(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("video_features.viewer.payloads.SHORTLIST_ROWS", 600)
+    monkeypatch.setattr("video_features.viewer.search_api.SHORTLIST_ROWS", 600)
     with serving(folder) as address:
         whole, first = fetch_when_indexed(address, SEARCH), fetch_when_indexed(address, f"{SEARCH}&first")
     check_best(whole)
@@ -55,18 +55,20 @@ def test_only_new_outputs_are_indexed(folder: Path, monkeypatch: pytest.MonkeyPa
             LocalStorage, method, lambda self, name, original=method_before: opened.append(name) or original(self, name)
         )
     with serving(folder) as address:
-        check_best(fetch_when_indexed(address, SEARCH))
+        assert fetch_when_indexed(address, "api/features/0/overview")["rows"] == 3600
         assert opened and not [name for name in opened if name.endswith(".npy")], "the next command has the index"
-        for name, direction in (("new", 5), ("03", 6)):  # the second replaces a video
+        for name, direction, rows in (("new", 5, 3601), ("03", 6, 3302)):  # the second replaces a video
             opened.clear()
             write_features(folder, folder.parent / f"{name}.mp4", "clip", np.eye(32)[[direction]])
-            search = f"api/features/0/search?text={direction}"
             wait_until(
-                lambda path=search: (
-                    fetch(address, "api/run?known=0") and fetch_when_indexed(address, path)["spans"][0]["score"] == 1
+                lambda expected=rows: (
+                    fetch(address, "api/run?known=0")
+                    and fetch_when_indexed(address, "api/features/0/overview")["rows"] == expected
                 )
             )
             assert {file.partition("_")[0] for file in opened if file.startswith("clip/")} == {f"clip/{name}"}
+            best = fetch_when_indexed(address, f"api/features/0/search?text={direction}")["spans"][0]
+            assert (best["name"], best["score"]) == (f"{name}.mp4", 1)
 
 
 def test_a_large_run_is_listed_before_all_of_it_is_read(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

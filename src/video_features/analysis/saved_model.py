@@ -7,7 +7,7 @@ from typing import Any
 
 from ..errors import SettingsError
 from ..outputs.provenance import Provenance
-from ..results.vectors import SHOTS
+from ..results.vectors import SHOTS, SPEECH
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 
@@ -18,8 +18,8 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
     Raises SettingsError if such a checkpoint has changed, and WeightsError if it is missing.
     """
     dropped = {"configuration"}  # a hash, not a setting
-    if str(provenance.settings.get("segments")).startswith((SHOTS, "table ")):
-        dropped |= {"segments", "per", SHOTS}
+    if provenance.settings.get("segments"):
+        dropped |= {"segments", "per", SHOTS, SPEECH}
     settings = {name: value for name, value in provenance.settings.items() if name.partition(".")[0] not in dropped}
     local_files: dict[str, str] = {}
     for key, weights in provenance.weights.items():

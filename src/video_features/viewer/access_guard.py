@@ -26,7 +26,7 @@ class AccessGuard:
     """Admits a request if it has the token, either in the URL or in the cookie that such a URL sets.
 
     A server on the loopback interface has no token. Its requests must have a loopback Host header instead, which
-    prevents DNS rebinding.
+    prevents DNS rebinding. Pages of other sites may not POST, which could keep the server busy cutting clips.
     """
 
     def __init__(self, app: ASGIApp, token: str | None) -> None:
@@ -45,6 +45,8 @@ class AccessGuard:
         await self._select_handler(HTTPConnection(scope))(scope, receive, send_with_headers)
 
     def _select_handler(self, request: HTTPConnection) -> ASGIApp:
+        if request["method"] == "POST" and request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
+            return PlainTextResponse("requests from other sites are refused", status_code=403)
         if self._token is None:
             host = request.headers.get("host", "")
             is_local = (host.rpartition(":")[0] or host) in LOOPBACK_HOST_HEADERS

@@ -8,21 +8,24 @@ from functools import lru_cache
 from pathlib import Path
 
 from starlette.applications import Starlette
+from starlette.background import BackgroundTask
 from starlette.concurrency import run_in_threadpool
 from starlette.requests import Request
-from starlette.responses import FileResponse, Response
+from starlette.responses import FileResponse, Response, StreamingResponse
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from ..errors import MediaError, SettingsError, VideoFeaturesError
-from ..outputs.segments import SegmentRow, render_segments
+from ..outputs.segments import SegmentTable, render_segments
 from .access_guard import AccessGuard
+from .downloads import cut_into_archive, parse_rows
 from .payloads import ViewerApi
 from .thumbnails import render_filmstrip, render_flow, render_frame, render_lanes
 from .transcoding import PreviewTranscoder, get_browser_media_type
 
 STATIC = Path(__file__).parent / "static"
 MAX_REQUEST_BYTES = 50_000_000
+DOWNLOAD_BLOCK_BYTES = 1 << 20
 THUMBNAIL_CACHE_SIZE = 4096
 FIGURE_TYPES = {"svg": "image/svg+xml", "png": "image/png"}
 
@@ -41,16 +44,21 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         return api.duplicates(id, refresh="anew" in request.query_params)
 
     def search(request: Request, id: int) -> object:
-        return api.search(id, request.query_params, request.state.body)
+        return api.search.find_similar(id, request.query_params, request.state.body)
 
     def preview(request: Request, id: int) -> object:
         job = previews.get_or_start(api.catalog.get_video(id).location)
         return {"share": job.progress, "is_ready": job.is_ready, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        selected = [(api.catalog.get_video(span["video"]), span) for span in json.loads(request.state.body)]
-        rows = [SegmentRow(video.key, span["start"], span["end"], fps=video.fps) for video, span in selected]
-        return Response(render_segments(rows, format), media_type="text/plain; charset=utf-8")
+        table = SegmentTable(parse_rows(api.catalog, request.state.body))
+        media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
+        return Response(render_segments(table, format, table.columns), media_type=media_type)
+
+    def clips(request: Request) -> Response:
+        archive, failed = cut_into_archive(parse_rows(api.catalog, request.state.body))
+        blocks, headers = iter(lambda: archive.read(DOWNLOAD_BLOCK_BYTES), b""), {"X-Failed-Clips": str(failed)}
+        return StreamingResponse(blocks, 200, headers, "application/zip", BackgroundTask(archive.close))
 
     def media(request: Request, id: int) -> Response:
         """Serve the video if browsers can play it, or else its preview. Both support range requests."""
@@ -81,7 +89,8 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         Mount("/static", StaticFiles(directory=STATIC)),
         _route("/api/run", lambda request: api.run(request.query_params.get("known", ""))),
         _route("/api/silent", lambda request: api.silent_videos()),
-        _route("/api/texts", lambda request: api.text_searchable()),
+        _route("/api/texts", lambda request: api.search.list_text_searchable()),
+        _route("/api/said", lambda request: api.search.find_spoken(request.query_params["text"])),
         _route("/api/videos/{id:int}", lambda request, id: api.video(id)),
         _route("/api/videos/{id:int}/lanes", lanes),
         _route("/api/videos/{id:int}/preview", preview),
@@ -93,6 +102,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/features/{id:int}/region", region),
         _route("/api/features/{id:int}/search", search, methods=["GET", "POST"]),
         _route("/api/spans.{format}", spans, methods=["POST"]),
+        _route("/api/clips.zip", clips, methods=["POST"]),
         _route("/media/{id:int}", media),
         _route("/frames/{id:int}.jpg", lambda request, id: _jpeg(frame(id, round(_get_seconds(request), 3)))),
         _route("/strips/{id:int}.jpg", lambda request, id: _jpeg(filmstrip(id))),

@@ -16,6 +16,7 @@ from ..outputs.provenance import Provenance
 from ..outputs.readers.discovery import iter_outputs
 from ..outputs.readers.output_folder import ListingCache
 from ..outputs.run_log import RunLog
+from ..results.vectors import SPEECH
 from ..runner.resume.pending import iter_pending
 from ..storage.atomic_write import short_hash
 from ..storage.locations import Location, canonical_location, display_location, parse_location
@@ -67,6 +68,10 @@ class Catalog:
             if saved.is_searchable:
                 spaces.setdefault(saved.space, []).append(saved)
         return spaces
+
+    @cached_property
+    def transcripts(self) -> list[CatalogFeatures]:
+        return [saved for saved in self.features.values() if saved.output.feature == SPEECH]
 
     def state(self) -> object:
         """Return a value that is equal for catalogs with the same content."""

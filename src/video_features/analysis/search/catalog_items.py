@@ -46,7 +46,7 @@ class CatalogFeatures:
             return len(self.features)
         return max((shape[0] for shape in self.metadata.shapes.values()), default=0)
 
-    @property
+    @cached_property
     def dim(self) -> int:
         return get_vector_dim(next(iter(self.metadata.shapes.values()))) if self.metadata else 0
 
@@ -57,6 +57,11 @@ class CatalogFeatures:
     @property
     def is_visual(self) -> bool:
         return self.metadata is not None and self.metadata.source.sample_rate is None
+
+    @property
+    def is_frame_wise(self) -> bool:
+        """Whether the model embeds single frames, as opposed to clips or audio."""
+        return self.metadata is not None and self.is_visual and "stack_size" not in self.metadata.provenance.settings
 
     @cached_property
     def space(self) -> str:
@@ -77,6 +82,19 @@ class CatalogFeatures:
     def lanes(self) -> LaneBuilder:
         """Raises OutputError, or ValueError if there is nothing to draw."""
         return LaneBuilder(self.features)
+
+    def get_frame_seconds(self, start: float, end: float) -> float:
+        """Return the time of the frame that represents a time step.
+
+        A sampling grid selects the frame in the middle of each period. `keyframes` and `min_change` instead extend a
+        step until the next frame that is kept, so its frame comes first.
+        """
+        settings = self.metadata.provenance.settings if self.metadata else {}
+        if (settings.get("keyframes") or settings.get("min_change")) and not settings.get("per"):
+            fps = None if settings.get("keyframes") else settings.get("extraction_fps")
+            end = min(end, start + 1 / fps) if fps else start
+        middle = (start + end) / 2
+        return middle if middle < self.video.seconds else (start + self.video.limit_end(start, end)) / 2
 
     def unload(self) -> None:
         """Drop the cached features, which stay in memory if their format cannot be memory-mapped."""
@@ -119,6 +137,10 @@ class CatalogVideo:
         """The duration according to the metadata, or 0."""
         sources = (saved.metadata.source for saved in self.features if saved.metadata)
         return max((source.duration_seconds or 0 for source in sources), default=0)
+
+    def limit_end(self, start: float, end: float) -> float:
+        """Return the end of a time range within the video, beyond which its last time step may extend."""
+        return min(end, self.seconds) if start < self.seconds else end
 
 
 def format_title(model: str, segment: Segment | None) -> str:

@@ -1,4 +1,4 @@
-"""An SQLite cache for the search index, so that the next `view` of a folder need not read its features again."""
+"""An SQLite cache for the search index, so that the next search of a folder need not read its features again."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ...storage.atomic_write import short_hash
 from ...storage.disk_cache import cache_folder
 from ...storage.locations import Location, absolute_path, display_location
 
-CHUNK_FORMAT = 1  # version of the chunk layout in search_index.py
+CHUNK_FORMAT = 2  # version of the chunk layouts in indexed_output.py and spoken_words.py
 MAX_IDLE_SECONDS = 30 * 24 * 3600  # cache files unused for this long are deleted
 SCHEMA = """
     PRAGMA page_size = 32768;

@@ -4,26 +4,40 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Callable, Sequence
+import math
+import os
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from functools import lru_cache
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 from PIL import Image, ImageOps, UnidentifiedImageError
 
-from ...errors import SettingsError, VideoFeaturesError, one_line_message
+from ...errors import MediaError, SettingsError, VideoFeaturesError, escape_unprintable, one_line_message
 from ...extraction import Extractor
+from ...extraction.zero_shot import Calibration
+from ...media.video_spec import Video
 from ...models.loading import build_extractor, load_extractor
 from ...models.registry import family
+from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.video_query import VideoQuery
+from ...results import Features
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...settings.parsing import get_setting_names
+from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...storage.disk_cache import CacheMissError, cached_only
+from ...storage.locations import is_remote, to_local_path, why_not_a_file
 from ..saved_model import restore_model_settings
 from .catalog_items import CatalogFeatures
-from .text_embeddings import load_text_encoder
+from .indexed_output import CHUNK_ROWS, get_step_times
+from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
+from .text_embeddings import TEXT_BATCH_SIZE, load_calibration, load_text_encoder
 
 MAX_QUERY_PIXELS = 50_000_000
+MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, nothing matches
+FRAME_SELECTION = ("extraction_fps", "extraction_total", *FRAME_SKIPPING_SETTINGS)  # which an image ignores
 
 
 @lru_cache(maxsize=256)
@@ -40,36 +54,118 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
     return extractor.streams[0].load_text_encoder is not None
 
 
-def embed_span_query(saved: CatalogFeatures, start: float, end: float) -> Vectors:
-    """Return the mean of the normalized embeddings that overlap a time range."""
-    features = saved.features
-    steps = np.flatnonzero((features.start_seconds < end) & (features.end_seconds > start))
-    vectors = l2_normalize(to_vectors(features, next(iter(features.values)), steps))
-    if not vectors.any():
-        raise SettingsError(f"there are no embeddings from {start:.2f} s to {end:.2f} s")
-    return vectors.mean(axis=0)
+def embed_queries(outputs: Sequence[CatalogFeatures], wanted: Sequence[Query]) -> Vectors:
+    """Return one vector per query, (Q, D), in the embedding space that `outputs` share."""
+    saved, vectors = outputs[0], dict[Query, Vectors]()
+    texts = [query for query in wanted if isinstance(query, TextQuery)]
+    for start in range(0, len(texts), TEXT_BATCH_SIZE):
+        batch = texts[start : start + TEXT_BATCH_SIZE]
+        vectors.update(zip(batch, embed_text_queries(saved, [query.label for query in batch]), strict=True))
+    for query in wanted:
+        try:
+            if isinstance(query, ImageQuery):
+                vectors[query] = embed_image_query(saved, _read_image(query.image))
+            elif isinstance(query, MomentQuery):
+                vectors[query] = _embed_moment(outputs, query.video)
+            check_query_vector(saved, vectors[query])
+        except SettingsError as error:
+            raise SettingsError(f"{escape_unprintable(query.label)}: {error}") from error
+    return np.stack([vectors[query] for query in wanted])
 
 
-def embed_text_query(saved: CatalogFeatures, text: str) -> Vectors:
-    return _text_encoder(saved.output.feature, json.dumps(_model_settings(saved)))([text])[0]
+def check_query_vector(saved: CatalogFeatures, vector: Vectors) -> None:
+    if len(vector) != saved.dim:
+        raise SettingsError(f"the embeddings have {saved.dim} dimensions, but the query has {len(vector)}")
 
 
-def embed_image_query(saved: CatalogFeatures, content: bytes) -> Vectors:
-    """Embed the content of an image file. This fails for models that need a clip of several frames."""
+def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float] | None:
+    """Return the function from a text's cosine similarity to its probability of matching, if the model has one."""
+    calibration = _calibration(saved.output.feature, json.dumps(_model_settings(saved)))
+    if calibration is None or calibration.bias is None or not calibration.is_cosine:
+        return None
+    scale, bias = calibration.scale, calibration.bias
+    return lambda cosine: float(np.exp(-np.logaddexp(0, -(scale * cosine + bias))))  # a sigmoid that cannot overflow
+
+
+def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
+    return _text_encoder(saved.output.feature, json.dumps(_model_settings(saved)))(texts)
+
+
+def embed_image_query(saved: CatalogFeatures, image: bytes | Image.Image) -> Vectors:
+    """Embed an image, or the content of an image file. This fails for models that need a clip of several frames."""
     if not saved.is_visual:
         raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
+    frame = _decode_image(image) if isinstance(image, bytes) else np.asarray(image.convert("RGB"))
+    settings = {name: value for name, value in _model_settings(saved).items() if name not in FRAME_SELECTION}
+    try:
+        features = _extractor(saved.output.feature, json.dumps(settings)).extract(frame[None], source_fps=1)
+    except MediaError as error:
+        if saved.is_frame_wise:
+            raise
+        raise SettingsError(f"{saved.model} embeds clips, not images: search with a moment of a video") from error
+    return to_vectors(features, next(iter(features.values)))[0]
+
+
+def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vectors:
+    """Return the mean of the normalized embeddings in a time range, each weighted by its seconds in that range."""
+    sums = []
+    for features in parts:
+        starts, ends = get_step_times(features)
+        overlaps = (np.minimum(ends, end) - np.maximum(starts, start)).clip(0).astype(np.float32)
+        key, inside = next(iter(features.values)), np.flatnonzero(overlaps)
+        for steps in np.split(inside, range(CHUNK_ROWS, len(inside), CHUNK_ROWS)):
+            sums.append(overlaps[steps] @ l2_normalize(to_vectors(features, key, steps)))
+    if not (total := np.sum(sums, axis=0)).any():
+        raise SettingsError(f"there are no embeddings from {start:.2f} s to {end:.2f} s")
+    return l2_normalize(total)
+
+
+def _embed_moment(outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
+    """Use the saved embeddings if the video is among `outputs`, and else run the model on it."""
+    start, end = video.start_seconds or 0, math.inf if video.end_seconds is None else video.end_seconds
+    is_array = isinstance(video.source, np.ndarray)
+    if not is_array and (found := _find_outputs(outputs, video.path)):
+        return embed_span_query((output.load() for output in found), start, end)
+    extractor = _extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
+    return embed_span_query([extractor.extract(video)], 0, math.inf)
+
+
+def _find_outputs(outputs: Sequence[CatalogFeatures], path: str) -> list[SavedOutput]:
+    """Return the outputs of a video, given by its path or its name."""
+    found = VideoQuery(path).select_best(saved.output for saved in outputs)
+    if os.path.lexists(path):  # another file of the same name may have been extracted
+        found = [output for output in found if os.path.realpath(output.source) == os.path.realpath(path)]
+    if len(sources := sorted({output.source for output in found})) > 1:
+        raise SettingsError(f"several videos have this name; give a path, such as {sources[0]} or {sources[1]}")
+    return found
+
+
+def _read_image(image: str | Image.Image) -> bytes | Image.Image:
+    if not isinstance(image, str):
+        return image
+    if is_remote(image):
+        raise SettingsError("a query image must be a local file; download it first")
+    if reason := why_not_a_file(path := to_local_path(image)):
+        raise SettingsError(reason)
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise SettingsError(f"cannot be read ({error.strerror})") from error
+
+
+def _decode_image(content: bytes) -> npt.NDArray[np.uint8]:
+    too_large = SettingsError(f"the image is too large: the limit is {MAX_QUERY_PIXELS:,} pixels")
     try:
         with Image.open(io.BytesIO(content)) as image:
-            if image.width * image.height > MAX_QUERY_PIXELS:
-                raise SettingsError(f"the image is too large: the limit is {MAX_QUERY_PIXELS:,} pixels")
-            frame = np.asarray(ImageOps.exif_transpose(image).convert("RGB"))
+            if image.width * image.height <= MAX_QUERY_PIXELS:
+                return np.asarray(ImageOps.exif_transpose(image).convert("RGB"))
     except UnidentifiedImageError as error:  # its message would show the repr of the BytesIO
         raise SettingsError("unsupported image format: choose a JPEG, PNG or WebP file") from error
+    except Image.DecompressionBombError as error:
+        raise too_large from error
     except (OSError, ValueError) as error:
         raise SettingsError(f"the image is damaged ({one_line_message(error)})") from error
-    settings = {**_model_settings(saved), "extraction_fps": None}
-    features = _extractor(saved.output.feature, json.dumps(settings)).extract(frame[None], source_fps=1)
-    return to_vectors(features, next(iter(features.values)))[0]
+    raise too_large
 
 
 def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:
@@ -82,6 +178,11 @@ def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:
 @lru_cache(maxsize=1)
 def _text_encoder(feature: str, settings: str) -> Callable[[Sequence[str]], Vectors]:
     return load_text_encoder(build_extractor(feature, json.loads(settings)))
+
+
+@lru_cache(maxsize=1)
+def _calibration(feature: str, settings: str) -> Calibration | None:
+    return load_calibration(build_extractor(feature, json.loads(settings)))
 
 
 @lru_cache(maxsize=1)

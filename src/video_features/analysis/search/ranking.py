@@ -1,23 +1,36 @@
-"""Search the indexed embeddings by query vector or class name, and merge adjacent time steps into hits."""
+"""Rank time steps by cosine similarity to a query, and merge neighboring ones into hits.
+
+The ranking is exact. One pass over the 8-bit index gives each output an upper bound for its scores. An output's saved
+embeddings are read and scored only once no known hit beats that bound, so most are never read.
+
+A hit is a peak of an output's scores, with the neighboring steps that score almost as high:
+
+    scores    ▁ ▁ ▄ █ ▇ ▇ ▅ ▁ ▁ ▅ ▆ ▂
+    hits            └─1─┘       └2┘
+"""
 
 from __future__ import annotations
 
-import re
+import heapq
+import logging
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 import numpy as np
 import numpy.typing as npt
 
+from ...errors import OutputError
 from ...results.vectors import Vectors, l2_normalize
 from .catalog_items import CatalogVideo
+from .indexed_output import IndexedOutput, Seconds, get_step_times, iter_unit_vectors
 from .search_index import IndexEntry
 
-MAX_HITS = 24  # not counting near duplicates
-MAX_SEED_STEPS = 2000  # the best-scoring time steps, from which hits are grown
-HIT_EXTENT_RATIO = 0.75  # a hit extends while scores stay this far along from the median to its best score
-CURVE_POINTS = 400
-NEAR_DUPLICATE_SIMILARITY = 0.97
+log = logging.getLogger(__name__)
+
+HIT_DROP_RATIO = 0.25  # a hit ends where the score has dropped by this share of the peak's distance from the mean
+MIN_HIT_DROP = 0.005  # or noise would split a folder with one uniform video into many hits
+MAX_GAP_SECONDS = 1.0  # time steps that are further apart are not neighbors
+TIME_TOLERANCE = 1e-6
 
 Scores = npt.NDArray[np.float32]
 
@@ -29,95 +42,110 @@ class SearchHit:
     video: CatalogVideo
     start_seconds: float
     end_seconds: float
-    best_seconds: float  # midpoint of the best time step
-    score: float  # of that step: the cosine similarity, or the probability of the class `label`
-    label: str
-    near_duplicates: list[SearchHit] = field(default_factory=list)  # best first
+    best_seconds: float  # the frame of the best time step
+    score: float  # of that step: the cosine similarity, or the probability of the class `label` or of spoken words
+    label: str = ""
+    sentence: str = ""  # in which the words were spoken
+    embedding: Vectors | None = field(default=None, compare=False)  # of the best step, from the index
 
     @classmethod
     def from_steps(cls, entry: IndexEntry, first: int, last: int, best: int, score: float = 0) -> SearchHit:
-        return cls(entry.video, float(entry.starts[first]), float(entry.ends[last]), entry.midpoint(best), score, "")
+        start, end = float(entry.starts[first]), float(entry.ends[last])
+        return cls(entry.video, start, end, entry.get_frame_seconds(best), score)
 
 
-@dataclass(frozen=True)
-class ScoreCurve:
-    """The similarity of a video to the query over time."""
+def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool = True) -> list[Iterator[SearchHit]]:
+    """Return, for each query of (Q, D), a lazy iterator over all hits, best first.
 
-    video: CatalogVideo
-    edges: npt.NDArray[np.float64]  # (M + 1,), in seconds
-    scores: Scores  # (M,)
-
-
-def search_by_vector(entries: Sequence[IndexEntry], query: Vectors) -> tuple[list[SearchHit], list[ScoreCurve]]:
-    """Return the most similar distinct hits, best first, and the score curves of their videos."""
-    direction = l2_normalize(query)
-    scores = [entry.dot(direction) for entry in entries]
-    hits = _group_near_duplicates(_rank_hits(entries, scores))
-    ids = list(dict.fromkeys(hit.video.id for hit in hits))
-    curves = [_to_curve(entry, values) for entry, values in zip(entries, scores, strict=True) if entry.video.id in ids]
-    return hits, sorted(curves, key=lambda curve: ids.index(curve.video.id))
-
-
-def search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: bool) -> list[SearchHit]:
-    """Return the best time step of each video for the matching classes, most probable first.
-
-    `text` is matched against the labels exactly, or else as whole words, or else as a substring. `top1_only` keeps
-    only videos in which the class is the top prediction somewhere, which is how the overview counts them.
+    Without `merge`, each time step is a hit.
     """
-    labels, words = {label for entry in entries for label in entry.labels}, re.escape(text.strip())
-    patterns = (f"^{words}$", rf"(?<![^\W_]){words}s?(?![^\W_])", words)
-    attempts = ({label for label in labels if re.search(pattern, label, re.IGNORECASE)} for pattern in patterns)
-    matching, hits = next(filter(None, attempts), set[str]()), []
-    for entry in entries:
-        candidates = [
-            (probability, step, label)
-            for label, (seconds, probability, step) in zip(entry.labels, entry.classes.tolist(), strict=True)
-            if label in matching and (seconds or not top1_only)
-        ]
-        if candidates:
-            probability, step, label = max(candidates)
-            hits.append(replace(SearchHit.from_steps(entry, step, step, step, probability), label=label))
-    return sorted(hits, key=lambda hit: -hit.score)
+    directions = l2_normalize(queries.astype(np.float32))
+    bounds, means = _scan_index(outputs, np.ascontiguousarray(directions.T))
+    return [
+        _iter_best_first(outputs, direction, bound, float(mean) if merge else None)
+        for direction, bound, mean in zip(directions, bounds.T, means, strict=True)
+    ]
 
 
-def _rank_hits(entries: Sequence[IndexEntry], scores: list[Scores]) -> Iterator[tuple[SearchHit, Vectors]]:
-    """Yield non-overlapping hits, best first, each with the embedding of its best time step."""
-    offsets = np.cumsum([0, *map(len, scores)])
-    remaining = np.concatenate([np.zeros(0, np.float32), *scores])  # steps that belong to a hit become -inf
-    if not len(remaining):
+def _scan_index(outputs: Sequence[IndexedOutput], directions: Vectors) -> tuple[Scores, npt.NDArray[np.float64]]:
+    """Return upper bounds for the scores of each output, (outputs, Q), and the mean score over all time, (Q,)."""
+    bounds = np.full((len(outputs), directions.shape[1]), -np.inf, np.float32)
+    total, seconds = np.zeros(len(directions)), 0.0
+    for output, bound in zip(outputs, bounds, strict=True):
+        for chunk in output.iter_chunks():
+            np.maximum(bound, (chunk.dot(directions) + chunk.rows["error"][:, None]).max(axis=0), out=bound)
+            weight = chunk.seconds
+            total += weight * chunk.center
+            seconds += weight
+    return bounds, total @ directions / (seconds or 1)
+
+
+def _iter_best_first(
+    outputs: Sequence[IndexedOutput], direction: Vectors, bounds: Scores, mean: float | None
+) -> Iterator[SearchHit]:
+    # One item per output: (−score, index, its best remaining hit or None while it is unread, its further hits).
+    queue: list[tuple[float, int, SearchHit | None, Iterator[SearchHit] | None]]
+    queue = [(-bound, index, None, None) for index, bound in enumerate(bounds.tolist())]
+    heapq.heapify(queue)
+    while queue:
+        _, index, hit, further = heapq.heappop(queue)
+        if hit is not None:
+            yield hit
+        further = further or _iter_output_hits(outputs[index], direction, mean)
+        if (hit := next(further, None)) is not None:
+            heapq.heappush(queue, (-hit.score, index, hit, further))
+
+
+def _iter_output_hits(output: IndexedOutput, direction: Vectors, mean: float | None) -> Iterator[SearchHit]:
+    """Yield the hits in one output, best first. Without a mean score, time steps are not merged."""
+    try:
+        scores, starts, ends = _score_saved_embeddings(output, direction)
+    except OutputError as error:  # deleted or rewritten since it was listed
+        log.warning("not searched: %s", error)
         return
-    seeds = np.argpartition(-remaining, min(MAX_SEED_STEPS, len(remaining) - 1))[:MAX_SEED_STEPS]
-    median = float(np.median(remaining))
-    for seed in seeds[np.argsort(-remaining[seeds])].tolist():
-        if (score := float(remaining[seed])) == -np.inf:
+    ranges: Iterable[tuple[int, float, float]]
+    if mean is None:
+        ranges = ((step, starts[step], ends[step]) for step in _sort_steps(scores, np.isfinite(scores)))
+    else:
+        ranges = _iter_peak_ranges(scores, starts, ends, mean)
+    for step, start, end in ranges:
+        best = output.saved.get_frame_seconds(float(starts[step]), float(ends[step]))
+        video, score, embedding = output.saved.video, float(scores[step]), output.vector(step)
+        yield SearchHit(video, float(start), float(video.limit_end(start, end)), best, score, embedding=embedding)
+
+
+def _score_saved_embeddings(output: IndexedOutput, direction: Vectors) -> tuple[Scores, Seconds, Seconds]:
+    """Return the scores with their starts and ends. An embedding that is zero or not finite scores −inf."""
+    features = output.saved.output.load()
+    scores = np.empty(len(features), np.float32)
+    for steps, vectors in iter_unit_vectors(features):
+        scores[steps] = np.where(vectors.any(axis=1), vectors @ direction, -np.inf)
+    return scores, *get_step_times(features)
+
+
+def _iter_peak_ranges(
+    scores: Scores, starts: Seconds, ends: Seconds, mean: float
+) -> Iterator[tuple[int, float, float]]:
+    """Yield (best step, start, end) for each peak, best first. The ranges neither overlap nor touch."""
+    joins_next = (starts[1:] >= starts[:-1]) & (starts[1:] <= ends[:-1] + MAX_GAP_SECONDS)
+    is_peak = np.isfinite(scores)
+    is_peak[:-1] &= ~joins_next | (scores[:-1] >= scores[1:])
+    is_peak[1:] &= ~joins_next | (scores[1:] >= scores[:-1])
+    is_free = np.ones(len(scores), bool)
+    for peak in _sort_steps(scores, is_peak):
+        if not is_free[peak]:
             continue
-        index = int(np.searchsorted(offsets, seed, "right")) - 1
-        entry_scores = remaining[offsets[index] : offsets[index + 1]]
-        threshold = median + HIT_EXTENT_RATIO * (score - median)
-        first = last = step = seed - int(offsets[index])
-        while first > 0 and entry_scores[first - 1] >= threshold:
+        threshold = scores[peak] - max(MIN_HIT_DROP, HIT_DROP_RATIO * abs(scores[peak] - mean))
+        first = last = peak
+        while first > 0 and joins_next[first - 1] and is_free[first - 1] and scores[first - 1] >= threshold:
             first -= 1
-        while last + 1 < len(entry_scores) and entry_scores[last + 1] >= threshold:
+        while last + 1 < len(scores) and joins_next[last] and is_free[last + 1] and scores[last + 1] >= threshold:
             last += 1
-        entry_scores[first : last + 1] = -np.inf
-        yield SearchHit.from_steps(entries[index], first, last, step, score), entries[index].vector(step)
+        start, end = starts[first], ends[first : last + 1].max()
+        is_free &= (starts > end + TIME_TOLERANCE) | (ends < start - TIME_TOLERANCE)
+        yield peak, start, end
 
 
-def _group_near_duplicates(ranked: Iterable[tuple[SearchHit, Vectors]]) -> list[SearchHit]:
-    """Return the distinct hits, each with its near duplicates attached."""
-    kept: list[tuple[SearchHit, Vectors]] = []
-    for hit, vector in ranked:
-        original = next((other for other, seen in kept if float(vector @ seen) >= NEAR_DUPLICATE_SIMILARITY), None)
-        if original is not None:
-            original.near_duplicates.append(hit)
-        elif len(kept) == MAX_HITS:
-            break
-        else:
-            kept.append((hit, vector))
-    return [hit for hit, _ in kept]
-
-
-def _to_curve(entry: IndexEntry, scores: Scores) -> ScoreCurve:
-    bounds = np.linspace(0, len(scores), min(CURVE_POINTS, len(scores)) + 1).astype(np.intp)
-    edges = np.append(entry.starts[bounds[:-1]], entry.ends[-1])
-    return ScoreCurve(entry.video, edges, np.maximum.reduceat(scores, bounds[:-1]))
+def _sort_steps(scores: Scores, is_wanted: npt.NDArray[np.bool_]) -> Iterator[int]:
+    steps = np.flatnonzero(is_wanted)
+    return map(int, steps[np.argsort(-scores[steps], kind="stable")])

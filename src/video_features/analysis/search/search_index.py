@@ -1,57 +1,51 @@
-"""The search index of one embedding space, built in a background thread.
+"""The viewer's index of one embedding space, built in a background thread.
 
-saved features ──► int8 unit vectors ──► leading principal components
-                   in the `IndexCache`   in memory, for the overview map and for shortlisting videos
+saved features ──► 8-bit embeddings   ──► leading principal components
+                   in the `IndexCache`    in memory, for the overview map and for shortlisting videos
 """
 
 from __future__ import annotations
 
-import json
 import sys
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from ...errors import VideoFeaturesError
-from ...results import Features, Prediction
-from ...results.lanes import Palette, compute_step_edges
-from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly, to_vectors
+from ...results.lanes import Palette
+from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly
 from .catalog_items import CatalogFeatures, CatalogVideo
 from .index_cache import IndexCache
+from .indexed_output import IndexedOutput
 
-CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
-CLASSES_CHUNK = -1  # the chunk with the class statistics, which is written last
 PCA_SAMPLES = 1024
 PCA_COMPONENTS = 48
-# For each class: its time as the top prediction, its highest probability, and the time step where that occurs.
 CLASS_STATS = np.dtype([("seconds", "f8"), ("probability", "f4"), ("step", "i4")])
 
 
-class IndexEntry:
-    """The quantized unit vectors of one output. Raises OutputError if its files are damaged or missing.
+class IndexEntry(IndexedOutput):
+    """An indexed output whose times and statistics are in memory.
 
     Attributes:
         starts, ends: (N,), in seconds.
-        mean: The normalized mean embedding, (D,).
+        mean: The normalized mean embedding over time, (D,).
         labels, classes: The predicted classes and their `CLASS_STATS`.
     """
 
     def __init__(self, saved: CatalogFeatures, cache: IndexCache) -> None:
-        self._saved, self._cache = saved, cache
-        self._dtype = np.dtype([("start", "<f8"), ("end", "<f8"), ("scale", "<f4"), ("vector", "i1", (saved.dim,))])
-        classes = json.loads(self._get_chunk(CLASSES_CHUNK))
+        super().__init__(saved, cache)
+        classes = self.load_class_stats()
         self.labels = tuple(map(sys.intern, classes))
         self.classes = np.array([tuple(stats) for stats in classes.values()], CLASS_STATS)
-        self.starts, self.ends = np.empty((2, saved.num_steps))
-        total = np.zeros(saved.dim, np.float32)
-        for steps, chunk in self._iter_chunks():
-            self.starts[steps], self.ends[steps] = chunk["start"], chunk["end"]
-            total += chunk["scale"] @ chunk["vector"]
+        times, total = [], np.zeros(saved.dim, np.float32)
+        for chunk in self.iter_chunks():
+            times.append(np.stack([chunk.rows["start"], chunk.rows["end"]]))
+            total += chunk.seconds * chunk.center
+        self.starts, self.ends = np.hstack(times)
         self.mean = l2_normalize(total)
 
     def __len__(self) -> int:
@@ -59,59 +53,10 @@ class IndexEntry:
 
     @property
     def video(self) -> CatalogVideo:
-        return self._saved.video
+        return self.saved.video
 
-    def midpoint(self, step: int) -> float:
-        return float(self.starts[step] + self.ends[step]) / 2
-
-    def vector(self, step: int) -> Vectors:
-        row = np.frombuffer(self._get_chunk(step // CHUNK_ROWS), self._dtype)[step % CHUNK_ROWS]
-        return row["vector"] * row["scale"]
-
-    def dot(self, matrix: Vectors) -> Vectors:
-        """Multiply the embeddings (N, D) by a matrix (D, K) or a vector (D,)."""
-        parts = [((rows["vector"].astype(np.float32) @ matrix).T * rows["scale"]).T for _, rows in self._iter_chunks()]
-        return np.concatenate(parts)
-
-    def _iter_chunks(self) -> Iterator[tuple[slice, npt.NDArray[Any]]]:
-        for number, start in enumerate(range(0, len(self), CHUNK_ROWS)):
-            yield slice(start, start + CHUNK_ROWS), np.frombuffer(self._get_chunk(number), self._dtype)
-
-    def _get_chunk(self, number: int) -> bytes:
-        if (chunk := self._cache.get(self._saved.version, number)) is None:
-            for other, content in self._encode_chunks(self._saved.output.load()):
-                self._cache.put(self._saved.version, other, content)
-                chunk = content if other == number else chunk
-        assert chunk is not None, "loaded features have the shapes in their metadata"
-        return chunk
-
-    def _encode_chunks(self, features: Features) -> Iterator[tuple[int, bytes]]:
-        key = next(iter(features.values))
-        edges = compute_step_edges(features.start_seconds, features.end_seconds)
-        ends = np.where(np.isnan(features.end_seconds), edges[1:], features.end_seconds)
-        for number, start in enumerate(range(0, len(features), CHUNK_ROWS)):
-            steps = slice(start, start + CHUNK_ROWS)
-            vectors = l2_normalize(to_vectors(features, key, steps))
-            quantized = np.rint(127 * vectors / np.abs(vectors).max(axis=1, keepdims=True, initial=1e-12))
-            chunk = np.empty(len(quantized), self._dtype)
-            chunk["start"], chunk["end"], chunk["vector"] = features.start_seconds[steps], ends[steps], quantized
-            chunk["scale"] = 1 / np.maximum(np.linalg.norm(quantized, axis=1), 1)
-            yield number, chunk.tobytes()
-        stats = _class_stats((features.predictions or {}).get(key, []), np.diff(edges).tolist())
-        yield CLASSES_CHUNK, json.dumps(stats).encode()
-
-
-def _class_stats(predictions: Sequence[Prediction], durations: Sequence[float]) -> dict[str, list[float]]:
-    """Return the `CLASS_STATS` fields by label. `durations` excludes the overlap of neighboring steps."""
-    by_label: dict[str, list[float]] = {}
-    for step, prediction in enumerate(predictions):
-        for rank, predicted in enumerate(prediction.classes):
-            stats = by_label.setdefault(predicted.label, [0, predicted.probability, step])
-            if rank == 0:
-                stats[0] += durations[step]
-            if predicted.probability > stats[1]:
-                stats[1:] = predicted.probability, step
-    return by_label
+    def get_frame_seconds(self, step: int) -> float:
+        return self.saved.get_frame_seconds(float(self.starts[step]), float(self.ends[step]))
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,90 @@
+"""Draw search hits as a grid of frames with captions. Each query starts a new row."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache
+from os import PathLike
+from pathlib import PurePath
+
+from PIL import Image, ImageDraw, ImageFont, ImageOps
+
+from ...errors import MediaError, NotApplicableError, SettingsError, escape_unprintable
+from ...media.single_frame import read_frame_at
+from ...outputs.segments import SegmentRow
+from ...storage import open_storage
+from ...storage.locations import display_location, parse_location, split_location
+
+log = logging.getLogger(__name__)
+
+IMAGE_FORMATS = {".png": "PNG", ".jpg": "JPEG", ".jpeg": "JPEG"}
+MAX_COLUMNS, MAX_ROWS = 5, 200  # JPEG allows 65,500 pixels per side
+FRAME_WIDTH, FRAME_HEIGHT, LINE_HEIGHT, MARGIN, FONT_SIZE = 320, 180, 20, 12, 15
+CELL_WIDTH, CELL_HEIGHT = FRAME_WIDTH + MARGIN, FRAME_HEIGHT + 2 * LINE_HEIGHT + MARGIN
+HEADING_HEIGHT = LINE_HEIGHT + MARGIN // 2
+
+
+def check_contact_sheet_path(location: str | PathLike[str]) -> None:
+    """Raise SettingsError if the suffix is not that of a supported image format."""
+    _get_image_format(location)
+
+
+def write_contact_sheet(hits: Sequence[tuple[str, Sequence[SegmentRow]]], location: str | PathLike[str]) -> None:
+    """Write the hits of each query to a path or URL, atomically."""
+    columns = min(MAX_COLUMNS, max(2, *(len(rows) for _, rows in hits)))
+    row_counts = [-(-len(rows) // columns) for _, rows in hits]
+    if sum(max(1, count) for count in row_counts) > MAX_ROWS:
+        raise SettingsError(f"a contact sheet holds {MAX_ROWS} rows of {MAX_COLUMNS} hits; use a lower --top")
+    size = MARGIN + columns * CELL_WIDTH, MARGIN + len(hits) * HEADING_HEIGHT + sum(row_counts) * CELL_HEIGHT
+    sheet, top = Image.new("RGB", size, "white"), MARGIN
+    for (query, rows), count in zip(hits, row_counts, strict=True):
+        _draw_text(sheet, query if rows else f"{query}: nothing matches", (MARGIN, top), sheet.width - 2 * MARGIN)
+        top += HEADING_HEIGHT
+        for index, hit in enumerate(rows):
+            _draw_hit(sheet, hit, MARGIN + index % columns * CELL_WIDTH, top + index // columns * CELL_HEIGHT)
+        top += count * CELL_HEIGHT
+    folder, name = split_location(parse_location(location))
+    with open_storage(folder).atomic_write(name) as path:
+        sheet.save(path, _get_image_format(location), quality=90)
+
+
+def _draw_hit(sheet: Image.Image, hit: SegmentRow, left: int, top: int) -> None:
+    size = FRAME_WIDTH, FRAME_HEIGHT
+    try:
+        frame = Image.fromarray(read_frame_at(hit.path, hit.best_seconds))
+        sheet.paste(ImageOps.pad(frame, size, color="black"), (left, top))
+    except MediaError as error:
+        is_audio = isinstance(error, NotApplicableError)
+        if not is_audio:
+            log.warning("the contact sheet lacks a frame: %s", error)
+        sheet.paste(Image.new("RGB", size, "lightgray"), (left, top))
+        note = "audio only" if is_audio else "the video cannot be read"
+        _draw_text(sheet, note, (left, top), FRAME_WIDTH, "lightgray")
+    times = f"{hit.start_seconds:.1f}-{hit.end_seconds:.1f} s, score {hit.score:.3f}"
+    for line, text in enumerate([f"{hit.rank}. {PurePath(hit.path).name}", times]):
+        _draw_text(sheet, text, (left, top + FRAME_HEIGHT + 2 + line * LINE_HEIGHT), FRAME_WIDTH)
+
+
+def _draw_text(sheet: Image.Image, text: str, position: tuple[int, int], width: int, paper: str = "white") -> None:
+    """Draw one line, clipped to a width."""
+    line = Image.new("RGB", (width, LINE_HEIGHT), paper)
+    ImageDraw.Draw(line).text((0, 0), escape_unprintable(text[:width]), "black", _load_font())
+    sheet.paste(line, position)
+
+
+@cache
+def _load_font() -> ImageFont.FreeTypeFont | ImageFont.ImageFont:
+    """Prefer a system font, since Pillow's own has little more than ASCII."""
+    for name in ("Arial Unicode.ttf", "DejaVuSans.ttf", "arial.ttf"):
+        with suppress(OSError):
+            return ImageFont.truetype(name, FONT_SIZE)
+    return ImageFont.load_default(FONT_SIZE)
+
+
+def _get_image_format(location: str | PathLike[str]) -> str:
+    parsed = parse_location(location)
+    if (format := IMAGE_FORMATS.get(PurePath(split_location(parsed)[1]).suffix.lower())) is None:
+        raise SettingsError(f"{display_location(parsed)}: a contact sheet is an image; use the suffix .jpg or .png")
+    return format

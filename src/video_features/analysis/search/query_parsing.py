@@ -1,0 +1,144 @@
+"""The kinds of search queries, and how they are given as arguments or in a file."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from os import PathLike, fspath
+from pathlib import PurePath
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+from PIL import Image
+
+from ...errors import SettingsError, short_repr
+from ...inputs.tables.cells import has_media_suffix, parse_time_pair, try_parse_time
+from ...media.video_spec import Video
+from ...outputs.segments import SegmentRow
+from ...storage.locations import display_location
+from ...storage.text_files import read_text_file
+
+ImageInput = str | PathLike[str] | Image.Image | npt.NDArray[np.uint8]
+MomentInput = str | PathLike[str] | Video | SegmentRow
+
+IMAGE_SUFFIXES = (".jpg", ".jpeg", ".png", ".webp", ".bmp", ".tif", ".tiff", ".heic")
+INSTANT_SECONDS = 0.001  # the length of a moment that is given as a single time
+# The keys or columns of a file of queries, and the argument of `search` that each stands for.
+FILE_KEYS = {"query": "text", "text": "text", "image": "image", "like": "like", "said": "said"}
+
+
+@dataclass(frozen=True, eq=False)
+class Query:
+    label: str  # in the results
+
+
+class TextQuery(Query):
+    """A description of what is seen or heard, which is also its label."""
+
+
+class SpokenQuery(Query):
+    """Words to find in transcripts, which are also its label."""
+
+
+@dataclass(frozen=True, eq=False)
+class ImageQuery(Query):
+    image: str | Image.Image  # a path, or the pixels
+
+
+@dataclass(frozen=True, eq=False)
+class MomentQuery(Query):
+    video: Video
+
+
+def parse_queries(**arguments: Any) -> list[Query]:
+    """Parse the arguments `text`, `image`, `like` and `said`, each of which is None, one query or several."""
+    queries: list[Query] = []
+    for name, given in arguments.items():
+        is_single = isinstance(given, str | bytes) or not isinstance(given, Iterable) or getattr(given, "ndim", 0) == 3
+        for value in [] if given is None else [given] if is_single else given:
+            queries.append(_parse_query(name, value, len(queries) + 1))
+    return queries
+
+
+def read_queries(file: str | PathLike[str]) -> list[Query]:
+    """Read one text per line, or JSON Lines or CSV with one of the `FILE_KEYS` in each row."""
+    name, queries = fspath(file), list[Query]()
+    for number, record in _iter_records(name):
+        given = [(FILE_KEYS[key], value) for key, value in record.items() if key in FILE_KEYS and value]
+        try:
+            if len(given) != 1:
+                raise SettingsError('expected one of query, image, like and said, as in {"query": "a dog"}')
+            queries.append(_parse_query(*given[0], number))
+        except SettingsError as error:
+            raise SettingsError(f"{name}, line {number}: {error}") from None
+    if not queries:
+        raise SettingsError(f"{name}: no queries; write one per line")
+    return queries
+
+
+def _iter_records(file: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
+    content, suffix = read_text_file(file, file), PurePath(file).suffix.lower()
+    if suffix in (".csv", ".tsv"):
+        reader = csv.DictReader(io.StringIO(content), delimiter="," if suffix == ".csv" else "\t")
+        yield from ((reader.line_num, record) for record in reader)
+        return
+    for number, line in enumerate(content.split("\n"), start=1):
+        if line := line.strip("\ufeff \t"):
+            yield number, _parse_json_object(line) if suffix in (".jsonl", ".json") else {"query": line}
+
+
+def _parse_json_object(line: str) -> Mapping[str, Any]:
+    try:
+        return record if isinstance(record := json.loads(line), dict) else {}
+    except (ValueError, RecursionError):
+        return {}
+
+
+def _parse_query(name: str, value: object, number: int) -> Query:
+    if name == "image":
+        return _parse_image(value, number)
+    if name == "like":
+        return _parse_moment(value)
+    if not isinstance(value, str) or not value.strip():
+        raise SettingsError(f"{name} must be one or more non-empty strings, got {short_repr(value)}")
+    if name == "said":
+        return SpokenQuery(value)
+    option = "image" if value.lower().endswith(IMAGE_SUFFIXES) else "like" if has_media_suffix(value) else None
+    if option and os.path.isfile(value):  # noqa: PTH113  # unlike pathlib, it accepts a text of any length
+        raise SettingsError(f"{value} is a file, not a description; to search with it, pass it as --{option}")
+    return TextQuery(value)
+
+
+def _parse_image(value: object, number: int) -> ImageQuery:
+    if isinstance(value, str | PathLike):
+        return ImageQuery(display_location(fspath(value)), fspath(value))
+    if isinstance(value, np.ndarray) and value.dtype == np.uint8 and value.shape[2:] == (3,):
+        value = Image.fromarray(value)
+    if not isinstance(value, Image.Image):
+        raise SettingsError(f"image must be a path, a PIL image or a uint8 array (H, W, 3), got {short_repr(value)}")
+    return ImageQuery(f"image {number}", value)
+
+
+def _parse_moment(value: object) -> MomentQuery:
+    """Parse `a.mp4`, `a.mp4@12` or `a.mp4@1:02-1:05`."""
+    if isinstance(value, SegmentRow):
+        value = Video(value.path, value.start_seconds, value.end_seconds)
+    if isinstance(value, Video):
+        return MomentQuery(value.location, value)
+    if not isinstance(value, str | PathLike):
+        raise SettingsError(f"like must be a text such as 'a.mp4@12-15', a Video or a hit, got {short_repr(value)}")
+    text = fspath(value)
+    match = re.fullmatch(r"(.+)@([\d.:,hms -]+)", text, re.DOTALL)
+    if match is None or os.path.lexists(text):
+        return MomentQuery(display_location(text), Video(text))
+    start, end = map(try_parse_time, parse_time_pair(match[2]) or (match[2], match[2]))
+    if start is None or end is None:
+        raise SettingsError(f"{text}: expected a time or a range after @, such as @12, @12-15 or @1:02-1:05")
+    video = Video(match[1], float(start), float(start) + INSTANT_SECONDS if end == start else float(end))
+    return MomentQuery(f"{video.shown}@{match[2]}", video)

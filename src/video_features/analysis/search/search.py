@@ -1,0 +1,234 @@
+"""`search`, the entry point for the command line and for Python."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import chain, islice, takewhile
+from numbers import Integral, Real
+from os import PathLike, fspath
+from typing import Any, TypeVar
+
+from ...errors import OutputError, SettingsError, escape_unprintable, short_repr
+from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path
+from ...settings.parsing import check_not_empty
+from ...storage import open_storage
+from ...storage.locations import Location, display_location, parse_location
+from ..progress import with_progress_bar
+from .catalog_items import CatalogFeatures
+from .contact_sheet import check_contact_sheet_path, write_contact_sheet
+from .feature_choice import list_outputs, select_embeddings, select_transcripts
+from .index_cache import IndexCache
+from .indexed_output import IndexedOutput
+from .queries import MATCH_PROBABILITY, embed_queries, load_probability_function
+from .query_parsing import ImageInput, MomentInput, Query, SpokenQuery, TextQuery, parse_queries, read_queries
+from .ranking import SearchHit, rank_hits
+from .spoken_words import compile_phrase, find_phrase, load_folded_text
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+DEFAULT_TOP = 10
+QUERIES_PER_SCAN = 64
+COLUMNS = ("query", "rank", "score", "best_seconds")
+
+
+@dataclass(frozen=True)
+class _Options:
+    top: int | None
+    feature: str | None
+    min_score: float
+    min_probability: float | None
+    merge: bool
+    pad_seconds: float
+    progress: bool
+
+
+def search(
+    output_path: str | PathLike[str],
+    text: str | Sequence[str] | None = None,
+    *,
+    image: ImageInput | Sequence[ImageInput] | None = None,
+    like: MomentInput | Sequence[MomentInput] | None = None,
+    said: str | Sequence[str] | None = None,
+    queries: str | PathLike[str] | None = None,
+    top: int | None = None,
+    feature: str | None = None,
+    min_score: float | None = None,
+    min_probability: float | None = None,
+    merge: bool = True,
+    pad_seconds: float = 0,
+    contact_sheet: str | PathLike[str] | None = None,
+    save_to: str | PathLike[str] | None = None,
+    progress: bool = False,
+) -> SegmentTable:
+    """Find the moments of videos that match a text, an image, another moment or spoken words.
+
+    Embeddings are ranked by their exact cosine similarity to the query, which is embedded by the model that the saved
+    metadata names. Each kind of query may be a list, and every query gets its own hits.
+
+    Example:
+        ```python
+        for hit in search("index", "a dog jumps over a fence", top=5):
+            print(hit.path, hit.start_seconds, hit.end_seconds, hit.score)
+        ```
+
+    Args:
+        output_path: Path or URL of an output folder, in any format.
+        text: A description. It needs a model with a text encoder, such as SigLIP, CLIP or CLAP.
+        image: A path, a PIL image or a uint8 RGB array (H, W, 3). It needs a model that embeds single frames.
+        like: A moment: "a.mp4@12", "a.mp4@12-15", a whole video, a `Video` or an earlier hit. A video that is not in
+            the folder is embedded first.
+        said: A word or a phrase to find in the outputs of `speech`, regardless of case, accents and punctuation.
+        queries: A file with one text per line, or JSON Lines or CSV with `query`, `image`, `like` or `said`.
+        top: The maximum number of hits per query. By default 10, and all of them for `said`.
+        feature: A feature, a model or a well-known name, if several in the folder fit the queries.
+        min_score: Omit hits with a lower score.
+        min_probability: Omit hits of texts with a lower probability, for calibrated models such as SigLIP. By
+            default, a text gets no hits and a warning if even its best one is improbable. 0 keeps all hits.
+        merge: Merge neighboring time steps into one hit. Otherwise each time step is a hit.
+        pad_seconds: Widen each hit by this much on both sides, within its video.
+        contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit.
+        save_to: Path or URL of a table to write, as `SegmentTable.save` does.
+        progress: Show a progress bar on a terminal while the index is built.
+
+    Returns:
+        The hits of each query, best first; those of `said` by video and time. Besides `path`, `start_seconds` and
+        `end_seconds`, each has `query`, `rank`, `score` and `best_seconds`, the time of its best frame. Texts have a
+        `probability` if the model is calibrated. Spoken words have their `sentence`, and their mean probability as
+        the score.
+
+    Raises:
+        SettingsError: An argument is invalid, or no single feature fits the queries.
+        OutputError: The folder has no readable outputs.
+        WeightsError: The model cannot be loaded.
+    """
+    check_not_empty("output_path", fspath(output_path))
+    _check_numbers(top, min_score, min_probability, pad_seconds)
+    if save_to is not None:
+        check_segment_path(save_to)
+    if contact_sheet is not None:
+        check_contact_sheet_path(contact_sheet)
+    wanted = parse_queries(text=text, image=image, like=like, said=said)
+    wanted += [] if queries is None else read_queries(queries)
+    if not wanted:
+        raise SettingsError("nothing to search for: give a text, or --image, --like, --said or --queries")
+    lowest = -math.inf if min_score is None else min_score
+    options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
+    rows = _search_folder(parse_location(output_path), wanted, options)
+    table = SegmentTable(chain.from_iterable(rows[query] for query in wanted), COLUMNS)
+    if save_to is not None:
+        table.save(save_to)
+    if contact_sheet is not None:
+        write_contact_sheet([(query.label, rows[query]) for query in wanted], contact_sheet)
+    return table
+
+
+def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: Any) -> None:
+    if top is not None and not (isinstance(top, Integral) and int(top) >= 1):
+        raise SettingsError(f"top must be a whole number of at least 1, got {short_repr(top)}")
+    for name, value, low, high in [
+        ("min_score", min_score, -1, 1),
+        ("min_probability", min_probability, 0, 1),
+        ("pad_seconds", pad_seconds, 0, 3600),
+    ]:
+        if value is not None and not (isinstance(value, Real) and low <= float(value) <= high):
+            raise SettingsError(f"{name} must be a number from {low} to {high}, got {short_repr(value)}")
+
+
+def _search_folder(root: Location, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
+    outputs, rows = list_outputs(root), dict[Query, list[SegmentRow]]()
+    spoken = [query for query in wanted if isinstance(query, SpokenQuery)]
+    embedded = [query for query in wanted if not isinstance(query, SpokenQuery)]
+    with closing(IndexCache(root)) as cache:
+        cache.keep_only({saved.version for saved in outputs})
+        if spoken:
+            rows.update(_search_transcripts(root, select_transcripts(root, outputs), spoken, cache, options))
+        if embedded:
+            selected = select_embeddings(root, outputs, embedded, options.feature)
+            rows.update(_search_embeddings(root, selected, embedded, cache, options))
+    return rows
+
+
+def _search_transcripts(
+    root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], cache: IndexCache, options: _Options
+) -> Iterator[tuple[Query, list[SegmentRow]]]:
+    def index(saved: CatalogFeatures) -> CatalogFeatures:
+        load_folded_text(saved, cache)
+        return saved
+
+    patterns = [compile_phrase(query.label) for query in wanted]
+    readable = _index_readable(root, outputs, index, options.progress)
+    for query, pattern in zip(wanted, patterns, strict=True):
+        found = chain.from_iterable(find_phrase(saved, pattern, cache) for saved in readable)
+        hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
+        rows = [_to_row(query, rank, hit, options, sentence=hit.sentence) for rank, hit in enumerate(hits, 1)]
+        yield query, rows
+
+
+def _search_embeddings(
+    root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], cache: IndexCache, options: _Options
+) -> Iterator[tuple[Query, list[SegmentRow]]]:
+    vectors = embed_queries(outputs, wanted)  # first, so that a faulty query is reported before the index is built
+    has_text = any(isinstance(query, TextQuery) for query in wanted)
+    to_probability = load_probability_function(outputs[0]) if has_text else None
+    if options.min_probability and to_probability is None:
+        raise SettingsError("min_probability needs a text and a calibrated model such as SigLIP; use --min-score")
+    indexed = _index_readable(root, outputs, lambda saved: IndexedOutput(saved, cache), options.progress)
+    for first in range(0, len(wanted), QUERIES_PER_SCAN):
+        batch = slice(first, first + QUERIES_PER_SCAN)
+        for query, ranked in zip(wanted[batch], rank_hits(indexed, vectors[batch], merge=options.merge), strict=True):
+            hits = islice(takewhile(lambda hit: hit.score >= options.min_score, ranked), options.top or DEFAULT_TOP)
+            if isinstance(query, TextQuery) and to_probability is not None:
+                yield query, _to_probable_rows(query, hits, to_probability, options)
+            else:
+                yield query, [_to_row(query, rank, hit, options) for rank, hit in enumerate(hits, 1)]
+
+
+def _index_readable(
+    root: Location, outputs: Sequence[CatalogFeatures], index: Callable[[CatalogFeatures], T], progress: bool
+) -> list[T]:
+    """Add new outputs to the index. Warns about those that cannot be read, and raises OutputError if none can."""
+
+    def try_index(saved: CatalogFeatures) -> T | OutputError:
+        try:
+            return index(saved)
+        except OutputError as error:
+            return error
+        except ValueError as error:
+            return OutputError(f"{display_location(saved.output.files[0])}: {error}")
+
+    results = list(open_storage(root).map(try_index, with_progress_bar(outputs, "Indexing", progress)))
+    errors = [result for result in results if isinstance(result, OutputError)]
+    if len(errors) == len(results):
+        raise errors[0]
+    for error in errors:
+        log.warning("not searched: %s", error)
+    return [result for result in results if not isinstance(result, OutputError)]
+
+
+def _to_probable_rows(
+    query: Query, hits: Iterable[SearchHit], to_probability: Callable[[float], float], options: _Options
+) -> list[SegmentRow]:
+    rows = [
+        _to_row(query, rank, hit, options, probability=float(f"{to_probability(hit.score):.4g}"))
+        for rank, hit in enumerate(hits, 1)
+    ]
+    if options.min_probability is not None:
+        return [row for row in rows if row.probability >= options.min_probability]
+    if rows and rows[0].probability < MATCH_PROBABILITY:
+        message = 'nothing matches "%s": the best probability is %.2g; --min-probability 0 lists the closest moments'
+        log.warning(message, escape_unprintable(query.label), rows[0].probability)
+        return []
+    return rows
+
+
+def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **more: object) -> SegmentRow:
+    start = max(0.0, hit.start_seconds - options.pad_seconds)
+    end = hit.video.limit_end(hit.start_seconds, hit.end_seconds + options.pad_seconds)
+    best = round(hit.best_seconds, 6)
+    columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **more}
+    return SegmentRow(hit.video.location, round(start, 6), round(end, 6), columns)

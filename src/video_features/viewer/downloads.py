@@ -1,0 +1,55 @@
+"""The viewer's downloads of time ranges: as a segment table, or cut into clips."""
+
+from __future__ import annotations
+
+import json
+import zipfile
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory, TemporaryFile
+from typing import IO
+
+from ..errors import MediaError, SettingsError
+from ..outputs.segments import SegmentRow
+from .catalog import Catalog
+
+# The keys of a search result that are saved, and the columns of `search` that they stand for.
+HIT_COLUMNS = {"query": "query", "rank": "rank", "score": "score", "best": "best_seconds"}
+HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label")}
+FAILURES_FILE = "failed.txt"
+
+
+def parse_rows(catalog: Catalog, content: bytes) -> list[SegmentRow]:
+    """Parse a JSON list of {video, start, end}. A request names videos by id, so it cannot name any other file."""
+    rows = []
+    for span in json.loads(content):
+        video = catalog.get_video(span["video"])
+        columns = {column: span[key] for key, column in HIT_COLUMNS.items() if span.get(key, "") != ""}
+        rows.append(SegmentRow(video.key, span["start"], span["end"], columns, video.fps))
+    return rows
+
+
+def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
+    """Return a temporary ZIP file with what `cut` writes, and the number of clips that failed.
+
+    Raises MediaError if all of them did.
+    """
+    from ..runner.cut import cut
+
+    if not rows:
+        raise SettingsError("there are no segments to cut")
+    with TemporaryDirectory(prefix="video_features_clips_") as folder, ExitStack() as on_error:
+        failures = [clip.reason for clip in cut(rows, into=folder, progress=False) if clip.file is None]
+        if len(failures) == len(rows):
+            raise MediaError(failures[0])
+        file = on_error.enter_context(TemporaryFile())
+        with zipfile.ZipFile(file, "w") as archive:
+            for path in sorted(Path(folder).iterdir()):
+                if not path.name.startswith("."):
+                    archive.write(path, path.name.encode(errors="replace").decode())  # ZIP names must be UTF-8
+            if failures:
+                archive.writestr(FAILURES_FILE, "".join(f"{reason}\n" for reason in failures))
+        on_error.pop_all()
+    file.seek(0)
+    return file, len(failures)

@@ -1,0 +1,143 @@
+"""The viewer's JSON responses to searches. Their keys are a released interface, which static/search.js reads."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+from typing import Any
+
+import numpy as np
+
+from ..analysis.search import queries
+from ..analysis.search.catalog_items import CatalogFeatures
+from ..analysis.search.class_search import search_by_class
+from ..analysis.search.ranking import SearchHit, rank_hits
+from ..analysis.search.search_index import IndexEntry
+from ..analysis.search.spoken_words import compile_phrase, find_phrase
+from ..errors import OutputError, SettingsError, escape_unprintable
+from ..results.vectors import Vectors, l2_normalize
+from .folder_watcher import FolderWatcher
+
+MAX_DISTINCT_HITS = 24
+MAX_HITS = 500  # including near duplicates
+NEAR_DUPLICATE_SIMILARITY = 0.97
+CURVE_POINTS = 400
+SHORTLIST_ROWS = 40_000  # embeddings that are compared for the first, fast search response
+INDEX_WAIT_SECONDS = 0.5  # how long a request waits for background work
+
+JsonObject = dict[str, Any]
+
+
+class SearchApi:
+    """One method per JSON endpoint. An unknown feature id raises SettingsError."""
+
+    def __init__(self, watcher: FolderWatcher) -> None:
+        self._watcher = watcher
+        self._model_lock = threading.Lock()  # load and run one model at a time
+
+    def list_text_searchable(self) -> list[int]:
+        """Return the ids of the features that support text search. The first call may take seconds."""
+        groups = self._watcher.catalog.spaces.values()
+        return [group[0].id for group in groups if queries.supports_text_search(group[0])]
+
+    def find_similar(self, feature_id: int, params: Mapping[str, str], image: bytes = b"") -> JsonObject:
+        """Search the embedding space of a feature. The client repeats the request until the response `is_final`.
+
+        Args:
+            params: `class`, `text`, or `start` and `end` in seconds of this feature's video. With `first`, a large
+                run is searched in a shortlist of videos only.
+            image: The content of an image file, to search by instead.
+        """
+        catalog = self._watcher.catalog
+        saved = catalog.get_features(feature_id)
+        index = self._watcher.get_index(saved.space)
+        is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(saved))
+        query = None if is_by_class else self._embed_query(saved, params, image)
+        if "first" not in params or index.snapshot is None:
+            index.wait(INDEX_WAIT_SECONDS)
+        progress, entries = index.progress, index.entries()
+        state: JsonObject = {"indexed": progress, "is_final": catalog.is_complete and progress == 1}
+        if query is None:
+            hits = search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
+            has_classes = any(entry.labels for entry in entries)
+            return {**state, "spans": list(map(hit_payload, hits)), "has_classes": has_classes}
+        queries.check_query_vector(saved, query)
+        if "first" in params and index.snapshot is not None and sum(map(len, entries)) > SHORTLIST_ROWS:
+            entries, state["is_final"] = index.snapshot.shortlist(query, SHORTLIST_ROWS), False
+        groups = _group_near_duplicates(islice(rank_hits(entries, query[None])[0], MAX_HITS))
+        spans = [hit_payload(best, alike) for best, *alike in groups]
+        if "text" in params and not image and (to_probability := queries.load_probability_function(saved)):
+            for span, (best, *_) in zip(spans, groups, strict=True):
+                span["probability"] = to_probability(best.score)
+            state["nothing_matches"] = all(span["probability"] < queries.MATCH_PROBABILITY for span in spans)
+        ids = list(dict.fromkeys(span["video"] for span in spans))
+        curves = [_curve_payload(entry, query) for entry in entries if entry.video.id in ids]
+        return {**state, "spans": spans, "curves": sorted(curves, key=lambda curve: ids.index(curve["video"]))}
+
+    def find_spoken(self, text: str) -> JsonObject:
+        """Find a phrase in the transcripts. `problems` lists those that cannot be read."""
+        catalog, pattern = self._watcher.catalog, compile_phrase(text)
+        hits, problems = list[SearchHit](), list[str]()
+        for saved in catalog.transcripts:
+            try:
+                hits += find_phrase(saved, pattern, self._watcher.cache)
+            except OutputError as error:
+                problems.append(str(error))
+            if len(hits) > MAX_HITS:
+                break
+        spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]
+        return {"spans": spans, "has_more": len(hits) > MAX_HITS, "problems": problems, "is_final": catalog.is_complete}
+
+    def _embed_query(self, saved: CatalogFeatures, params: Mapping[str, str], image: bytes) -> Vectors:
+        if image or "text" in params:
+            with self._model_lock:
+                if image:
+                    return queries.embed_image_query(saved, image)
+                return queries.embed_text_queries(saved, [params["text"]])[0]
+        if not {"start", "end"} <= params.keys():
+            raise SettingsError("a search needs a text, an image, or the start and end of a segment")
+        return queries.embed_span_query([saved.features], float(params["start"]), float(params["end"]))
+
+
+def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> JsonObject:
+    return {
+        "video": hit.video.id,
+        "name": escape_unprintable(hit.video.name),
+        "label": hit.label,
+        "start": round(hit.start_seconds, 3),
+        "end": round(hit.end_seconds, 3),
+        "best": round(hit.best_seconds, 3),
+        "score": round(hit.score, 4),
+        "alike": list(map(hit_payload, near_duplicates)),
+    }
+
+
+def _group_near_duplicates(ranked: Iterable[SearchHit]) -> list[list[SearchHit]]:
+    """Return the best distinct hits, each followed by its near duplicates."""
+    groups: list[list[SearchHit]] = []
+    for hit in ranked:
+        if group := next((group for group in groups if _are_alike(hit, group[0])), None):
+            group.append(hit)
+        elif len(groups) == MAX_DISTINCT_HITS:
+            break
+        else:
+            groups.append([hit])
+    return groups
+
+
+def _are_alike(hit: SearchHit, other: SearchHit) -> bool:
+    assert hit.embedding is not None and other.embedding is not None, "both were ranked by similarity"
+    return float(hit.embedding @ other.embedding) >= NEAR_DUPLICATE_SIMILARITY
+
+
+def _curve_payload(entry: IndexEntry, query: Vectors) -> JsonObject:
+    """Return the similarity of a video to the query over time, as the highest score in each of a few bins."""
+    scores = entry.dot(l2_normalize(query)[:, None])[:, 0]
+    bounds = np.linspace(0, len(scores), min(CURVE_POINTS, len(scores)) + 1).astype(np.intp)[:-1]
+    return {
+        "video": entry.video.id,
+        "name": escape_unprintable(entry.video.name),
+        "edges": np.append(entry.starts[bounds], entry.ends[-1]).round(4).tolist(),
+        "scores": np.maximum.reduceat(scores, bounds).astype(np.float64).round(4).tolist(),
+    }
