@@ -131,6 +131,7 @@ def text_encoder(monkeypatch: pytest.MonkeyPatch) -> None:
         return lambda texts: np.eye(32, dtype=np.float32)[[int(text) for text in texts]]
 
     monkeypatch.setattr("video_features.analysis.search.queries._text_encoder", encoder)
+    monkeypatch.setattr("video_features.analysis.search.queries._calibration", lambda feature, settings: None)
     monkeypatch.setattr(
         "video_features.analysis.search.queries.supports_text_search", lambda saved: saved.output.feature == "clip"
     )

@@ -56,12 +56,12 @@ class FolderWatcher:
         """Return the index of an embedding space. The first call starts building it."""
         with self._lock:
             if space not in self._indexes:
-                self._indexes[space] = SearchIndex(self._cache)
+                self._indexes[space] = SearchIndex(self.cache)
                 self._indexes[space].update(self.catalog.spaces.get(space, ()))
             return self._indexes[space]
 
     @cached_property
-    def _cache(self) -> IndexCache:
+    def cache(self) -> IndexCache:
         return IndexCache(self.catalog.root)
 
     def close(self) -> None:
@@ -70,7 +70,7 @@ class FolderWatcher:
         for index in indexes.values():
             index.update(())
             index.wait(SHUTDOWN_SECONDS)
-        if indexes:
+        if "cache" in vars(self):  # it was opened
             if self.catalog.is_complete:
-                self._cache.keep_only({saved.version for saved in self.catalog.features.values()})
-            self._cache.close()
+                self.cache.keep_only({saved.version for saved in self.catalog.features.values()})
+            self.cache.close()

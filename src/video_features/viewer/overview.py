@@ -24,7 +24,8 @@ def map_points(snapshot: IndexSnapshot) -> Iterator[tuple[int, float, float, flo
     coordinates = np.stack([snapshot.sketches[entry].coordinates[step] for entry, step in sample])
     colors = snapshot.palette.colorize_components(coordinates)
     for (entry, step), (x, y, _), color in zip(sample, coordinates.tolist(), colors, strict=True):
-        yield entry.video.id, round(entry.midpoint(step), 3), round(x, 6), round(y, 6), f"#{color.tobytes().hex()}"
+        seconds = round(entry.get_frame_seconds(step), 3)
+        yield entry.video.id, seconds, round(x, 6), round(y, 6), f"#{color.tobytes().hex()}"
 
 
 def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequence[float]) -> Iterator[SearchHit]:

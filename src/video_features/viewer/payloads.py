@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import base64
 import secrets
-import threading
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from os import PathLike
@@ -15,20 +14,19 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from ..analysis.search import queries
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
-from ..analysis.search.ranking import ScoreCurve, SearchHit, search_by_class, search_by_vector
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..results.lanes import Lane, Palette
 from ..results.transcript import get_words, restore_spacing, split_sentences
-from ..results.vectors import SPEECH, Vectors, is_flow
+from ..results.vectors import SPEECH, is_flow
 from ..storage.atomic_write import short_hash
 from ..storage.locations import display_location, is_remote
 from .catalog import Catalog
 from .duplicate_samples import DuplicateSampler
 from .folder_watcher import FolderWatcher
 from .overview import class_totals, find_video_neighbors, map_points, spans_in_region
+from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
 from .segment_lanes import SegmentLane
 from .thumbnails import get_video_seconds, video_has_audio
 from .transcoding import get_browser_media_type
@@ -36,10 +34,6 @@ from .transcoding import get_browser_media_type
 LANE_BINS = 2400  # about the width of a screen in pixels
 PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact values are sent
 MAX_SIMILARITY_SIZE = 300  # side of the self-similarity matrix
-SHORTLIST_ROWS = 40_000  # embeddings that are compared for the first, fast search response
-INDEX_WAIT_SECONDS = 0.5  # how long a request waits for background work
-
-JsonObject = dict[str, Any]
 
 
 class ViewerApi:
@@ -53,9 +47,9 @@ class ViewerApi:
         self._server_id = secrets.token_hex(4)  # lets an open tab detect a restart, which reassigns the ids
         self._loaded: list[CatalogFeatures] = []
         self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by embedding space
-        self._model_lock = threading.Lock()  # load and run one model at a time
         self._overview = lru_cache(maxsize=2)(_overview_payload)
         self._sampler = DuplicateSampler()
+        self.search = SearchApi(self._watcher)
         self.close = self._watcher.close
 
     @property
@@ -77,11 +71,8 @@ class ViewerApi:
             "folder": escape_unprintable(display_location(catalog.root)),
             "videos": [video_summary(video) for video in catalog.videos.values()],
             "searchable": list(_searchable_payload(searchable)),
+            "has_speech": bool(catalog.transcripts),
         }
-
-    def text_searchable(self) -> list[int]:
-        """Return the ids of the features that support text search. The first call may take seconds."""
-        return [group[0].id for group in self.catalog.spaces.values() if queries.supports_text_search(group[0])]
 
     def silent_videos(self) -> list[int]:
         """Return the ids of the videos known to have no audio. The first call opens every video."""
@@ -101,7 +92,7 @@ class ViewerApi:
     def region(self, feature_id: int, low: Sequence[float], high: Sequence[float]) -> list[JsonObject]:
         """Return the time ranges between two corners of the map."""
         snapshot = self._watcher.get_index(self.catalog.get_features(feature_id).space).snapshot
-        return [_hit_payload(hit) for hit in spans_in_region(snapshot, low, high)] if snapshot else []
+        return [hit_payload(hit) for hit in spans_in_region(snapshot, low, high)] if snapshot else []
 
     def video(self, video_id: int) -> JsonObject:
         video = self.catalog.get_video(video_id)
@@ -158,43 +149,6 @@ class ViewerApi:
         low = float(matrix.min())
         levels = np.rint(255 * ((matrix - low) / max(1 - low, 1e-6)).clip(0, 1))
         return {"edges": _to_list(edges), "low": low, "alike": _to_base64(levels.astype(np.uint8))}
-
-    def search(self, feature_id: int, params: Mapping[str, str], image: bytes = b"") -> JsonObject:
-        """Search the embedding space of a feature. The client repeats the request until the response `is_final`.
-
-        Args:
-            params: `class`, `text`, or `start` and `end` in seconds of this feature's video. With `first`, a large
-                run is searched in a shortlist of videos only.
-            image: The content of an image file, to search by instead.
-        """
-        saved, is_complete = self.catalog.get_features(feature_id), self.catalog.is_complete
-        index = self._watcher.get_index(saved.space)
-        is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(saved))
-        query = None if is_by_class else self._embed_query(saved, params, image)
-        if "first" not in params or index.snapshot is None:
-            index.wait(INDEX_WAIT_SECONDS)
-        progress, entries = index.progress, index.entries()
-        state: JsonObject = {"indexed": progress, "is_final": is_complete and progress == 1}
-        if query is None:
-            hits = search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
-            has_classes = any(entry.labels for entry in entries)
-            return {**state, "spans": list(map(_hit_payload, hits)), "has_classes": has_classes}
-        if len(query) != saved.dim:
-            raise SettingsError(f"the embeddings have {saved.dim} dimensions, but the query has {len(query)}")
-        if "first" in params and index.snapshot is not None and sum(map(len, entries)) > SHORTLIST_ROWS:
-            entries, state["is_final"] = index.snapshot.shortlist(query, SHORTLIST_ROWS), False
-        hits, curves = search_by_vector(entries, query)
-        return {**state, "spans": list(map(_hit_payload, hits)), "curves": list(map(_curve_payload, curves))}
-
-    def _embed_query(self, saved: CatalogFeatures, params: Mapping[str, str], image: bytes) -> Vectors:
-        if image or "text" in params:
-            with self._model_lock:
-                if image:
-                    return queries.embed_image_query(saved, image)
-                return queries.embed_text_query(saved, params["text"])
-        if not {"start", "end"} <= params.keys():
-            raise SettingsError("a search needs a text, an image, or the start and end of a segment")
-        return queries.embed_span_query(saved, float(params["start"]), float(params["end"]))
 
     def flow_at(self, feature_id: int, seconds: float) -> npt.NDArray[np.floating[Any]]:
         """Return the optical flow field (2, H, W) nearest to a time."""
@@ -257,7 +211,7 @@ def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
         "rows": sum(map(len, entries)),
         "fitted": snapshot.fitted,
         "points": list(map_points(snapshot)),
-        "classes": [{**vars(total), "best": _hit_payload(total.best), "videos": len(total.videos)} for total in totals],
+        "classes": [{**vars(total), "best": hit_payload(total.best), "videos": len(total.videos)} for total in totals],
         "labels": {entry.video.id: entry.labels[entry.classes["seconds"].argmax()] for entry in classified},
         "neighbours": {video_id: vars(neighbors) for video_id, neighbors in find_video_neighbors(entries)},
     }
@@ -298,24 +252,6 @@ def _playback_payload(video: CatalogVideo) -> dict[str, str]:
         return {"playing": "preview"}
     where = f"no longer at {escape_unprintable(video.location)}" if video.location else "not named in any metadata"
     return {"playing": "", "problem": f"The video is {where}."}
-
-
-def _curve_payload(curve: ScoreCurve) -> JsonObject:
-    name = escape_unprintable(curve.video.name)
-    return {"video": curve.video.id, "name": name, "edges": _to_list(curve.edges), "scores": _to_list(curve.scores)}
-
-
-def _hit_payload(hit: SearchHit) -> JsonObject:
-    return {
-        "video": hit.video.id,
-        "name": escape_unprintable(hit.video.name),
-        "label": hit.label,
-        "start": round(hit.start_seconds, 3),
-        "end": round(hit.end_seconds, 3),
-        "best": round(hit.best_seconds, 3),
-        "score": round(hit.score, 4),
-        "alike": [_hit_payload(other) for other in hit.near_duplicates],
-    }
 
 
 def _to_list(array: npt.NDArray[np.floating[Any]]) -> list[float]:

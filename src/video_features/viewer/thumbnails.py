@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 from contextlib import suppress
-from fractions import Fraction
 from functools import cache
 
 import numpy as np
@@ -13,9 +12,9 @@ from PIL import Image
 
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
 from ..errors import MediaError, NotApplicableError, OutputError, SettingsError, escape_unprintable
-from ..media import RGB, iter_samples, open_source
+from ..media import RGB, open_source
+from ..media.single_frame import read_frame_at
 from ..media.source import PLAYBACK_READ_OPTIONS
-from ..media.timeline.segments import Segment
 from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
@@ -27,13 +26,13 @@ STRIP_FRAMES = 6
 
 def render_frame(video: CatalogVideo, seconds: float) -> bytes:
     """Return the frame displayed at a time, as JPEG. Raises MediaError if the video cannot be read."""
-    return _to_jpeg(_resize(_read_frame(video.location, seconds), FRAME_HEIGHT))
+    return _to_jpeg(_resize(read_frame_at(video.location, seconds), FRAME_HEIGHT))
 
 
 def render_filmstrip(video: CatalogVideo) -> bytes:
     """Return evenly spaced frames side by side, as JPEG."""
     duration = get_video_seconds(video)
-    frames = (_read_frame(video.location, (k + 0.5) * duration / STRIP_FRAMES) for k in range(STRIP_FRAMES))
+    frames = (read_frame_at(video.location, (k + 0.5) * duration / STRIP_FRAMES) for k in range(STRIP_FRAMES))
     return _to_jpeg(np.hstack([_resize(frame, STRIP_HEIGHT) for frame in frames]))
 
 
@@ -82,16 +81,6 @@ def _probe_audio(location: str) -> bool | None:
             return source.audio is not None
     except MediaError as error:
         return False if isinstance(error, NotApplicableError) else None
-
-
-def _read_frame(location: str, seconds: float) -> RGB:
-    time = Fraction(max(0.0, seconds)).limit_denominator(1000)
-    with open_source(location, fps=25, segment=Segment(time)) as source:
-        for frame in iter_samples(source, source.frame_track(PLAYBACK_READ_OPTIONS)):  # raises if there is none
-            rgb = frame.rgb
-            if frame.end_seconds > time:
-                break
-    return rgb
 
 
 def _resize(rgb: RGB, height: int) -> RGB:
