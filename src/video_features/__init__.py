@@ -19,8 +19,10 @@ from .errors import MediaError, OutputError, SettingsError, VideoFeaturesError, 
 
 if TYPE_CHECKING:
     from .api import (
+        Classification,
         Comparison,
         Duplicates,
+        Evaluation,
         Extractor,
         Features,
         Outcome,
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
         Status,
         Video,
         align,
+        classify,
         compare,
         convert,
         embed_text,
@@ -50,8 +53,10 @@ if TYPE_CHECKING:
     )
 
 __all__ = [
+    "Classification",
     "Comparison",
     "Duplicates",
+    "Evaluation",
     "Extractor",
     "Features",
     "MediaError",
@@ -69,6 +74,7 @@ __all__ = [
     "VideoFeaturesError",
     "WeightsError",
     "align",
+    "classify",
     "compare",
     "convert",
     "embed_text",

@@ -11,6 +11,9 @@ import numpy as np
 import numpy.typing as npt
 
 from ._utils.iterators import warn_if_unconsumed
+from .analysis.classification.classification import Classification
+from .analysis.classification.classify import classify
+from .analysis.classification.evaluation import Evaluation
 from .analysis.duplicates.duplicate_pairs import Duplicates, Pair
 from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
@@ -37,8 +40,10 @@ from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
 
 __all__ = [
+    "Classification",
     "Comparison",
     "Duplicates",
+    "Evaluation",
     "Extractor",
     "Features",
     "Outcome",
@@ -51,6 +56,7 @@ __all__ = [
     "Status",
     "Video",
     "align",
+    "classify",
     "compare",
     "convert",
     "embed_text",

@@ -153,6 +153,8 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "videos.txt").write_text("a.mp4\nb.mp4\n")
     (folder / "prompts.csv").write_text("video,text\na,a dog\nb,a cat\n")
     (folder / "parts.csv").write_text("path,start_seconds,end_seconds\na.mp4,1,3\n")
+    ranges = "a.mp4,0,2,groom", "a.mp4,2,4,eat", "b.mp4,0,1,eat", "b.mp4,2,4,groom"
+    (folder / "labels.csv").write_text("\n".join(["path,start_seconds,end_seconds,label", *ranges]))
     return folder
 
 

@@ -16,6 +16,7 @@ from ..settings.parsing import check_not_empty
 from ..settings.recipes import describe_recipe, find_recipe, list_recipes
 from . import completion
 from .cache import cache
+from .classify import classify
 from .compare import compare
 from .config import config
 from .doctor import doctor
@@ -50,7 +51,21 @@ def cli() -> None:
     """
 
 
-COMMANDS = (extract, models, embed_text, compare, duplicates, convert, push, status, weights, cache, doctor, config)
+COMMANDS = (
+    extract,
+    models,
+    embed_text,
+    classify,
+    compare,
+    duplicates,
+    convert,
+    push,
+    status,
+    weights,
+    cache,
+    doctor,
+    config,
+)
 for command in COMMANDS:
     cli.add_command(command)
 

@@ -1,0 +1,1 @@
+"""Train, evaluate and apply a classifier on saved features."""

@@ -1,0 +1,39 @@
+"""A linear probe: logistic regression on standardized embeddings."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from ...results.vectors import Vectors
+from .base import Method, Parameters, Probabilities, Targets
+
+MAX_ITERATIONS = 1000
+
+
+@dataclass(frozen=True)
+class LinearProbe(Method):
+    """With `balance`, each class has the same total weight, however few samples it has."""
+
+    balance: bool = False
+
+    def fit(self, vectors: Vectors, targets: Targets, num_classes: int) -> Parameters:
+        from sklearn.linear_model import LogisticRegression
+        from sklearn.preprocessing import StandardScaler
+
+        weight, bias = np.zeros((num_classes, vectors.shape[1])), np.full(num_classes, -np.inf)
+        bias[present := np.unique(targets)] = 0
+        if len(present) > 1:
+            scaler = StandardScaler()
+            model = LogisticRegression(max_iter=MAX_ITERATIONS, class_weight="balanced" if self.balance else None)
+            model.fit(scaler.fit_transform(vectors), targets)
+            fitted = present[-len(model.coef_) :]  # of two classes, the first keeps a logit of 0
+            weight[fitted] = model.coef_ / scaler.scale_
+            bias[fitted] = model.intercept_ - weight[fitted] @ scaler.mean_
+        return {"weight": weight, "bias": bias}
+
+    def predict(self, parameters: Parameters, vectors: Vectors, num_classes: int) -> Probabilities:
+        logits = vectors @ parameters["weight"].T + parameters["bias"]
+        odds = np.exp(logits - logits.max(axis=1, keepdims=True))
+        return odds / odds.sum(axis=1, keepdims=True)

@@ -1,0 +1,124 @@
+"""Pairs saved embeddings with their labels. A time step gets the label at its midpoint.
+
+labels   |--- walk ---|      |-- eat --|
+steps    |  0  |  1  |  2  |  3  |  4  |  5  |
+samples    walk  walk   –    eat   eat    –      (– is ignored, or background)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+import numpy as np
+import numpy.typing as npt
+
+from ...errors import SettingsError, pluralize
+from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.feature_set import FeatureSet
+from ...results.time_ranges import Times, check_timestamps
+from ...results.vectors import Vectors
+from ..progress import with_progress_bar
+from .labels import LabeledRange, Labels
+
+Overlap = Literal["refuse", "combine", "shortest"]
+Per = Literal["step", "video"]
+
+
+@dataclass(frozen=True)
+class Steps:
+    """The embeddings of one output, in the order of their midpoints."""
+
+    vectors: Vectors
+    starts: Times
+    ends: Times
+
+    @property
+    def midpoints(self) -> Times:
+        return (self.starts + self.ends) / 2
+
+
+def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
+    """Load an output's time steps or, per video, their mean weighted by duration."""
+    features = output.load()
+    vectors, starts, ends = (
+        np.concatenate([*output.iter_vectors(key, features)]),
+        features.start_seconds,
+        features.end_seconds,
+    )
+    if per == "video":
+        weights = ends - starts if (ends > starts).all() else None  # legacy outputs have no times
+        mean = np.average(vectors, axis=0, weights=weights).astype(np.float32)
+        return Steps(mean[None], starts.min(keepdims=True), ends.max(keepdims=True))
+    check_timestamps(starts, ends, output.source)
+    order = np.argsort(starts + ends, kind="stable")
+    return Steps(vectors[order], starts[order], ends[order])
+
+
+@dataclass(frozen=True)
+class Samples:
+    """The labeled embeddings of one array of one model."""
+
+    name: str
+    feature_set: FeatureSet
+    key: str
+    vectors: Vectors
+    labels: npt.NDArray[np.str_]
+    groups: list[str]
+    videos: frozenset[str]
+    warnings: list[str]
+
+
+def collect_samples(
+    name: str,
+    feature_set: FeatureSet,
+    key: str,
+    labels: Labels,
+    *,
+    per: Per,
+    background: str | None,
+    overlap: Overlap,
+    progress: bool,
+) -> Samples:
+    vectors = [np.zeros((0, feature_set.get_embedding_dim(key)), np.float32)]
+    names, groups, used = list[str](), list[str](), set[tuple[str, LabeledRange]]()
+    outputs = [output for output in feature_set.videos if output.source in labels.ranges]
+    for output in with_progress_bar(outputs, f"reading {name}", progress):
+        steps, video = load_steps(output, key, per), output.source
+        covering = _find_covering_ranges(steps, labels.ranges[video])
+        used.update((video, labeled) for ranges in covering for labeled in ranges)
+        step_labels = [_choose_label(ranges, overlap, video) if ranges else background for ranges in covering]
+        vectors.append(steps.vectors[[label is not None for label in step_labels]])
+        names += filter(None, step_labels)
+        groups += [labels.groups[video]] * len(vectors[-1])
+    videos, warnings = frozenset(output.source for output in outputs), []
+    if unused := [(video, one) for video in sorted(videos) for one in labels.ranges[video] if (video, one) not in used]:
+        warnings.append(
+            f"{name}: no time step has its midpoint in {pluralize(len(unused), 'labeled range')}, such as "
+            f"{unused[0][1].describe()} in {unused[0][0]}; check the times, or extract with a higher --fps"
+        )
+    return Samples(name, feature_set, key, np.concatenate(vectors), np.array(names, str), groups, videos, warnings)
+
+
+def _find_covering_ranges(steps: Steps, ranges: Sequence[LabeledRange]) -> list[list[LabeledRange]]:
+    midpoints = np.nan_to_num(steps.midpoints)
+    covering: list[list[LabeledRange]] = [[] for _ in midpoints]
+    for labeled in ranges:
+        for step in range(*np.searchsorted(midpoints, [labeled.start, labeled.end])):
+            covering[step].append(labeled)
+    return covering
+
+
+def _choose_label(ranges: Sequence[LabeledRange], overlap: Overlap, video: str) -> str:
+    if overlap == "combine":
+        return "+".join(sorted({labeled.label for labeled in ranges}))
+    first, *others = sorted(ranges, key=lambda labeled: labeled.seconds)
+    for other in others:
+        if other.label != first.label and (overlap == "refuse" or other.seconds == first.seconds):
+            shortest = ", or --overlap shortest to prefer the shorter range" if other.seconds > first.seconds else ""
+            raise SettingsError(
+                f"{video}: the labels {first.describe()} and {other.describe()} overlap; "
+                f"use --overlap combine for a class of both{shortest}"
+            )
+    return first.label
