@@ -7,6 +7,7 @@ download is preceded by a metadata request, which fails fast.
 from __future__ import annotations
 
 import logging
+import os
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
@@ -14,6 +15,8 @@ from functools import partial
 from pathlib import Path
 
 from ..errors import WeightsError, one_line_message
+from ..storage.atomic_write import short_hash
+from ..storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 from ..storage.http.hub_retries import call_hub_with_retries, with_pip_certificates
 from ..storage.http.retries import is_temporary_dns_failure
 from .connectivity import check_reachable
@@ -65,14 +68,20 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
         return snapshot / filename
     if (snapshot.parents[1] / ".no_exist" / snapshot.name / filename).is_file():
         return None
-    if not _is_hub_responding(repository, snapshot, is_optional):
+    # The library writes that marker only if the 404 response names the commit, which many mirrors omit.
+    key = f"{os.environ.get('HF_ENDPOINT', '')} {snapshot / filename}"
+    marker = cache_folder() / "facts" / f"missing_file-{short_hash(key)}.json"
+    if read_cache_entry(marker, key) is not None or not _is_hub_responding(repository, snapshot, is_optional):
         return None
-    from huggingface_hub.errors import EntryNotFoundError
+    from huggingface_hub.errors import EntryNotFoundError, LocalEntryNotFoundError
 
     try:
         with _progress_bars_disabled():
             return download_hub_file(repository, filename, revision=snapshot.name)
-    except EntryNotFoundError:  # also raised if the Hub is unreachable
+    except LocalEntryNotFoundError:  # the Hub is unreachable
+        return None
+    except EntryNotFoundError:
+        write_cache_entry(marker, key, "")
         return None
     except Exception as error:  # the library raises errors of many types
         raise WeightsError(f"{repository}: {filename} could not be downloaded ({one_line_message(error)})") from error
