@@ -60,7 +60,7 @@ class Package:
         sys.modules.pop("counted", None)
         importlib.invalidate_caches()
         disk_cache._version.cache_clear()
-        disk_cache.code_digest.cache_clear()
+        disk_cache._code_digest.cache_clear()
         return importlib.import_module("counted").square(*arguments)
 
     @property

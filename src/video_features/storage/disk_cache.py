@@ -154,6 +154,11 @@ def code_files(module: str) -> list[Path]:
     return sorted(files)
 
 
-@functools.cache
 def code_digest(module: str) -> str:
+    """Return a digest of `code_files`. This package is read once, whichever of its modules ask."""
+    return _code_digest(__name__ if module.partition(".")[0] == __name__.partition(".")[0] else module)
+
+
+@functools.cache
+def _code_digest(module: str) -> str:
     return hashlib.sha256(b"".join(file.read_bytes() for file in code_files(module))).hexdigest()
