@@ -12,7 +12,7 @@ from .terminal_table import format_table
 
 CACHE_CONTENTS = {
     "openvino": "models converted to OpenVINO",
-    "texts": "embeddings of --pred-texts",
+    "texts": "tokenizers and prompt embeddings",
     "view": "search indexes of the viewer",
     "facts": "model metadata",
     "digests": "checksums of checkpoints",
