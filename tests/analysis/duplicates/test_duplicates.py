@@ -68,6 +68,15 @@ def test_copies_and_excerpts_are_duplicates(case: str) -> None:
     assert {int(video): int(original) for video, original in find_originals().items()} == expected
 
 
+@pytest.mark.parametrize(("ends", "expected"), [([1, 2, 3, 60], {}), ([19, 38, 57, 60], {"intro": "film"})])
+def test_blank_share_of_uneven_steps_is_measured_in_time(ends: list[int], expected: dict[str, str]) -> None:
+    write("film", "abcdefgh", seconds=80, settings={"min_change": 0.04})
+    write("intro", [*np.eye(128)[list(b"abc")], np.zeros(128)], seconds=60, settings={"min_change": 0.04})
+    np.save("out/net/intro_timestamps_ms.npy", 1000.0 * np.array([0, *ends[:-1]]))
+    np.save("out/net/intro_end_timestamps_ms.npy", 1000.0 * np.array(ends))
+    assert find_originals() == expected
+
+
 def test_higher_resolution_is_kept_at_equal_duration() -> None:
     write("a", "aabbcc", seconds=3.04, width=320, height=240)
     write("b", "abc", width=640, height=480)

@@ -63,6 +63,12 @@ def test_mismatched_features_need_force(overrides: dict[str, Any], conflict: str
     assert forced.forced == (conflict,) and conflict in forced.scores["fd"].sentence
 
 
+def test_uneven_time_steps_get_a_warning() -> None:
+    run = write_run(Path("sparse"), VIDEOS, settings={"keyframes": True})
+    assert "unequal times" in CliRunner().invoke(cli, ["compare", str(run), str(run), "--json"]).stdout
+    assert "unequal times" not in CliRunner().invoke(cli, ["compare", "real", "made", "--json"]).stdout
+
+
 def test_folder_with_several_models_or_settings() -> None:
     write_run(Path("real"), VIDEOS, "speech", sample_rate=16_000)
     assert compare("real", "made").scores["fd"].name == "fd-net", "the one that both have"

@@ -13,6 +13,7 @@ import numpy.typing as npt
 
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
+from ...results.time_ranges import has_uneven_steps
 from ...results.vectors import Vectors, l2_normalize
 from ...storage.atomic_write import translate_write_errors
 from ...storage.locations import display_location, is_remote
@@ -32,6 +33,7 @@ class StoredVideo:
     times: npt.NDArray[np.float64]  # (n, 2): start and end in seconds
     key_rows: Indices  # the rows used in the neighbor search; a static video has one
     seconds: float  # duration of the video; NaN if unknown
+    content_share: float = 1.0  # of the extracted time, the fraction that is not blank
     is_shot: bool = False
 
     @property
@@ -46,7 +48,7 @@ class StoredVideo:
             return 1.0
         segments = self.saved.metadata.source.segments
         covered = min(1.0, sum(end - start for start, end in segments) / self.seconds) if segments else 1.0
-        return covered * len(self.times) / self.saved.num_steps
+        return covered * self.content_share
 
 
 def store_embeddings(
@@ -66,10 +68,13 @@ def store_embeddings(
                 drifts.append(1 - np.einsum("nd,nd->n", vectors, np.roll(vectors, 1, axis=0)))
                 file.write(vectors.tobytes())
             starts, ends = features.start_seconds, features.end_seconds
-            times = np.stack([starts, ends], axis=1)[np.concatenate(has_content)]
+            is_content = np.concatenate(has_content)
+            times = np.stack([starts, ends], axis=1)[is_content]
+            durations = ends - starts if has_uneven_steps(saved.metadata.provenance.settings) else None
+            share = float(np.average(is_content, weights=durations))
             _, key_rows = np.unique(np.concatenate(drifts).clip(0).cumsum(dtype=float) // MIN_DRIFT, return_index=True)
             seconds = saved.metadata.source.length_seconds or float(ends[-1] - starts[0])
-            videos.append(StoredVideo(saved, slice(count, count + len(times)), times, count + key_rows, seconds))
+            videos.append(StoredVideo(saved, slice(count, count + len(times)), times, count + key_rows, seconds, share))
             count += len(times)
         file.flush()
         shape = count, blanks.shape[1]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from ...errors import pluralize
+from ...results.time_ranges import has_uneven_steps
 from .base import Metric
 from .bootstrap import MIN_GROUPS
 from .frechet import FrechetDistance
@@ -18,6 +19,11 @@ def collect_caveats(
     sets: Sequence[ComparedSet], metrics: Sequence[Metric], sample_rows: int, with_baseline: Sequence[Metric]
 ) -> Iterator[str]:
     yield from (f"{side.metadata.location}: {remark}" for side in sets for remark in side.metadata.remarks)
+    if any(has_uneven_steps(provenance.settings) for side in sets for provenance in side.metadata.made_by):
+        yield (
+            "with keyframes or min_change, embeddings cover unequal times but count equally, so the values depend on "
+            "the encoding and the amount of motion: extract with --fps alone"
+        )
     if any(metric.is_distance for metric in metrics):
         yield from _distance_caveats(sets[0], sets[1], metrics, with_baseline)
     if 0 < sample_rows < max(side.count_samples() for side in sets):
