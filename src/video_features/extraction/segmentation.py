@@ -16,6 +16,7 @@ import numpy as np
 
 from ..errors import MediaError
 from ..media import AudioChunk, Frame
+from ..media.timeline.frame_ranges import ROUNDING_SECONDS
 from ..media.timeline.segments import Segment, format_seconds
 from ..runtimes.base import Array
 from .batching import Batcher
@@ -121,7 +122,8 @@ class _ActiveSegment:
         self._ended_types: set[type] = set()
         self._end = start = self._segment.start  # the end of the samples received so far
         end = min(filter(None, (self._segment.end, processor.sampler.track.end_seconds)), default=0)
-        self._poolers = {stream.key: _SegmentPooler(stream, (start + end) / 2, per) for stream in streams if per}
+        middle, uneven_within = (start + end) / 2, self._segment if processor.sampler.has_uneven_steps else None
+        self._poolers = {stream.key: _SegmentPooler(stream, middle, per, uneven_within) for stream in streams if per}
 
     def push(self, sample: Frame | AudioChunk) -> bool:
         """Add a sample, and return whether more are needed."""
@@ -173,29 +175,41 @@ def _trim_audio(sample: AudioChunk, segment: Segment) -> AudioChunk | None:
 
 
 class _SegmentPooler:
-    """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one."""
+    """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one.
 
-    def __init__(self, stream: Stream, middle: Fraction, per: str) -> None:
+    If the time steps differ in length, `uneven_within` is the segment. The mean is then weighted by the time that each
+    step spends in it, and the middle step is the one that covers its middle.
+    """
+
+    def __init__(self, stream: Stream, middle: Fraction, per: str, uneven_within: Segment | None) -> None:
+        self._uneven_within = uneven_within
         self._stream, self._middle, self._takes_mean = stream, middle, per == "shot"
         self._nearest: TimedEmbedding | None = None
         self._sum: Array = np.zeros(())
-        self._count = self._padding = 0
+        self._total_weight, self._padding = 0.0, 0
 
     def add(self, embedding: TimedEmbedding) -> None:
         self._nearest = min(self._nearest or embedding, embedding, key=self._distance_from_middle)
-        self._sum = np.add(self._sum, embedding.value, dtype=np.float64)
-        self._count += 1
+        weight = 1.0
+        if self._uneven_within is not None:
+            start, end = self._uneven_within.overlap(embedding.span.seconds, embedding.span.end_seconds)
+            weight = float(max(end - start, ROUNDING_SECONDS))
+        self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
+        self._total_weight += weight
         self._padding += embedding.span.padding
 
     def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
-        return abs((embedding.span.seconds + embedding.span.end_seconds) / 2 - self._middle)
+        start, end = embedding.span.seconds, embedding.span.end_seconds
+        if self._uneven_within is not None:
+            return max(start - self._middle, self._middle - end)  # negative for the step that covers it
+        return abs((start + end) / 2 - self._middle)
 
     def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
         if self._nearest is None:
             return None
         value, padding = self._nearest.value, self._nearest.span.padding
         if self._takes_mean:
-            value, padding = (self._sum / self._count).astype(np.float32), self._padding
+            value, padding = (self._sum / self._total_weight).astype(np.float32), self._padding
             if self._stream.postprocess is normalize_embeddings:
                 value = normalize_embeddings(value, ())
         return TimedEmbedding(EmbeddingSpan(start, end, padding, self._nearest.span.classes), value)

@@ -6,6 +6,8 @@ from its keyframe to its last wanted frame. It skips all other GOPs, the rest of
     GOPs         K . . . . . . . K . . . . . . . K . . . . . . . K . . . . . . .      K: keyframe
     wanted             x                                 x
     decoded      d d n d                         d d n n d                            n: only if a frame refers to it
+
+As a check, the first few frames and the last one are decoded too, unless only keyframes are wanted.
 """
 
 from __future__ import annotations
@@ -20,11 +22,12 @@ from typing import TYPE_CHECKING, Any
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..file_track import decode_track
-from ..source import Frame, FramePredicate
+from ..source import Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment
 from ..video.video_track import VideoFileTrack
+from .keyframe_times import can_decode_only_keyframes
 from .packet_index import PacketIndex, get_packet_index
-from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, FramesOrError, is_seekable
+from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, FramesOrError, is_seekable
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -32,6 +35,7 @@ if TYPE_CHECKING:
 
 # For a segment that covers less of the file, decoding all its frames is faster than indexing all packets.
 MIN_SEGMENT_SHARE = Fraction(1, 10)
+MIN_KEYFRAME_SEGMENT_SHARE = Fraction(1, 100)
 MAX_PACKETS_TO_SKIP = 50  # seek over longer runs of unneeded packets instead of reading them
 
 
@@ -44,15 +48,20 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
 
     Yields nothing if the result might be inexact. After a late mismatch, all remaining frames are decoded normally.
     """
-    if not track.container.is_local or not is_seekable(track) or track.codec in HIDDEN_FRAME_CODECS:
+    if isinstance(wants, KeyframePredicate):
+        is_supported, min_share, min_frames = can_decode_only_keyframes(track), MIN_KEYFRAME_SEGMENT_SHARE, 1
+    else:
+        is_supported = track.container.is_local and is_seekable(track) and track.codec not in HIDDEN_FRAME_CODECS
+        min_share, min_frames = MIN_SEGMENT_SHARE, CHECKED_PACKETS + 1
+    if not is_supported:
         return
-    if segment and track.end_seconds and segment.coverage(track.start_seconds, track.end_seconds) < MIN_SEGMENT_SHARE:
+    if segment and track.end_seconds and segment.coverage(track.start_seconds, track.end_seconds) < min_share:
         return
     try:
         packets = get_packet_index(track)
     except MediaError:  # a full decode fails too, and reports the error to the other tracks
         return
-    if packets is None or not packets.can_skip_gops or len(packets.display_order) <= CHECKED_PACKETS:
+    if packets is None or not packets.can_skip_gops or len(packets.display_order) < min_frames:
         return
     end: Fraction | None = None
     with suppress(PacketMismatch, *FFMPEG_ERRORS), track.reopen() as reopened:
@@ -105,9 +114,11 @@ class _SparseReader:
         self._packets = packets
         self._times = packets.frame_times(track)
         self._index_of_pts = {packets.pts[k]: index for index, k in enumerate(packets.display_order)}  # display index
-        wanted = sorted(self._wanted_frames(wants))
-        # The last frame is always decoded, to detect truncation.
-        indices = sorted({*wanted, *self._frames_to_check(wanted), len(packets.display_order) - 1})
+        indices, last = sorted(self._wanted_frames(wants)), len(packets.display_order) - 1
+        if not isinstance(wants, KeyframePredicate):  # the last frame reveals truncation
+            indices = sorted({*indices, *self._frames_to_check(indices), last})
+        elif wants(self._times.starts[last], self._times.end):
+            indices.append(last)
         self._is_needed = bytearray(len(packets.pts))
         for index in indices:
             self._is_needed[packets.display_order[index]] = 1
@@ -117,7 +128,8 @@ class _SparseReader:
 
     def frames(self) -> Iterator[Frame]:
         """Yield each frame once, decoded or as part of a placeholder. Raises PacketMismatch or an FFmpeg error."""
-        index, needed = 0, next(self._needed)  # display indices of the next frame, and of the next needed frame
+        count = len(self._index_of_pts)
+        index, needed = 0, next(self._needed, count)  # display indices of the next frame, and of the next needed frame
         for run in plan_packet_runs(self._packets, self._is_needed):
             for decoded in self._decode(run):
                 position = -1 if decoded.pts is None else self._index_of_pts.get(decoded.pts, -1)
@@ -128,9 +140,11 @@ class _SparseReader:
                 yield self._track.build_frame(decoded, self._times.starts[position], self._times.start_of(position + 1))
                 index = position + 1
                 if position == needed:
-                    needed = next(self._needed, len(self._index_of_pts))
-        if index < len(self._index_of_pts):
+                    needed = next(self._needed, count)
+        if needed < count:
             raise PacketMismatch
+        if index < count:
+            yield Frame(self._times.starts[index], self._times.end, self._fail_on_skipped_frame)
 
     def _fail_on_skipped_frame(self) -> Any:
         raise AssertionError(f"{self._track.container.location}: the pixels of a skipped frame were requested")
@@ -158,7 +172,7 @@ class _SparseReader:
     def _read_run(self, run: PacketRun) -> Iterator[Packet[Any]]:
         """Yield the packets of a run. Seeks if the run is far ahead, else reads past the packets before it."""
         packets = self._packets
-        if run.first - self._packet_index > MAX_PACKETS_TO_SKIP:
+        if run.first - self._packet_index > MAX_PACKETS_TO_SKIP and self._track.container.format in SEEKABLE_FORMATS:
             self._handle.seek(packets.seek_ticks(run.first), stream=self._track.stream)
             self._unread = self._demux()
             # The seek may land earlier than needed, and on packets that are never displayed.
