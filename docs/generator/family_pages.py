@@ -35,9 +35,9 @@ def render_page(info: FamilyInfo) -> str:
         info.summary,
         *(_render_output(info, info.extractor()) if info.shapes_are_known else _render_checkpoint_output(info)),
         *_render_example(info),
-        *(_render_preprocessing(info, info.extractor()) if info.shapes_are_known else ()),
+        *(_render_preprocessing(info, info.extractor()) if info.shapes_are_known and info.models else ()),
         *_render_colors(info),
-        *_render_models(info),
+        *(_render_models(info) if info.models else ()),
         "## Settings",
         format_table(["setting", "default", "meaning"], ([f"`{s.name}`", s.default, s.help] for s in info.settings)),
         "On the command line, `batch_size` is `--batch-size`. See also the [run settings](../settings.md).",
@@ -55,6 +55,9 @@ def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
     arrays = "; ".join(
         f"`{s.key}` {s.dtype.__name__} {format_shape('N', *get_symbolic_shape(s))}" for s in extractor.streams
     )
+    if not info.models:
+        yield f"Output: {arrays}."
+        return
     model = f"`{info.models[0]}`" if info.required else "the default model"
     yield f"Output of {model}: {arrays}."
     if first.join is not None:

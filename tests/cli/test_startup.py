@@ -78,7 +78,7 @@ HELP = {
     "status --help": "OUTPUT_PATH",
     "weights --help": "fetch",
     "main.py --help": "feature_type=FEATURE",
-    **{f"extract {name} --help": "--weights" for name in registry.names()},
+    **{f"extract {name} --help": "--batch-size" for name in registry.names()},
     "extract clip,r21d --help": "--r21d.stack-size",
 }
 USAGE_ERRORS = {

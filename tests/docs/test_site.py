@@ -45,6 +45,7 @@ EXPECTED = {
     "raft": ("(N, 2, H, W)", "2 × uint8 (3, 272, 640)", 249),
     "pwc": ("(N, 2, H, W)", "2 × uint8 (3, 272, 640)", 249),
     "shots": ("(N, 2)", "uint8 (100, 27, 48, 3)", None),
+    "quality": ("(N, 8)", "float32 (N, 8)", None),
     "vggish": ("(N, 128)", "float32 (1, 96, 64)", None),  # bikes.mp4 has no audio
 }
 

@@ -70,6 +70,7 @@ TASKS = {
         Entry("raft", "raft", "sintel", "2 × H × W", 21, "bsd-3-clause"),
     ),
     "Shot boundaries": (Entry("shots", "shots", "", "2", 31, "mit"),),
+    "Motion, sharpness and other quality measures": (Entry("quality", "quality", "", "8", None, "no weights"),),
 }
 ENTRIES = [entry for entries in TASKS.values() for entry in entries]
 WELL_KNOWN = {entry.name: entry for entry in ENTRIES if entry.name not in (entry.feature, entry.model)}

@@ -244,7 +244,7 @@ def feed_pipelines(
             consumers.setdefault(track, []).append(pipeline)
     samplers = [pipeline.sampler for pipeline in active]
     share_resamplers(samplers)
-    interleave = any(len(sampler.tracks) > 1 for sampler in samplers)
+    interleave = any(sampler.needs_interleaving for sampler in samplers)
     needed_tracks, position, decoding_seconds = set(consumers), 0.0, 0.0
     now = last_report = last_release = time.monotonic()
     try:
@@ -254,7 +254,7 @@ def feed_pipelines(
             for pipeline in tuple(consumers[track]):
                 if not pipeline.is_done:  # another track may have ended it
                     pipeline.push(sample)
-                if pipeline.is_done:
+                if pipeline.is_done or track in pipeline.sampler.finished_tracks:
                     consumers[track].remove(pipeline)
             if not consumers[track]:
                 needed_tracks.discard(track)

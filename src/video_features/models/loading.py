@@ -13,6 +13,7 @@ from ..extraction import Extractor
 from ..inputs.segment_file import SegmentFile
 from ..media.video_spec import Video
 from ..outputs.readers.discovery import iter_outputs
+from ..results.quality_measures import QUALITY
 from ..results.vectors import SHOTS
 from ..runtimes.devices import choose_device
 from ..runtimes.memory_budget import set_memory_limit
@@ -128,7 +129,7 @@ def obtain_weights(
 def warn_without_classes(extractors: Iterable[Extractor]) -> None:
     """Warn about each extractor for which `show_pred` has no effect."""
     for extractor in extractors:
-        if not extractor.predicts and extractor.feature != SHOTS:
+        if not extractor.predicts and extractor.feature not in (SHOTS, QUALITY):
             can_preview = any(field.name == "preview" for field in fields(extractor.settings))
             instead = "; preview=true (--preview) writes a video of the flow" if can_preview else ""
             log.warning("%s has no classifier, so show_pred has no effect%s", extractor.feature, instead)

@@ -106,9 +106,9 @@ class VideoProcessor:
         if not self._is_loaded:
             with timed("loading networks"):  # a key of the JSON output of --profile
                 for extractor in self.checker.extractors:
-                    models = ", ".join(stream.model for stream in extractor.all_streams())
-                    runtime = describe_runtime(extractor.placement(device))
-                    log.info("Loading %s on %s with %s", models, describe_device(device), runtime)
+                    if models := ", ".join(stream.model for stream in extractor.all_streams()):
+                        runtime = describe_runtime(extractor.placement(device))
+                        log.info("Loading %s on %s with %s", models, describe_device(device), runtime)
                     extractor.on(device)
             self._is_loaded = True
 
