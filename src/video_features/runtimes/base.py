@@ -54,8 +54,8 @@ class ModelSpec:
         build_network: Builds the model. Call it through `build`.
         key: A cache key that covers weights, settings, code and library versions.
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
-        usual_length: The usual length of the inputs' last axis, if it varies. Other lengths are not converted to
-            OpenVINO, as each conversion takes seconds and as much disk space as the model.
+        usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
+            for this length, and once for all others.
     """
 
     model: str

@@ -20,6 +20,7 @@ from openvino import properties
 
 from ..errors import one_line_message
 from .base import Array, iter_leaves, retained_bytes, stack_arrays, stack_inputs
+from .fallbacks import report_fallback
 from .openvino_cache import OpenVinoCache
 from .thread_pools import get_num_cores, plan_concurrency
 from .timing import timed
@@ -56,7 +57,7 @@ class OpenVinoRuntime:
         self._has_failed = False
         self._pytorch: Runtime | None = None
         self._pytorch_lock = threading.Lock()
-        self._compiled: dict[str, SimpleQueue[Any]] = {}  # infer requests; each serves one thread at a time
+        self._compiled: dict[str, SimpleQueue[Any] | None] = {}  # infer requests; each serves one thread at a time
 
     def prepare(self, size: int) -> None:
         """Compile the cached model for this batch size, if there is exactly one."""
@@ -67,8 +68,7 @@ class OpenVinoRuntime:
                     self._compiled[shapes[0]] = self._create_requests(compiled)
 
     def forward(self, rows: Sequence[Any]) -> tuple[Array, Array | None]:
-        is_usual = self._spec.usual_length in (None, *(leaf.shape[-1] for leaf in iter_leaves(rows[0])))
-        if not is_usual or (outputs := self._run("forward", rows)) is None:
+        if (outputs := self._run("forward", rows)) is None:
             return self._get_torch_runtime().forward(rows)
         return outputs[0], outputs[1] if len(outputs) > 1 else None
 
@@ -93,18 +93,30 @@ class OpenVinoRuntime:
             requests.put(request)
 
     def _get_requests(self, method: str, batch: Any, leaves: list[Array]) -> SimpleQueue[Any] | None:
-        shape = json.dumps([method, [[str(leaf.dtype), *leaf.shape] for leaf in leaves]])
+        shapes: list[list[Any]] = [[str(leaf.dtype), *leaf.shape] for leaf in leaves]
+        if is_unusual := self._has_unusual_length(leaves):
+            shapes = [[*shape[:-1], None] for shape in shapes]
+        shape = json.dumps([method, shapes])
         with self._compile_lock:
             if not self._has_failed and shape not in self._compiled:
                 try:
                     compiled = self._load(shape) or self._convert(shape, method, batch, leaves)
                     self._compiled[shape] = self._create_requests(compiled)
                 except Exception as error:  # the converter and the compiler raise many types
-                    reason = one_line_message(error)
-                    log.warning("%s: OpenVINO cannot run the model (%s); using PyTorch", self._spec.model, reason)
-                    fallback = self._get_torch_runtime()
-                    self._has_failed, self.name, self.max_rows = True, fallback.name, fallback.max_rows
+                    self._fall_back(shape, one_line_message(error), only_this_shape=is_unusual)
             return None if self._has_failed else self._compiled[shape]
+
+    def _has_unusual_length(self, leaves: list[Array]) -> bool:
+        return self._spec.usual_length not in (None, *(leaf.shape[-1] for leaf in leaves))
+
+    def _fall_back(self, shape: str, reason: str, *, only_this_shape: bool) -> None:
+        inputs = " on short inputs" if only_this_shape else ""
+        report_fallback(f"{self._spec.model}: OpenVINO cannot run the model{inputs} ({reason}); using PyTorch")
+        if only_this_shape:
+            self._compiled[shape] = None
+            return
+        fallback = self._get_torch_runtime()
+        self._has_failed, self.name, self.max_rows = True, fallback.name, fallback.max_rows
 
     def _get_torch_runtime(self) -> Runtime:
         with self._pytorch_lock:
@@ -118,12 +130,16 @@ class OpenVinoRuntime:
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
         """Convert, compile, verify and cache the model for this batch."""
         size = "×".join(map(str, leaves[0].shape)) + (f" and {len(leaves) - 1} more" if len(leaves) > 1 else "")
+        if any_length := self._has_unusual_length(leaves):
+            size = "any length"
         log.info("Converting %s to OpenVINO for inputs of %s (first run only)", self._spec.model, size)
         if self._model is None:
             self._model = self._spec.build()
         from .openvino_export import export_to_openvino, verify_export
 
-        model, expected = export_to_openvino(self._model, method, batch, leaves)
+        model, expected = export_to_openvino(
+            self._model, method, batch, leaves, traced_length=self._spec.usual_length if any_length else None
+        )
         compiled = self._compile(model, "fp32")
         verify_export(compiled, leaves, expected)
         self._cache.save(shape, model)

@@ -47,8 +47,14 @@ class _FlatMethod(nn.Module):
         return tuple(output * 1 for output in iter_leaves(outputs))  # OpenVINO 2026.4 fails if two outputs are one node
 
 
-def export_to_openvino(model: nn.Module, method: str, batch: Any, leaves: Sequence[Array]) -> tuple[Any, list[Array]]:
-    """Convert a method for the shape of `batch`, whose arrays are `leaves`. Also returns PyTorch's outputs for it."""
+def export_to_openvino(
+    model: nn.Module, method: str, batch: Any, leaves: Sequence[Array], *, traced_length: int | None = None
+) -> tuple[Any, list[Array]]:
+    """Convert a method for the shape of `batch`, whose arrays are `leaves`. Also returns PyTorch's outputs for it.
+
+    With `traced_length`, the last axis is dynamic. It is traced at that length, so that the returned outputs test
+    another one.
+    """
     flat = _FlatMethod(model, method, batch).eval().requires_grad_(False)
 
     def example() -> tuple[Tensor, ...]:
@@ -58,7 +64,12 @@ def export_to_openvino(model: nn.Module, method: str, batch: Any, leaves: Sequen
     with exclusive_forward(), torch.no_grad(), warnings.catch_warnings():
         warnings.simplefilter("ignore")
         expected = [output.numpy() for output in flat(*example())]
-        program = torch.export.export(flat, example(), strict=False)
+        if traced_length is None:
+            program = torch.export.export(flat, example(), strict=False)
+        else:
+            inputs = tuple(leaf.new_zeros(*leaf.shape[:-1], traced_length) for leaf in example())
+            axes = tuple({leaf.dim() - 1: torch.export.Dim.AUTO} for leaf in inputs)
+            program = torch.export.export(flat, inputs, dynamic_shapes=(axes,), strict=False)
         decoder = TorchFXPythonDecoder.from_exported_program(program, dynamic_shapes=False)
         # `openvino.convert_model` would do the same, but also send telemetry from a forked process.
         frontend = FrontEndManager().load_by_framework("pytorch")

@@ -28,8 +28,9 @@ from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
 def doctor(features: tuple[str, ...], **options: str | None) -> None:
     """Report versions, devices, decoders, extras and cache locations, to paste into a bug report.
 
-    For each FEATURE, also download its checkpoint, load it, and run it on a short generated clip. The exit status is 1
-    if a model fails, or falls back from OpenVINO to PyTorch.
+    For each FEATURE, also download its checkpoint, load it, and run it on a short generated clip and, if it has a text
+    encoder, on a text. The exit status is 1 if a model fails, or if its preprocessing, inference or tokenizer falls
+    back to PyTorch.
 
     \b
     Examples:

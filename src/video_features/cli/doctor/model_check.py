@@ -9,11 +9,12 @@ from pathlib import Path
 import av
 import numpy as np
 
+from ...analysis.search.text_embeddings import load_text_encoder
 from ...api import load
-from ...errors import VideoFeaturesError
+from ...errors import VideoFeaturesError, WeightsError
 from ...extraction import Extractor
 from ...models import registry
-from ...runtimes.model_runner import resolve_runtime
+from ...runtimes.fallbacks import record_fallbacks
 from ...settings import SettingsError
 from ...settings.parsing import get_model_name, get_model_setting
 
@@ -23,19 +24,31 @@ SAMPLE_RATE = 16_000
 
 
 def check_model(feature: str, options: dict[str, str]) -> str:
-    """Run a model on a generated clip and describe the result. A fallback from OpenVINO counts as an error."""
-    extractor = load(feature, **_settings(feature, options))  # type: ignore[arg-type]
+    """Run a model and its text encoder, and describe the results. A fallback to PyTorch counts as an error."""
+    with record_fallbacks() as fallbacks:
+        extractor = load(feature, **_settings(feature, options))  # type: ignore[arg-type]
+        description = _check_extraction(extractor) + _check_text_encoder(extractor)
+    if fallbacks:
+        raise VideoFeaturesError(f"works, but off the fast path: {'. '.join(dict.fromkeys(fallbacks))}")
+    return description
+
+
+def _check_text_encoder(extractor: Extractor) -> str:
+    if not any(stream.load_text_encoder for stream in extractor.streams[:1]):
+        return ""
+    try:
+        encode = load_text_encoder(extractor)
+    except (SettingsError, WeightsError) as error:  # extraction does not need the tokenizer
+        return f"; its text encoder is unavailable: {error}"
+    return f"; text → {encode(['a dog jumps over a fence']).shape}"
+
+
+def _check_extraction(extractor: Extractor) -> str:
     with tempfile.TemporaryDirectory() as folder:
         clip = Path(folder, "clip.mp4")
         _write_clip(clip, _seconds_for_one_embedding(extractor))
         features = extractor.extract(clip)  # raises on NaN and infinity
     streams = extractor.all_streams()
-    for stream in streams:
-        chosen = resolve_runtime(extractor.placement(stream.run.device))
-        if chosen == "openvino" and not stream.run.runtime.name.startswith(chosen):
-            raise VideoFeaturesError(
-                f"{stream.model} fell back from OpenVINO to PyTorch, which is slower; the warning above has the reason"
-            )
     models = ", ".join(dict.fromkeys(stream.model for stream in streams))
     shapes = ", ".join(f"{key} {values.shape}" for key, values in features.values.items())
     return f"{models} → {shapes} with {streams[0].run.runtime.name}" if streams else shapes
