@@ -8,6 +8,7 @@ import pytest
 import torch
 from click.testing import CliRunner
 
+from support.random_checkpoints import SMALL, save_random
 from video_features.cli.main import cli
 from video_features.storage.disk_cache import cache_folder
 
@@ -55,7 +56,26 @@ def test_a_fallback_from_openvino_is_a_failure(monkeypatch, tmp_path):
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
     monkeypatch.delattr(torch.export, "export")
     result = doctor(*LITE0, "--device", "cpu")
-    assert result.exit_code == 1 and "FAILED: tf_efficientnet_lite0 fell back from OpenVINO" in result.output
+    assert result.exit_code == 1
+    assert re.search(r"FAILED: .*tf_efficientnet_lite0: OpenVINO cannot run the model \(.*'export'", result.output)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_fallbacks_of_preprocessing_and_tokenizer_are_reported(tmp_path):
+    transformers = pytest.importorskip("transformers")
+    text = {**SMALL, "vocab_size": 400, "max_position_embeddings": 20}
+    config = transformers.SiglipConfig(text_config=text, vision_config={**SMALL, "image_size": 32, "patch_size": 8})
+    size, crop = {"shortest_edge": 32, "longest_edge": 64}, {"height": 32, "width": 32}
+    processor = transformers.CLIPImageProcessor(size=size, crop_size=crop)
+    folder = save_random(tmp_path, transformers.SiglipModel(config), processor)
+    (folder / "vocab.json").write_text("{}")
+    transformers.ByT5Tokenizer().save_pretrained(folder)  # written in Python, so it cannot be converted
+    result = doctor("hf_image", "--model", folder, "--device", "cpu")
+    failure = result.output.partition("FAILED")[2]
+    assert result.exit_code == 1
+    assert "CLIPImageProcessor is not supported (it limits the longer side" in failure
+    assert "its tokenizer is not supported (ByT5Tokenizer" in failure
 
 
 @pytest.mark.slow
