@@ -174,7 +174,7 @@ def test_unsupported_preprocessing_falls_back_to_library() -> None:
 )
 def test_features_match_library(name: str, checkpoint: Callable[[str], Path], tmp_path: Path, runtime: str) -> None:
     folder, rate = checkpoint(name), 48_000 if name == "clap" else 16_000
-    # Waveform models get a full window, because OpenVINO runs no other length.
+    # Waveform models get a full window. Shorter audio is in test_warm_runs.py.
     audio = tones(20.005 if name in WAVEFORMS else 3.3, rate)
     extractor = load("hf_audio", model_name=str(folder), device="cpu")
     features = extractor.extract(write_audio(tmp_path / "a.wav", audio, rate=rate))
