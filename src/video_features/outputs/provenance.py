@@ -123,6 +123,7 @@ class SourceMetadata:
         width: Like `height`, the coded size of the first frame, before rotation and resizing. None for audio and in
             legacy metadata.
         range_rule: The RANGE_RULE_VERSION at extraction. None without time ranges, and for the legacy rule.
+        languages: For `speech`, the codes of the spoken languages, from the most to the fewest words.
     """
 
     path: str
@@ -139,6 +140,7 @@ class SourceMetadata:
     width: int | None = None
     height: int | None = None
     range_rule: int | None = None
+    languages: list[str] | None = None
 
     @property
     def length_seconds(self) -> float | None:
@@ -166,7 +168,7 @@ class SourceMetadata:
 
     def as_json(self) -> dict[str, Any]:
         names = ("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule")
-        track = {name: getattr(self, name) for name in names}
+        track = {name: getattr(self, name) for name in (*names, "languages")}
         segment = {} if self.segment is None else {"segment": segment_as_json(self.segment)}
         return {
             "path": self.path,
