@@ -14,12 +14,15 @@ from urllib.parse import urlsplit
 import numpy as np
 import pytest
 
+from plugins.dictation import MARKUP, SILENCE, dictate
+from support.media_files import write_audio
+from support.transcripts import dictation
 from support.viewer_run import HOSTILE, address, run, serving, text_encoder, write_features
 from support.waiting import wait_until
-from video_features import read_list
+from video_features import convert, extract, read_list
 from video_features.viewer.static_export import export_viewer
 
-__all__ = ["address", "run", "text_encoder"]
+__all__ = ["address", "dictation", "run", "text_encoder"]
 playwright = pytest.importorskip("playwright.sync_api")
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 pytestmark = [pytest.mark.processes, pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")]
@@ -27,6 +30,14 @@ SIZES = {"desktop": {"width": 1280, "height": 800}, "phone": {"width": 390, "hei
 HERE = ("http://127.0.0.1", "blob:", "file:", "data:")
 AXE = Path(pytest.importorskip("axe_core_python").__file__).parent / "axe.min.js"
 POSITIONS = "() => [...document.querySelectorAll('video')].map(video => video.currentTime)"
+READ_CUES = """text => new Promise((resolve, reject) => {
+    const element = document.querySelector("video").appendChild(document.createElement("track"));
+    const read = (cue) => [cue.startTime, cue.endTime, cue.getCueAsHTML().textContent];
+    element.onload = () => resolve([...element.track.cues].map(read));
+    element.onerror = reject;
+    element.src = URL.createObjectURL(new Blob([text], { type: "text/vtt" }));
+    element.track.mode = "hidden";
+})"""
 TIMEOUT_SECONDS = 120
 playwright.expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
 
@@ -477,3 +488,70 @@ def test_open_page_reloads_after_a_server_restart(browser: Any, tmp_path: Path) 
         with serving(tmp_path, port=urlsplit(address).port):
             page.get_by_text("8 embeddings of net").wait_for()
             assert page.evaluate("performance.getEntriesByType('navigation')[0].type") == "reload"
+
+
+@pytest.fixture
+def talk(dictation: None, tmp_path: Path) -> Path:
+    """An output folder with the speech and quality of a video. Word k is spoken from k / 2 seconds on."""
+    words = ["Hello,", "world.", SILENCE, "你好", "世界。", *["Good", "bye!"] * 30, *MARKUP]
+    frames = [np.full((32, 32, 3), 51, np.uint8)] * (25 * len(words) // 2)
+    video = write_audio(tmp_path / "talk.mkv", dictate(words), pictures=frames)
+    outcomes = extract(video, "speech,quality", output_path=tmp_path / "out", device="cpu")
+    assert [outcome.status for outcome in outcomes] == ["done", "done"]
+    (tmp_path / "labels.csv").write_text(
+        f"path,start_seconds,end_seconds,label,confidence\n{video},0,2,walk,0.9\ntalk,1,3,{HOSTILE},0.5\n"
+    )
+    return tmp_path / "out"
+
+
+@pytest.mark.parametrize("is_exported", [False, True])
+def test_transcript_and_lanes_follow_the_playhead(is_exported: bool, open_page: Any, talk: Path) -> None:
+    tables, expect = [talk.parent / "labels.csv"], playwright.expect
+    with serving(talk, segments=tables) as address:
+        if is_exported:
+            address = export_viewer(talk, talk.parent / "page", segments=tables).as_uri()
+        page = open_page(f"{address}#/videos/talk.mkv")
+        video, transcript = page.locator("video[src]"), page.get_by_role("region", name="Transcript")
+        current, sentences = transcript.locator("[aria-current]"), transcript.locator("li p")
+        wait_for(page, lambda: video.evaluate("video => video.readyState"))
+        expect(sentences).to_have_count(33)
+        assert sentences.all_inner_texts()[:3] == ["Hello, world.", "你好世界。", "Good bye!"]
+        assert sentences.last.text_content() == " ".join(["", *MARKUP])
+        assert transcript.locator("b, img").count() == 0
+
+        transcript.get_by_text("你好").click()
+        expect(current).to_have_text("你好")
+        assert video.evaluate("video => video.currentTime") == pytest.approx(1.5, abs=0.01)
+        labels = page.locator(".feature", has_text="labels.csv").locator(".legend")
+        expect(labels).to_have_text(f"walk confidence 0.9 {HOSTILE} confidence 0.5")
+        expect(page.locator(".legend", has_text="brightness")).to_have_text(re.compile(r"brightness 0\.(19|20)\d"))
+        page.keyboard.press("ArrowUp")
+        expect(current).to_have_text("Hello,")
+
+        video.evaluate("video => { video.currentTime = 1.2 }")  # a pause
+        expect(current).to_have_count(0)
+        video.evaluate("video => { video.muted = true; video.currentTime = 35.6; return video.play() }")
+        wait_for(page, lambda: video.evaluate("video => video.ended"))
+        expect(sentences.last).to_be_in_viewport()
+        assert page.evaluate("scrollY") == 0
+        page.close()
+
+
+def test_page_with_a_transcript_is_accessible_on_a_phone(open_page: Any, talk: Path) -> None:
+    with serving(talk, segments=[talk.parent / "labels.csv"]) as address:
+        page = open_page(f"{address}#/videos/talk.mkv", size="phone", scheme="dark", bypass_csp=True)
+        page.locator(".spoken [aria-current]").wait_for()
+        page.locator(".lane canvas").first.wait_for()
+        page.evaluate(AXE.read_text(encoding="utf-8"))
+        found = page.evaluate("() => axe.run(document, { rules: { 'video-caption': { enabled: false } } })")
+        assert [(rule["id"], rule["nodes"][0]["html"]) for rule in found["violations"]] == []
+        assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+        page.close()
+
+
+def test_chromium_reads_webvtt_as_plain_text(open_page: Any, talk: Path) -> None:
+    (outcome,) = convert(talk, "vtt", talk.parent, per="word")
+    (player := talk.parent / "player.html").write_text("<video></video>")
+    cues = open_page(player.as_uri()).evaluate(READ_CUES, outcome.files[0].read_text(encoding="utf-8"))
+    assert cues[:3] == [[0, 1 / 2, "Hello,"], [1 / 2, 1, "world."], [3 / 2, 2, "你好"]]
+    assert [text for _, _, text in cues[-len(MARKUP) :]] == [word.replace("\n\n", "\n") for word in MARKUP]
