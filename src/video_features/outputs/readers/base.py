@@ -97,6 +97,11 @@ class SavedOutput(ABC):
         """Whether the output has vectors to compare: it is not empty, optical flow, or a feature such as `shots`."""
         return has_vector_shapes(self.metadata.shapes)
 
+    @property
+    def has_predictions(self) -> bool:
+        """Whether class predictions were saved. No arrays are read."""
+        return False
+
     def iter_vectors(self, key: str, features: Features | None = None) -> Iterator[Vectors]:
         """Yield the embeddings in float32 blocks of shape (n, D). Raises DamagedError for NaN or infinity.
 

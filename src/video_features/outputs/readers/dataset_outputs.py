@@ -48,6 +48,10 @@ class DatasetOutput(SavedOutput):
     def stored_metadata(self) -> OutputMetadata:
         return self.video.entry.metadata
 
+    @property
+    def has_predictions(self) -> bool:
+        return self.video.entry.predictions is not None
+
     def load(self, *, verify: bool = False) -> Features:
         return self.dataset.load(self.video, verify=verify)
 

@@ -54,9 +54,13 @@ class SidecarOutput(SavedOutput):
     def stored_metadata(self) -> OutputMetadata:
         return self.sidecar
 
+    @property
+    def has_predictions(self) -> bool:
+        return basename(OutputPaths(self.folder.name, self.stem, self.feature).predictions) in self.folder.files
+
     def load(self, *, verify: bool = False) -> Features:
         paths = OutputPaths(self.folder.name, self.stem, self.feature)
-        extras = ExtraFiles(predictions=basename(paths.predictions) in self.folder.files)
+        extras = ExtraFiles(predictions=self.has_predictions)
         return load_array_files(
             self.folder.storage, paths, self.sidecar, self.format, extras, self.sidecar.shapes, verify=verify
         )
