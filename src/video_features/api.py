@@ -116,7 +116,7 @@ def extract(
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
-    per: Literal["shot", "shot-middle"] | None = DEFAULT,
+    per: Literal["shot", "shot-middle", "sentence", "sentence-middle"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     normalize: bool = DEFAULT,
     device: str | None = DEFAULT,
@@ -154,7 +154,7 @@ def extract(
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
-        per: Keep one embedding per shot: the mean, or the middle one.
+        per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
         pool: How a transformer's tokens are pooled. Each feature supports some choices.
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
@@ -225,7 +225,7 @@ def load(
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
-    per: Literal["shot", "shot-middle"] | None = DEFAULT,
+    per: Literal["shot", "shot-middle", "sentence", "sentence-middle"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     normalize: bool = DEFAULT,
     batch_size: int | None = DEFAULT,
@@ -249,7 +249,7 @@ def load(
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
-        per: Keep one embedding per shot: the mean, or the middle one.
+        per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
         pool: How a transformer's tokens are pooled. Each feature supports some choices.
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
         batch_size: Inputs per forward pass.
@@ -303,7 +303,7 @@ def plan(
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
-    per: Literal["shot", "shot-middle"] | None = DEFAULT,
+    per: Literal["shot", "shot-middle", "sentence", "sentence-middle"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,

@@ -26,6 +26,7 @@ from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
+from ..results.transcript import split_sentences
 from ..runtimes.base import Placement
 from ..runtimes.devices import Device
 from ..runtimes.model_runner import resolve_runtime
@@ -71,7 +72,7 @@ class Extractor:
         sound: For audio models, the window of audio behind each embedding.
         sound_rate: For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
         splitting: For audio models whose windows depend on the content. `sound` is then the longest window.
-        shots: The shot detector, set on loading if `segments="shots"`.
+        segmenter: The extractor of `shots` or `speech`, set on loading if `segments` is "shots" or "sentences".
         table: The segment table, set on loading if `segments` is a file.
     """
 
@@ -84,7 +85,7 @@ class Extractor:
     audio: InitVar[AudioWindow | None] = None
     audio_rate: InitVar[int | None] = None
     previews: InitVar[bool] = False  # ignored; plug-ins for version 0.1.0 pass it
-    shots: Extractor | None = field(default=None, init=False, repr=False)
+    segmenter: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
     _decoding_gpu: int | None = field(default=None, init=False, repr=False)
 
@@ -135,7 +136,11 @@ class Extractor:
     @property
     def has_texts(self) -> bool:
         """Whether each time step comes with a text."""
-        return self.streams[0].has_texts
+        return self.streams[0].has_texts or (self.segmenter is not None and self.segmenter.has_texts)
+
+    @property
+    def shots(self) -> Extractor | None:  # the released name
+        return self.segmenter
 
     def extract(
         self,
@@ -178,7 +183,7 @@ class Extractor:
     def create_pipeline(
         self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | None = None
     ) -> FeaturePipeline:
-        """Return the pipeline for one source. `shots` is the result of `self.shots` for that source."""
+        """Return the pipeline for one source. `shots` is the result of `segmenter` for that source."""
         sampler = self.sampler(source)
         fps = getattr(sampler.track, "fps", None)  # audio has none
         return FeaturePipeline(
@@ -195,30 +200,34 @@ class Extractor:
     line = create_pipeline  # the released name
 
     def division(self, source: MediaSource, shots: Features | None = None) -> Segmentation | None:
-        """Return the segments to process independently, or None if `segments` is unset. Raises MediaError if empty."""
+        """Return the segments to process independently, or None if `segments` is unset.
+
+        Raises MediaError if there are none, except for the sentences of a video without speech.
+        """
         if source.segment is not None:
             warn_if_beyond_end(source, self.track(source), [source.segment])
-        if shots is not None:
-            times = zip(shots.start_seconds.clip(0).tolist(), shots.end_seconds.tolist(), strict=True)
-            segments: Sequence[Segment] = [
-                Segment(as_fraction(start), as_fraction(end)) for start, end in times if start < end
-            ]
+        bounds, texts = source.segment or Segment(), None
+        if shots is not None and shots.texts is not None:
+            texts = _find_sentence_segments(shots, bounds)
+            segments: Sequence[Segment | None] = list(texts)
+        elif shots is not None:
+            segments = list(map(_to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
         elif self.table is not None:
-            segments = self.table.get_segments(source)
-            warn_if_beyond_end(source, self.track(source), segments)
+            segments = listed = self.table.get_segments(source)
+            warn_if_beyond_end(source, self.track(source), listed)
         else:
             return None
-        bounds = source.segment or Segment()
-        segments = list(filter(None, (intersect_segments(segment, bounds) for segment in segments)))
-        if not segments:
+        within = list(filter(None, (intersect_segments(segment, bounds) for segment in segments if segment)))
+        if not within and texts is None:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
         read_frame_times = cache(source.shown)
         if getattr(self.settings, "extraction_total", None):
             read_frame_times(self._read_options)  # scans the whole file, which is impossible during decoding
         return Segmentation(
-            sorted(segments, key=lambda segment: segment.start),
+            sorted(within, key=lambda segment: segment.start),
             lambda segment: self.segment_sampler(source, segment, read_frame_times, has_own_grid=True),
             get_segmentation_settings(self.settings)[1],
+            texts,
         )
 
     def provenance(self) -> Provenance:
@@ -232,10 +241,12 @@ class Extractor:
                 settings["configuration"] = stream.configuration
         if self.table is not None:
             settings["segments"] = self.table.name
-        if self.shots is not None:
-            settings["segments"] = self.shots.feature
-            shot_settings = self.shots.provenance().get_compared_settings()
-            settings |= {f"shots.{name}": value for name, value in shot_settings.items()}
+        if (segmenter := self.segmenter) is not None:
+            settings["segments"], per = get_segmentation_settings(self.settings)
+            if per is not None:
+                settings["per"] = per
+            compared = segmenter.provenance().get_compared_settings()
+            settings |= {f"{segmenter.feature}.{name}": value for name, value in compared.items()}
         return Provenance(self.feature, settings, weights, get_library_versions())
 
     @property
@@ -293,12 +304,27 @@ def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list
     """Return each extractor's features or error. Raises MediaError if the source is unreadable or lacks a track."""
     batcher, pipelines = Batcher(), []
     for extractor in extractors:
-        shots = None if extractor.shots is None else run_extractors(source, [extractor.shots])[0]
+        shots = None if extractor.segmenter is None else run_extractors(source, [extractor.segmenter])[0]
         if isinstance(shots, Exception):
             raise shots
         pipelines.append(extractor.create_pipeline(source, Staging(), batcher, shots))
     feed_pipelines(source, pipelines)
     return [pipeline.finish() for pipeline in pipelines]
+
+
+def _to_segment(start: float, end: float) -> Segment | None:
+    """Return the part of a time range from 0 s on, or None if it is empty."""
+    return Segment(as_fraction(max(0, start)), as_fraction(end)) if max(0, start) < end else None
+
+
+def _find_sentence_segments(speech: Features, bounds: Segment) -> dict[Segment, str]:
+    """Return the text of each sentence, by its time range within `bounds`."""
+    texts = {}
+    for sentence in split_sentences(speech):
+        segment = _to_segment(sentence.start_seconds, sentence.end_seconds)
+        if segment and (within := intersect_segments(segment, bounds)):
+            texts[within] = sentence.text
+    return texts
 
 
 def _check_single_input(source: object, *, has_fps: bool) -> None:

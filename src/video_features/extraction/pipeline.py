@@ -160,7 +160,8 @@ class FeaturePipeline:
             return check_min_length(feature, streams, sampler, sampler.num_selected)
         assert self.segmentation is not None
         counts, total = self._processor.sample_counts, len(self.segmentation.segments)
-        check_min_length(feature, streams, sampler, max(counts, default=0), " in the longest segment")
+        if total:  # a video without speech has no sentences
+            check_min_length(feature, streams, sampler, max(counts, default=0), " in the longest segment")
         warn = self._source.warnings.add
         for warning in self._processor.warnings:
             warn(warning)
@@ -204,6 +205,7 @@ class FeaturePipeline:
             for key, buffer in self._buffers.items()
             if isinstance(buffer, QuantizingBuffer)
         }
+        has_texts = streams[0].has_texts or (self.segmentation is not None and self.segmentation.texts is not None)
         return Features(
             values=values,
             start_seconds=np.array([float(span.seconds) for span in spans]),
@@ -213,7 +215,7 @@ class FeaturePipeline:
             predictions=predictions or None,
             record=OutputMetadata(self._provenance, self._source_metadata, shapes, runtimes).as_json(),
             scales=scales or None,
-            texts=[span.text for span in spans] if streams[0].has_texts else None,
+            texts=[span.text for span in spans] if has_texts else None,
         )
 
     def _finish_values(self, stream: Stream) -> Array | Path:

@@ -12,7 +12,7 @@ from pathlib import PurePath
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource
 from ..media.timeline.segments import Segment
-from ..results.vectors import SHOTS
+from ..results.vectors import SEGMENTING_FEATURES
 from ..storage.atomic_write import short_hash
 from ..storage.locations import canonical_location, display_location
 from .tables.label_files import video_stems
@@ -31,7 +31,7 @@ class SegmentFile:
         try:
             videos, self.is_label_file = read_segments(file, source_fps)
         except SettingsError as error:
-            expected = f"; expected {SHOTS}, or a table of path, start_seconds and end_seconds"
+            expected = f"; expected {', '.join(SEGMENTING_FEATURES)}, or a table of path, start_seconds and end_seconds"
             raise SettingsError(f"{error}{'' if 'start_seconds' in str(error) else expected}") from None
         if not videos:
             raise SettingsError(f"segments={file}: has no segments")

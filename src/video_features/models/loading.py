@@ -4,66 +4,25 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import fields
 from typing import Any
 
-from ..errors import OutputError, SettingsError
+from ..errors import SettingsError
 from ..extraction import Extractor
 from ..inputs.segment_file import SegmentFile
 from ..media.video_spec import Video
-from ..outputs.readers.discovery import iter_outputs
-from ..results.quality_measures import QUALITY
-from ..results.vectors import SHOTS
+from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES
 from ..runtimes.devices import choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
-from ..settings.visual_settings import RENDERING_SETTINGS, VisualSettings
-from ..storage.locations import Location, display_location, join_location
 from ..weights import LocalWeights
 from . import registry
 from .lookup import suggesting_feature
+from .segmenting_features import add_segmenting_features
 
 log = logging.getLogger(__name__)
-
-# Implicit shot detection takes these settings from the feature that needs it.
-SHOT_SETTINGS = ("runtime", "video_stream", "decoder")
-
-
-def add_shots_feature(
-    features: Mapping[str, FeatureSettings], root: Location | None = None
-) -> dict[str, FeatureSettings]:
-    """Prepend the feature `shots` if another feature is segmented by shots.
-
-    Args:
-        root: The output folder. Shots that are already saved there keep their settings.
-    """
-    for settings in features.values():
-        if get_segmentation_settings(settings)[0] == SHOTS and SHOTS not in features:
-            inherited = {name: getattr(settings, name) for name in SHOT_SETTINGS if hasattr(settings, name)}
-            saved = _load_shot_settings(root)
-            if isinstance(settings, VisualSettings):
-                names = set(RENDERING_SETTINGS) - settings.shadowed_settings
-                rendering = {name: getattr(settings, name) for name in sorted(names)}
-                if not saved:  # new shots are detected in the same frames
-                    inherited |= rendering
-                elif root and (others := [name for name in rendering if rendering[name] and name not in saved]):
-                    text = "shots keep their saved settings, without %s; to apply it to them too, delete %s"
-                    log.warning(text, " and ".join(others), display_location(join_location(root, SHOTS)))
-            if "video_stream" in inherited:  # another stream has other cuts
-                saved.pop("video_stream", None)
-            return {SHOTS: registry.family(SHOTS).Settings(**inherited | saved), **features}
-    return dict(features)
-
-
-def _load_shot_settings(root: Location | None) -> dict[str, Any]:
-    with suppress(OutputError):
-        for output in iter_outputs(join_location(root, SHOTS)) if root is not None else ():
-            if output.feature == SHOTS:
-                return {"decoder": "cpu", **output.metadata_json["settings"]}  # the default is not recorded
-    return {}
 
 
 def build_extractors(
@@ -71,12 +30,12 @@ def build_extractors(
 ) -> list[Extractor]:
     """Build the extractor of each feature, without weights. Raises SettingsError if a table cannot be read."""
     built = {}
-    for name, given in add_shots_feature(features).items():
+    for name, given in add_segmenting_features(features).items():
         with suggesting_feature(name, get_model_name(given)):
             built[name] = registry.family(name).build(given, predict=predict)
     for extractor in built.values():
-        if (segments := get_segmentation_settings(extractor.settings)[0]) == SHOTS:
-            extractor.shots = built[SHOTS]
+        if (segments := get_segmentation_settings(extractor.settings)[0]) in SEGMENTING_FEATURES:
+            extractor.segmenter = built[SEGMENTING_FEATURES[segments]]
         elif segments is not None:
             extractor.table = SegmentFile(segments, source_fps)
     return [built[name] for name in features]
@@ -99,8 +58,8 @@ def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extr
             "load writes no files, so it cannot write a preview: use extract with preview and an output_path"
         )
     device = choose_device(run.device)
-    if extractor.shots is not None:
-        extractor.shots.on(device)
+    if extractor.segmenter is not None:
+        extractor.segmenter.on(device)
     return extractor.on(device)
 
 
@@ -129,7 +88,7 @@ def obtain_weights(
 def warn_without_classes(extractors: Iterable[Extractor]) -> None:
     """Warn about each extractor for which `show_pred` has no effect."""
     for extractor in extractors:
-        if not extractor.predicts and extractor.feature not in (SHOTS, QUALITY):
+        if not extractor.predicts and extractor.feature not in NON_EMBEDDING_FEATURES:
             can_preview = any(field.name == "preview" for field in fields(extractor.settings))
             instead = "; preview=true (--preview) writes a video of the flow" if can_preview else ""
             log.warning("%s has no classifier, so show_pred has no effect%s", extractor.feature, instead)

@@ -22,19 +22,19 @@ from ..inputs.videos import VideoInputs, collect_videos, iter_tasks, iter_videos
 from ..media import identify
 from ..media.video_spec import Video
 from ..models.loading import (
-    add_shots_feature,
     get_label_files,
     has_several_videos,
     match_labels_by_stem,
     warn_without_classes,
 )
+from ..models.segmenting_features import add_segmenting_features
 from ..outputs.datasets.background_packing import create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.provenance import Provenance, get_recorded_settings
 from ..outputs.run_log import RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import Features, Outcome
-from ..results.vectors import SHOTS
+from ..results.vectors import SEGMENTING_FEATURES
 from ..runtimes.devices import Device
 from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot
@@ -69,7 +69,7 @@ class Job:
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
-        request = replace(request, features=add_shots_feature(request.features, request.run.output_path))
+        request = replace(request, features=add_segmenting_features(request.features, request.run.output_path))
         self._request, self._run, self._checks_paths = request, request.run, checks_paths
         self.features = list(request.features)
         self._config = WorkerConfig(request.features, request.run)
@@ -258,7 +258,7 @@ def _is_missing_file(item: object) -> bool:
 
 def _with_absolute_paths(settings: FeatureSettings, requested: FeatureSettings) -> FeatureSettings:
     """Make settings reusable from any directory. An extractor's settings name a checkpoint folder without its path."""
-    if (table := get_segmentation_settings(settings)[0]) and table != SHOTS:
+    if (table := get_segmentation_settings(settings)[0]) and table not in SEGMENTING_FEATURES:
         settings = replace(settings, segments=str(absolute_path(Path(table).expanduser())))
     model = getattr(requested, "model_name", None)
     if not model or not Path(model).expanduser().is_dir():

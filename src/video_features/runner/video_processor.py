@@ -20,7 +20,7 @@ from ..models.loading import build_extractors, match_labels_by_stem, obtain_weig
 from ..outputs.buffers import Staging
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
-from ..results.vectors import SHOTS
+from ..results.vectors import SEGMENTING_FEATURES
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
@@ -166,27 +166,29 @@ class VideoProcessor:
         readable: Sequence[tuple[Extractor, float | None]],
         on_progress: ProgressCallback,
     ) -> None:
-        """Decode the video once, and again for features that need its shots: a shot is known only after its end."""
+        """Decode the video once, and again for features that need its shots or sentences, which that pass finds."""
         start, until = video.task.video.start_seconds or 0.0, video.task.video.end_seconds
         end = max((end for _, end in readable if end is not None), default=until)
         duration = None if end is None else max(0.0, (end if until is None else min(end, until)) - start)
 
-        first_pass = [extractor for extractor, _ in readable if extractor.shots is None]
-        second_pass = [extractor for extractor, _ in readable if extractor.shots is not None]
-        seconds_by_pass = {index: 0.0 for index, extractors in enumerate((first_pass, second_pass)) if extractors}
+        passes: dict[str, list[Extractor]] = {}  # by the feature that gives the segments, or ""
+        for extractor, _ in readable:
+            passes.setdefault(extractor.segmenter.feature if extractor.segmenter else "", []).append(extractor)
+        seconds_by_pass = dict.fromkeys(passes, 0.0)
 
-        def report(index: int, seconds: float) -> None:
-            seconds_by_pass[index] = max(seconds_by_pass[index], seconds - start)  # tracks do not advance in lockstep
+        def report(key: str, seconds: float) -> None:
+            seconds_by_pass[key] = max(seconds_by_pass[key], seconds - start)  # tracks do not advance in lockstep
             video.read_seconds = max(seconds_by_pass.values())
             on_progress(sum(seconds_by_pass.values()) / len(seconds_by_pass), duration)
 
-        self._read_once(video, source, first_pass, partial(report, 0))
-        if second_pass:
-            self.batches.flush_all()
-            if (shots := video.outcome(SHOTS)).features:
-                self._read_once(video, source, second_pass, partial(report, 1), shots.features)
-            else:
-                video.fail(second_pass, MediaError(f"{shots.reason} (for segments={SHOTS})"))
+        self._read_once(video, source, passes.get("", []), partial(report, ""))
+        for segments, feature in SEGMENTING_FEATURES.items():
+            if feature in passes:
+                self.batches.flush_all()
+                if (outcome := video.outcome(feature)).status in ("done", "skipped"):
+                    self._read_once(video, source, passes[feature], partial(report, feature), outcome.features)
+                else:
+                    video.fail(passes[feature], MediaError(f"{outcome.reason} (for segments={segments})"))
 
     def _read_once(
         self,

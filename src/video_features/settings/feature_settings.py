@@ -111,19 +111,22 @@ class FeatureSettings:
     )
     segments: str | None = processing_setting(
         None,
-        "Process each segment independently: shots, or a table with path, start_seconds and end_seconds. Sampling and "
-        "windows restart in each segment.",
-        metavar="shots|FILE",
+        "Process each segment independently: shots, spoken sentences, or a table with path, start_seconds and "
+        "end_seconds. Sampling and windows restart in each segment.",
+        metavar="shots|sentences|FILE",
     )
-    per: Literal["shot", "shot-middle"] | None = processing_setting(
+    per: Literal["shot", "shot-middle", "sentence", "sentence-middle"] | None = processing_setting(
         None,
-        "Keep one embedding per shot or segment: the mean (shot) or the middle one (shot-middle).",
+        "Keep one embedding per shot or segment: the mean (shot) or the middle one (shot-middle). sentence and "
+        "sentence-middle do the same with --segments sentences.",
     )
 
     def __post_init__(self) -> None:
         check_bounds(self)
         check_choices(self)
-        segments, _ = get_segmentation_settings(self)
+        segments, per = get_segmentation_settings(self)
+        if per and str(self.per).startswith("sentence") and segments != "sentences":
+            raise SettingsError(f"per={self.per} cannot be combined with segments={segments}; use per={per}")
         if segments is not None and getattr(self, "preview", False):
             raise SettingsError("preview shows a whole video, so it cannot be combined with segments or per")
 
@@ -134,13 +137,18 @@ class FeatureSettings:
 
 
 def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, str | None]:
-    """Return `segments` and `per`, ignoring a plug-in's unrelated settings of the same names."""
+    """Return `segments` and `per`, ignoring a plug-in's unrelated settings of the same names.
+
+    per=sentence is short for segments=sentences with per=shot, and is returned as that.
+    """
     segments, per = (
         getattr(settings, name)
         if settings.__dataclass_fields__.get(name) is FeatureSettings.__dataclass_fields__[name]
         else None
         for name in ("segments", "per")
     )
+    if per and per.startswith("sentence"):
+        return segments or "sentences", per.replace("sentence", "shot")
     return segments or (per and "shots"), per
 
 
