@@ -8,7 +8,7 @@ windows    0 1 2 3                 10 11 12 13            the second shot is too
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
@@ -37,6 +37,7 @@ class Segmentation:
     segments: Sequence[Segment]  # sorted by start; they may overlap
     create_sampler: Callable[[Segment], Sampler]
     per: str | None  # the setting that pools each segment into one embedding
+    texts: Mapping[Segment, str] | None = None  # what is said in each segment, if they are sentences
 
 
 class MultiSegmentProcessor:
@@ -108,6 +109,9 @@ class MultiSegmentProcessor:
                     f"the frame size changes at {format_seconds(embedding.span.seconds)}, and all embeddings of {key} "
                     "need one size; split the video there"
                 )
+            if (texts := self._segmentation.texts) is not None:
+                span = replace(embedding.span, text=texts[active.processor.sampler.segment])
+                embedding = replace(embedding, span=span)
             yield key, embedding
 
 
