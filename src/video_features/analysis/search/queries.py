@@ -9,6 +9,7 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from functools import lru_cache
+from pathlib import PurePath
 from typing import Any
 
 import numpy as np
@@ -126,6 +127,9 @@ def _embed_moment(outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
     is_array = isinstance(video.source, np.ndarray)
     if not is_array and (found := _find_outputs(outputs, video.path)):
         return embed_span_query((output.load() for output in found), start, end)
+    if not (is_array or is_remote(video.path) or to_local_path(video.path).exists()):
+        example = escape_unprintable(PurePath(outputs[0].output.source).name)
+        raise SettingsError(f"no such file, nor a video in the searched folder; give a path, or a name like {example}")
     extractor = _extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
     return embed_span_query([extractor.extract(video)], 0, math.inf)
 

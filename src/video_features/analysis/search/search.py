@@ -220,8 +220,9 @@ def _to_probable_rows(
     if options.min_probability is not None:
         return [row for row in rows if row.probability >= options.min_probability]
     if rows and rows[0].probability < MATCH_PROBABILITY:
-        message = 'nothing matches "%s": the best probability is %.2g; --min-probability 0 lists the closest moments'
-        log.warning(message, escape_unprintable(query.label), rows[0].probability)
+        advice = "describe the whole scene, or list the closest moments with --min-probability 0"
+        label, best = escape_unprintable(query.label), rows[0].probability
+        log.warning('nothing matches "%s" (the best probability is %.2g); %s', label, best, advice)
         return []
     return rows
 
