@@ -9,14 +9,14 @@ import click
 
 from ...api import extract
 from ...errors import pluralize
+from ...models.quality import has_opencv
 from ...storage.disk_cache import cache_folder
 from ..error_handling import EXIT_FAILED, EXIT_OK
 from ..report import print_outcome
 from .demo_videos import FIGURE_PACKAGES, INSTALL, PACKAGES, VIDEOS, ensure_packages, missing_packages, packaged_video
 from .figure import draw_figure
 from .findings import CONFIDENCE_THRESHOLD, best_label_per_class, most_similar_pair
-from .video_stats import read_video_stats
-from .video_timeline import VideoTimeline, build_video_timeline
+from .video_timeline import VideoTimeline
 
 MODEL = "tf_efficientnet_lite0"
 FIGURE_NAME = "demo.png"
@@ -25,7 +25,7 @@ The figure plots all of this over time, along with self-similarity:
 
   {figure}"""
 WITHOUT_FIGURE = f"""
-Shot detection and the figure need more packages: {INSTALL}"""
+Shots, motion and the figure need more packages: {INSTALL}"""
 CLOSING = f"""
 The features of each video are saved with one embedding per frame. In Python, video_features.load_features reads them:
 
@@ -39,12 +39,12 @@ The labels are ImageNet classes from a small model, so some are wrong. Next, try
 def run_demo(output_path: Path) -> int:
     """Run the demo, writing its files to `output_path`, and return the exit status."""
     ensure_packages(PACKAGES, cache_folder() / "demo")
-    has_figure = not missing_packages(FIGURE_PACKAGES)
+    has_figure = has_opencv() and not missing_packages(FIGURE_PACKAGES)
     shot_model = ", and TransNetV2 for shots" if has_figure else ""
     click.echo(f"Features of {pluralize(len(VIDEOS), 'short video')}: {MODEL} (ImageNet) on every frame{shot_model}")
     timelines = []
     paths = [packaged_video(name) for name in VIDEOS]
-    features = ["timm", "shots"] if has_figure else ["timm"]
+    features = ["timm", "shots", "quality"] if has_figure else ["timm"]
     outcomes = list(
         extract(paths, features, timm={"model_name": MODEL}, show_pred=True, output_path=output_path, progress=True)
     )
@@ -55,13 +55,8 @@ def run_demo(output_path: Path) -> int:
             return EXIT_FAILED
         extracted[outcome.location, outcome.feature] = outcome.features
     for path in paths:
-        frames, stats = extracted[str(path), "timm"], read_video_stats(path)
-        embeddings, predictions = frames.values["timm"], (frames.predictions or {})["timm"]
-        starts = extracted[str(path), "shots"].timestamps_ms if has_figure else frames.timestamps_ms[:1]
-        shots = frames.timestamps_ms.searchsorted(starts).tolist()
-        timeline = build_video_timeline(path, stats, shots, embeddings, predictions)
-        timelines.append(timeline)
-        click.echo("\n".join(["", *describe_timeline(timeline, has_shots=has_figure)]))
+        timelines.append(VideoTimeline(path, *(extracted[str(path), feature] for feature in features)))
+        click.echo("\n".join(["", *describe_timeline(timelines[-1])]))
     if has_figure:
         draw_figure(timelines, output_path / FIGURE_NAME)
     click.echo((WITH_FIGURE if has_figure else WITHOUT_FIGURE).format(figure=output_path / FIGURE_NAME))
@@ -69,12 +64,11 @@ def run_demo(output_path: Path) -> int:
     return EXIT_OK
 
 
-def describe_timeline(timeline: VideoTimeline, *, has_shots: bool = True) -> Iterator[str]:
-    """Yield the lines that summarize a video: shots, labels, brightness change, audio level and similar frames."""
-    stats, cuts = timeline.stats, timeline.cut_seconds
-    width, height = stats.size
-    yield f"{timeline.name}: {stats.end_seconds:.1f} s, {width}×{height}, {stats.fps:.4g} fps"
-    if has_shots:
+def describe_timeline(timeline: VideoTimeline) -> Iterator[str]:
+    """Yield the lines that summarize a video: shots, labels, motion, loudness and similar frames."""
+    starts, cuts = timeline.frames.start_seconds, timeline.cut_seconds
+    yield f"{timeline.path.name}: {timeline.end_seconds:.1f} s, {timeline.size}, {timeline.frames.fps:.4g} fps"
+    if timeline.shots is not None:
         where = f": cuts at {', '.join(f'{s:.2f}' for s in cuts)} s" if cuts else ", no cut"
         yield f"  shots    {len(cuts) + 1}{where}"
     frequent = ", ".join(f"{name} {share:.0%}" for name, share in timeline.top_labels.items())
@@ -84,12 +78,13 @@ def describe_timeline(timeline: VideoTimeline, *, has_shots: bool = True) -> Ite
         f"{label.name} (p = {label.probability:.2f}) at {label.start_seconds:.2f} s" for label in best
     )
     yield f"  p ≥ {CONFIDENCE_THRESHOLD}  {confident or 'none'}"
-    change = stats.change()
-    change[timeline.first_frames] = 0
-    yield f"  change   largest at {stats.starts[change.argmax()]:.2f} s"
-    if stats.loudness is not None:
-        yield f"  audio    up to {stats.loudness.max():.0f} dBFS"
-    if pair := most_similar_pair(timeline.similarities, stats.starts, timeline.first_frames):
+    if timeline.quality is not None:
+        measures = timeline.quality.measures
+        camera, objects = measures["camera_motion"].mean(), measures["object_motion"].mean()
+        yield f"  motion   camera {camera:.3f}, objects {objects:.3f} (shorter sides of the frame per second)"
+        if timeline.has_audio:
+            yield f"  audio    up to {measures['loudness'].max():.0f} LUFS"
+    if pair := most_similar_pair(timeline.similarities, starts, timeline.first_frames):
         first, second, cosine = pair
         where = "in different shots" if cuts else "a second or more apart"
-        yield f"  similar  {stats.starts[first]:.2f} s and {stats.starts[second]:.2f} s, {where} (cosine {cosine:.2f})"
+        yield f"  similar  {starts[first]:.2f} s and {starts[second]:.2f} s, {where} (cosine {cosine:.2f})"

@@ -15,7 +15,7 @@ LEFT, RIGHT, TOP, BOTTOM, BETWEEN, GAP = 14 + GUTTER, 20, 14, 4, 14, 24
 
 def draw_figure(videos: Sequence[VideoTimeline], path: Path) -> None:
     """Save the figure as a PNG that is 1600 pixels wide, or raise WriteError."""
-    per_second = (WIDTH - LEFT - RIGHT) / max(video.stats.end_seconds for video in videos)
+    per_second = (WIDTH - LEFT - RIGHT) / max(video.end_seconds for video in videos)
     rows = [[Panel(video, per_second) for video in row] for row in _rows(videos, per_second)]
     tracks = [_tracks(row) for row in rows]
     canvas = Canvas(TOP + sum(each.height for each in tracks) + BETWEEN * (len(rows) - 1) + BOTTOM)
@@ -38,7 +38,7 @@ def _rows(videos: Sequence[VideoTimeline], per_second: float) -> list[list[Video
     rows: list[list[VideoTimeline]] = []
     right = float("inf")
     for video in videos:
-        width = video.stats.end_seconds * per_second
+        width = video.end_seconds * per_second
         if right + GAP + width > WIDTH - RIGHT:
             rows.append([])
             right = LEFT - GAP
@@ -50,5 +50,5 @@ def _rows(videos: Sequence[VideoTimeline], per_second: float) -> list[list[Video
 def _tracks(row: Sequence[Panel]) -> Tracks:
     return Tracks(
         cuts=any(panel.video.cut_seconds for panel in row),
-        audio=any(panel.video.stats.loudness is not None for panel in row),
+        audio=any(panel.video.has_audio for panel in row),
     )

@@ -1,31 +1,32 @@
-"""Draws one video's tracks on a shared time axis: shots, motion, labels, change, audio and self-similarity."""
+"""Draws one video's tracks on a shared time axis: shots, motion, labels, loudness and self-similarity."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING
 
 import numpy as np
 import numpy.typing as npt
 
 from ...media import RGB
-from ...results.flow_image import flow_to_image
 from .canvas import BACKGROUND, Canvas
 from .findings import CONFIDENCE_THRESHOLD, Similarity, best_label_per_class
-from .video_stats import LOUDNESS_SECONDS, SILENCE_DBFS
+from .thumbnails import read_thumbnails
 from .video_timeline import VideoTimeline
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 GUTTER = 104  # pixels for the track names
-TITLE, CUTS, FILM, MOTION, CURVE, MATRIX, AXIS, SPACE = 36, 13, 70, 58, 28, 66, 20, 6  # heights in pixels
-WHEEL = 26  # diameter of the motion color legend, in pixels
+TITLE, CUTS, FILM, CURVE, MATRIX, AXIS, SPACE = 36, 13, 70, 32, 66, 20, 6  # heights in pixels
 INK, FAINT, LINE = "#24292f", "#656d76", "#d9d4ca"
-CUT, LABEL, CHANGE, AUDIO = "#cf222e", "#bc4c00", "#0e7490", "#6639ba"
+CUT, LABEL, MOTION, AUDIO = "#cf222e", "#bc4c00", "#0e7490", "#6639ba"
 SHADES = ("#f6f3ee", "#d5e0ea", "#8fb0d3", "#41709f", "#16304f")  # from low to high similarity
 LARGE, MEDIUM, SMALL = 10.4, 8.0, 7.0  # font sizes in points; 1 point is 1.4 canvas pixels
-LOUDEST_DBFS = -20.0  # the top of the audio track
+MOTION_RANGE = (0.0, 0.4)  # in shorter sides per second; the same for all videos, so that they can be compared
+LOUDNESS_RANGE = (-60.0, -20.0)  # LUFS
 
 
 @dataclass(frozen=True)
@@ -37,8 +38,8 @@ class Tracks:
 
     @property
     def height(self) -> float:
-        curves = 3 if self.audio else 2
-        return TITLE + CUTS * self.cuts + FILM + MOTION + curves * CURVE + MATRIX + (3 + curves) * SPACE + AXIS
+        curves = 4 if self.audio else 3
+        return TITLE + CUTS * self.cuts + FILM + curves * CURVE + MATRIX + (2 + curves) * SPACE + AXIS
 
 
 @dataclass(frozen=True)
@@ -50,63 +51,52 @@ class Panel:
 
     @property
     def width(self) -> float:
-        return self.video.stats.end_seconds * self.per_second
+        return self.video.end_seconds * self.per_second
 
     def draw(self, canvas: Canvas, x: float, y: float, tracks: Tracks, *, with_names: bool) -> None:
         """Draw the panel with its top left corner at (x, y)."""
         self._title(canvas, x, y)
-        rows = [
+        rows: list[tuple[float, Callable[[Axes, float], None], str, str]] = [
             (FILM, self._film, "shots", "TransNetV2"),
-            (MOTION, self._motion, "motion", "codec motion\nvectors"),
+            (CURVE, partial(self._measure, "camera_motion", MOTION, MOTION_RANGE), "camera", "motion"),
+            (CURVE, partial(self._measure, "object_motion", MOTION, MOTION_RANGE), "object", "motion"),
             (CURVE, self._labels, "top-1 class", f"if p ≥ {CONFIDENCE_THRESHOLD:.0%}"),
-            (CURVE, self._change, "change", "of brightness"),
-            *([(CURVE, self._audio, "audio", "level")] if tracks.audio else []),
+            *([(CURVE, self._audio, "audio", "loudness")] if tracks.audio else []),
             (MATRIX, self._similarity, "similarity", "of frames;\ndark is similar"),
         ]
         first = top = y + TITLE + CUTS * tracks.cuts
         for height, draw, name, remark in rows:
             axes = canvas.axes(x, top, self.width, height)
             draw(axes, height)
-            axes.set_xlim(0, self.video.stats.end_seconds)
+            axes.set_xlim(0, self.video.end_seconds)
             if with_names:
                 middle = top + height / 2 - 5 * remark.count("\n")
                 canvas.text(x - 10, middle, name, ha="right", va="bottom", size=MEDIUM, color=INK)
                 canvas.text(x - 10, middle + 2, remark, ha="right", va="top", size=SMALL, color=FAINT)
             top += height + SPACE
-        if with_names:
-            wheel = canvas.axes(x - GUTTER, first + FILM + SPACE + (MOTION - WHEEL) / 2, WHEEL, WHEEL)
-            wheel.imshow(color_wheel(4 * WHEEL))
         self._seconds(canvas, x, top)
         self._cuts(canvas, x, first, top - SPACE)
 
     def _title(self, canvas: Canvas, x: float, y: float) -> None:
-        stats, shots = self.video.stats, len(self.video.first_frames)
-        width, height = stats.size
-        details = [f"{width}×{height}", f"{stats.fps:.4g} fps", f"{stats.end_seconds:.1f} s"]
-        details += [f"{shots} shots" if shots > 1 else "1 shot", *(["no audio"] if stats.loudness is None else [])]
-        canvas.text(x, y, self.video.name, va="top", size=LARGE, color=INK, weight="bold")
+        video, shots = self.video, len(self.video.first_frames)
+        details = [video.size, f"{video.frames.fps:.4g} fps", f"{video.end_seconds:.1f} s"]
+        details += [f"{shots} shots" if shots > 1 else "1 shot", *([] if video.has_audio else ["no audio"])]
+        canvas.text(x, y, video.path.name, va="top", size=LARGE, color=INK, weight="bold")
         canvas.text(x, y + 18, " · ".join(details), va="top", size=SMALL, color=FAINT)
 
     def _film(self, axes: Axes, height: float) -> None:
-        images = [self.video.stats.thumbnails[tile.frame] for tile in self.video.tiles]
-        self._show(axes, height, images)
-
-    def _motion(self, axes: Axes, height: float) -> None:
-        images = [flow_to_image(tile.motion) for tile in self.video.tiles]
-        self._show(axes, height, images, interpolation="nearest")
-
-    def _show(self, axes: Axes, height: float, images: list[RGB], **style: Any) -> None:
-        """Show one image per tile, cropped to fit."""
-        gap = 1 / self.per_second
-        for tile, image in zip(self.video.tiles, images, strict=True):
+        """Show one frame per tile, cropped to fit."""
+        tiles, gap = list(self.video.iter_tiles()), 1 / self.per_second
+        thumbnails = read_thumbnails(self.video.path, {tile.frame for tile in tiles})
+        for tile in tiles:
             start, end = tile.start_seconds, tile.end_seconds
-            cropped = _center_crop(image, (end - start) * self.per_second / height)
-            axes.imshow(cropped, extent=(start, end - gap, 0, 1), aspect="auto", **style)
+            cropped = _center_crop(thumbnails[tile.frame], (end - start) * self.per_second / height)
+            axes.imshow(cropped, extent=(start, end - gap, 0, 1), aspect="auto")
 
     def _labels(self, axes: Axes, height: float) -> None:
         from matplotlib.patheffects import withStroke
 
-        probabilities, starts = self.video.probabilities, self.video.stats.starts
+        probabilities, starts = self.video.probabilities, self.video.frames.start_seconds
         axes.set_ylim(0, 1)
         axes.fill_between(starts, probabilities, step="post", color=LINE, linewidth=0)
         confident = np.where(probabilities >= CONFIDENCE_THRESHOLD, probabilities, 0)
@@ -121,50 +111,43 @@ class Panel:
         if not best:
             _draw_note(axes, f"none; most often {next(iter(self.video.top_labels))}")
 
-    def _change(self, axes: Axes, height: float) -> None:
-        change = self.video.stats.change()
-        change[self.video.first_frames] = np.nan  # a cut changes everything
-        axes.set_ylim(0, max(1.0, float(np.nanmax(change))))
-        _plot_curve(axes, self.video.stats.starts, change, CHANGE)
+    def _measure(self, name: str, color: str, limits: tuple[float, float], axes: Axes, height: float) -> None:
+        quality = self.video.quality
+        assert quality is not None
+        seconds, values = (quality.start_seconds + quality.end_seconds) / 2, quality.measures[name].clip(*limits)
+        axes.set_ylim(*limits)
+        axes.fill_between(seconds, limits[0], values, color=color, alpha=0.25, linewidth=0)
+        axes.plot(seconds, values, color=color, linewidth=0.8, clip_on=False)
 
     def _audio(self, axes: Axes, height: float) -> None:
-        loudness = self.video.stats.loudness
-        axes.set_ylim(SILENCE_DBFS, LOUDEST_DBFS)
-        if loudness is None:
-            _draw_note(axes, "no audio")
+        if self.video.has_audio:
+            self._measure("loudness", AUDIO, LOUDNESS_RANGE, axes, height)
         else:
-            _plot_curve(axes, np.arange(len(loudness)) * LOUDNESS_SECONDS, loudness, AUDIO, SILENCE_DBFS)
+            _draw_note(axes, "no audio")
 
     def _similarity(self, axes: Axes, height: float) -> None:
         from matplotlib.colors import LinearSegmentedColormap
 
-        matrix, stats = self.video.similarities, self.video.stats
+        matrix, end = self.video.similarities, self.video.end_seconds
         apart = 2 * height / self.per_second  # the lag at the bottom edge, chosen so that diagonals run at 45°
-        image = pairs_by_distance(matrix, stats.starts, stats.end_seconds, apart, round(2 * height))
+        image = pairs_by_distance(matrix, self.video.frames.start_seconds, end, apart, round(2 * height))
         shades = LinearSegmentedColormap.from_list("similarity", SHADES)
-        extent = (0, stats.end_seconds, apart, 0)
+        extent = (0, end, apart, 0)
         axes.imshow(image, extent=extent, aspect="auto", cmap=shades, vmin=float(matrix.min()), vmax=1)
 
     def _seconds(self, canvas: Canvas, x: float, y: float) -> None:
-        for second in range(int(self.video.stats.end_seconds) + 1):
+        for second in range(int(self.video.end_seconds) + 1):
             position = x + second * self.per_second
             text, anchor = (str(second), "center") if second else ("0 s", "left")
             canvas.text(position, y, text, ha=anchor, va="top", size=SMALL, color=FAINT)
 
     def _cuts(self, canvas: Canvas, x: float, top: float, bottom: float) -> None:
         axes = canvas.axes(x, top - 3, self.width, bottom - top + 3)
-        axes.set(xlim=(0, self.video.stats.end_seconds), ylim=(0, 1))
+        axes.set(xlim=(0, self.video.end_seconds), ylim=(0, 1))
         axes.vlines(self.video.cut_seconds, 0, 1, color=CUT, linewidth=0.8)
         for seconds in self.video.cut_seconds:
             position = x + seconds * self.per_second
             canvas.text(position, top - 4, f"{seconds:.2f}", ha="center", va="bottom", size=SMALL, color=CUT)
-
-
-def _plot_curve(
-    axes: Axes, seconds: npt.NDArray[Any], values: npt.NDArray[np.float64], color: str, floor: float = 0
-) -> None:
-    axes.fill_between(seconds, floor, values, color=color, alpha=0.25, linewidth=0)
-    axes.plot(seconds, values, color=color, linewidth=0.8)
 
 
 def _draw_note(axes: Axes, text: str) -> None:
@@ -179,14 +162,6 @@ def _center_crop(image: RGB, aspect_ratio: float) -> RGB:
         return image[:, (width - kept) // 2 :][:, :kept]
     kept = max(1, round(width / aspect_ratio))
     return image[(height - kept) // 2 :][:kept]
-
-
-def color_wheel(size: int) -> npt.NDArray[np.uint8]:
-    """Return the legend for motion colors as RGBA (size, size, 4). The color on the right means rightward motion."""
-    y, x = (np.mgrid[:size, :size].astype(np.float32) + 0.5) / size * 2 - 1
-    inside = np.hypot(x, y) <= 1
-    colors = flow_to_image(np.where(inside, np.stack([x, y]), 0))
-    return np.dstack([colors, inside.astype(np.uint8) * 255])
 
 
 def pairs_by_distance(
