@@ -1,0 +1,118 @@
+"""Finds the time steps of many time ranges at once, and averages their values.
+
+A step belongs to the range that contains its midpoint, which is when its frame is displayed. So no step counts for two
+shots, and a shot gets no frame of its neighbor:
+
+    steps     | 0 | 1 | 2 | 3 | 4 | 5 |
+    shots     |    first   |  second  |        steps 0 to 2, and 3 to 5
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from ...results import Features
+from ...results.time_ranges import NANOSECONDS, Times, check_timestamps, to_nanosecond_ranges
+
+Indices = npt.NDArray[np.intp]
+
+
+@dataclass(frozen=True)
+class TimeRanges:
+    """The rows of one video, as (R,) arrays of seconds.
+
+    Attributes:
+        steps_of: The features whose time steps these ranges are, if any.
+    """
+
+    starts: Times
+    ends: Times
+    steps_of: Features | None = None
+
+
+@dataclass(frozen=True)
+class StepLookup:
+    """For range r, `steps[firsts[r] : stops[r]]` are the indices of its time steps, and `weights` their durations."""
+
+    steps: Indices
+    weights: Times
+    firsts: Indices
+    stops: Indices
+
+    def mean(self, values: npt.NDArray[Any]) -> npt.NDArray[np.float64]:
+        """Return the weighted mean of (N,) values for each range, (R,). It is NaN for a range without steps."""
+        totals, weights = (self._sum(terms) for terms in (values[self.steps] * self.weights, self.weights))
+        return np.divide(totals, weights, out=np.full(len(totals), np.nan), where=self.stops > self.firsts)
+
+    def _sum(self, terms: Times) -> Times:
+        cumulative = np.concatenate([[0], np.cumsum(terms)])
+        return cumulative[self.stops] - cumulative[self.firsts]
+
+    def slices(self) -> list[slice]:
+        return list(map(slice, self.firsts.tolist(), self.stops.tolist()))
+
+    def without_edges(self) -> StepLookup:
+        """Drop the steps next to those of other ranges, wherever at least one step remains."""
+        firsts, stops = self.firsts + (self.firsts > 0), self.stops - (self.stops < len(self.steps))
+        remains = firsts < stops
+        return replace(self, firsts=np.where(remains, firsts, self.firsts), stops=np.where(remains, stops, self.stops))
+
+
+def find_words(features: Features, ranges: TimeRanges) -> StepLookup:
+    """Assign each step to the ranges that contain its midpoint."""
+    if ranges.steps_of is features:
+        return _match_steps(len(features))
+    return _find_by_midpoint(np.arange(len(features)), *_get_times(features), ranges)
+
+
+def find_steps(features: Features, ranges: TimeRanges) -> StepLookup:
+    """Like `find_words`, for values that hold throughout a step.
+
+    A long step is divided among the ranges that it covers, and a range without a midpoint gets the step around it.
+    """
+    if ranges.steps_of is features:
+        return _match_steps(len(features))
+    steps, starts, ends = _divide_into_seconds(*_get_times(features))
+    lookup = _find_by_midpoint(steps, starts, ends, ranges)
+    range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
+    firsts, stops = lookup.firsts.copy(), lookup.stops.copy()
+    order = np.argsort(starts + ends, kind="stable")
+    for row in np.flatnonzero(firsts == stops):
+        neighbors = order[max(0, firsts[row] - 1) : firsts[row] + 1]
+        overlaps = np.minimum(ends[neighbors], range_ends[row]) - np.maximum(starts[neighbors], range_starts[row])
+        if overlaps.max(initial=0) > 0:
+            firsts[row] = max(0, firsts[row] - 1) + overlaps.argmax()
+            stops[row] = firsts[row] + 1
+    return replace(lookup, firsts=firsts, stops=stops)
+
+
+def _match_steps(count: int) -> StepLookup:
+    steps = np.arange(count)
+    return StepLookup(steps, np.ones(count), steps, steps + 1)
+
+
+def _get_times(features: Features) -> tuple[Times, Times]:
+    check_timestamps(features.start_seconds, features.end_seconds, f"{features.feature} of {features.name!r}")
+    return to_nanosecond_ranges(features.start_seconds, features.end_seconds)
+
+
+def _divide_into_seconds(starts: Times, ends: Times) -> tuple[Indices, Times, Times]:
+    """Divide steps into equal pieces of about a second. Returns the step, the start and the end of each piece."""
+    counts = np.maximum(1, np.rint((ends - starts) / NANOSECONDS)).astype(np.intp)
+    steps = np.repeat(np.arange(len(starts)), counts)
+    positions, lengths = np.arange(len(steps)) - (np.cumsum(counts) - counts)[steps], ((ends - starts) / counts)[steps]
+    return steps, starts[steps] + positions * lengths, starts[steps] + (positions + 1) * lengths
+
+
+def _find_by_midpoint(steps: Indices, starts: Times, ends: Times, ranges: TimeRanges) -> StepLookup:
+    order = np.argsort(starts + ends, kind="stable")  # the steps of overlapping segments are not in order
+    midpoints = (starts + ends)[order] / 2
+    # A cut exactly at a midpoint comes after the step's frame.
+    firsts, stops = (
+        midpoints.searchsorted(times, "right") for times in to_nanosecond_ranges(ranges.starts, ranges.ends)
+    )
+    return StepLookup(steps[order], (ends - starts)[order] / NANOSECONDS, firsts, stops)

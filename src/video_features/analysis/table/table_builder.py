@@ -1,0 +1,177 @@
+"""Decides on the rows and columns of a table, and computes the rows one video at a time."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from ...errors import SettingsError
+from ...media.timeline.segments import Segment
+from ...outputs.segments import SegmentRow, SegmentTable
+from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...results.vectors import SHOTS, SPEECH
+from ..progress import with_progress_bar
+from .columns import (
+    ColumnGroup,
+    QualityColumns,
+    SimilarityColumns,
+    SourceColumns,
+    TranscriptColumn,
+    find_prediction_columns,
+)
+from .duplicate_columns import DuplicateColumns, find_pairs_file
+from .given_segments import match_rows
+from .saved_videos import LoadedVideo, SavedRun
+from .step_lookup import TimeRanges
+
+log = logging.getLogger(__name__)
+
+GIVEN_PREFIX = "given_"  # for a column of the user's table whose name is taken
+
+
+class TableBuilder:
+    """See `table` for the arguments.
+
+    Attributes:
+        columns: The type of each column after the path and the times. It is None for those of `segments`.
+    """
+
+    def __init__(
+        self,
+        run: SavedRun,
+        per: str,
+        segments: SegmentTable | None,
+        texts: Sequence[str],
+        feature: str | None,
+        pairs_file: str | None,
+    ) -> None:
+        if not run.find_labels(feature):
+            choices = " or ".join(f'--feature "{label}"' for label in run.by_label)
+            raise SettingsError(f"{run.name} has no feature {feature!r}; use {choices}")
+        self._run, self._segments = run, segments
+        self._rows_label = self._choose_rows_label(per, feature)
+        self._groups = list(self._choose_groups(texts, feature, pairs_file or find_pairs_file(run.root)))
+        computed = {name: kind for group in self._groups for name, kind in group.types.items()}
+        self._given_names = _rename_taken(segments.columns if segments is not None else (), list(computed))
+        self.columns: dict[str, type | None] = {**dict.fromkeys(self._given_names.values()), **computed}
+
+    def _choose_rows_label(self, per: str, feature: str | None) -> str | None:
+        """Return the feature whose time steps are the rows, if any."""
+        run = self._run
+        if per == "shot":
+            if SHOTS not in run.by_label:
+                raise SettingsError(f"{run.name} has no shots; {run.suggest(SHOTS)}")
+            label = SHOTS
+        elif per == "step":
+            labels = [QUALITY] if feature is None and QUALITY in run.by_label else run.find_labels(feature)
+            label = run.choose_label([label for label in labels if label != SHOTS] or labels, "time steps")
+        else:
+            return None
+        run.warn_if_incomplete(label, "they get no rows")
+        return label
+
+    def _choose_groups(
+        self, texts: Sequence[str], feature: str | None, pairs_file: str | None
+    ) -> Iterator[ColumnGroup]:
+        run = self._run
+        yield SourceColumns()
+        if QUALITY in run.by_label:
+            if self._rows_label != QUALITY:
+                run.warn_if_incomplete(QUALITY, "their measures are empty")
+            yield QualityColumns()
+        yield from find_prediction_columns(run, feature)
+        if labels := run.find_labels(SPEECH):
+            chosen = [label for label in labels if label in run.find_labels(feature)]
+            yield TranscriptColumn(run.choose_label(chosen or labels, "transcripts"))
+        if pairs_file is not None:
+            yield DuplicateColumns(pairs_file)
+        if texts:
+            has_embeddings = any(run.by_label[label][0].has_embeddings for label in run.find_labels(feature))
+            similarity = SimilarityColumns(run, texts, feature if has_embeddings else None)
+            run.warn_if_incomplete(similarity.label, "their similarity is empty")
+            yield similarity
+
+    def explain_optional_columns(self) -> dict[str, str]:
+        """Return how to get each column that a table has only sometimes."""
+        run = self._run
+        return {
+            **dict.fromkeys(MEASURE_UNITS, run.suggest(QUALITY)),
+            **dict.fromkeys(("duplicate_group", "is_duplicate"), "first run `video-features duplicates --threshold`"),
+            "transcript": run.suggest(SPEECH),
+            "similarity": "it needs --text",
+        }
+
+    def iter_rows(self, progress: bool) -> Iterator[SegmentRow]:
+        self._run.warn_about_unfinished()
+        if self._segments is not None:
+            yield from self._annotate_segments(self._segments, progress)
+            return
+        for saved in with_progress_bar(self._run.videos, "Videos", progress):
+            video = LoadedVideo(saved)
+            yield from self._iter_video_row(video) if self._rows_label is None else self._iter_step_rows(video)
+
+    def _iter_video_row(self, video: LoadedVideo) -> Iterator[SegmentRow]:
+        segment = video.saved.segment
+        start, end = (float(segment.start), float(segment.end or 0) or None) if segment else (None, None)
+        return self._annotate(video, [SegmentRow(video.saved.path, start, end)])
+
+    def _iter_step_rows(self, video: LoadedVideo) -> Iterator[SegmentRow]:
+        assert self._rows_label is not None
+        if (features := video.get(self._rows_label)) is None:
+            return
+        are_shots = self._rows_label == SHOTS
+        ranges = TimeRanges(features.start_seconds.clip(0), features.end_seconds, None if are_shots else features)
+        times = zip(ranges.starts.tolist(), ranges.ends.tolist(), strict=True)
+        for (start, end), cells in zip(times, self._compute_cells(video, ranges), strict=True):
+            if are_shots:
+                yield SegmentRow(video.saved.path, start, end, cells, features.fps)
+            else:
+                yield SegmentRow(video.saved.path, round(start, 6), round(end, 6), cells)
+
+    def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
+        """Add the columns to the user's rows. These keep their order, although each video is read only once."""
+        names = self._given_names
+        rows = [replace(row, columns={names[name]: cell for name, cell in row.columns.items()}) for row in segments]
+        for index, numbers in with_progress_bar(match_rows(self._run, rows).items(), "Videos", progress):
+            annotated = self._annotate(LoadedVideo(self._run.videos[index]), [rows[number] for number in numbers])
+            for number, row in zip(numbers, annotated, strict=True):
+                rows[number] = row
+        return [replace(row, columns=dict.fromkeys(self.columns) | dict(row.columns)) for row in rows]
+
+    def _annotate(self, video: LoadedVideo, rows: Sequence[SegmentRow]) -> Iterator[SegmentRow]:
+        last = _find_end(video)
+        starts = np.array([row.start_seconds or 0 for row in rows], float)
+        ends = np.array([min(row.end_seconds or last, last) for row in rows], float).clip(min=starts)
+        for row, cells in zip(rows, self._compute_cells(video, TimeRanges(starts, ends)), strict=True):
+            yield replace(row, path=video.saved.path, columns={**row.columns, **cells})
+
+    def _compute_cells(self, video: LoadedVideo, ranges: TimeRanges) -> Iterator[dict[str, Any]]:
+        columns: dict[str, Sequence[Any]] = {}
+        for group in self._groups:
+            columns |= dict.fromkeys(group.types, [None] * len(ranges.starts)) | group.compute(video, ranges)
+        return (dict(zip(columns, cells, strict=True)) for cells in zip(*columns.values(), strict=True))
+
+
+def _find_end(video: LoadedVideo) -> float:
+    """Return the end of the video in seconds: as declared, or else that of its last time step."""
+    if (declared := video.saved.source.duration_seconds) is not None:
+        return declared
+    features = filter(None, map(video.get, video.saved.outputs))
+    return max(
+        (float(one.end_seconds.max()) for one in features), default=float((video.saved.segment or Segment()).start)
+    )
+
+
+def _rename_taken(given: Sequence[str], computed: Sequence[str]) -> dict[str, str]:
+    """Return the name in the result for each column of the user's table."""
+    names = {name: name for name in given}
+    for name in (name for name in given if name.lower() in computed):
+        while names[name] in given:
+            names[name] = GIVEN_PREFIX + names[name]
+    if renamed := [name for name in given if names[name] != name]:
+        log.warning("%s: computed again; the table's own values are kept as %sNAME", ", ".join(renamed), GIVEN_PREFIX)
+    return names
