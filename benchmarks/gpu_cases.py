@@ -1,4 +1,4 @@
-"""The features of benchmarks/gpu.py: those of benchmarks/precision.py, and PE-AV. None needs a download."""
+"""The cases of gpu.py: those of model_cases.py and PE-AV, each also in a small form for a trial on the CPU."""
 
 from __future__ import annotations
 
@@ -6,9 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import speed_cases
-from precision import SECONDS
-from speed_cases import Case
+import model_cases
+from model_cases import Case
 
 from video_features import Extractor, load
 from video_features.cli.demo import MODEL
@@ -16,25 +15,22 @@ from video_features.cli.demo import MODEL
 ONE_LAYER = {"num_hidden_layers": 1}
 NARROW = {**ONE_LAYER, "hidden_size": 24, "intermediate_size": 32, "num_attention_heads": 2}
 
-# `end_seconds` is the part of the video whose rows are compared with those of the CPU.
-CASES = {case.name: replace(case, end_seconds=SECONDS[case.name]) for case in speed_cases.CASES if case.name in SECONDS}
-CASES["i3d_flow"] = replace(CASES["i3d_flow"], what="i3d flow (stack 24; step 8)")
-CASES["vjepa2"] = replace(CASES["vjepa2"], what="hf_video V-JEPA 2 ViT-L (16 frames)")
-CASES["videomae_v2"] = replace(CASES["videomae_v2"], what="videomae_v2 small (step 16)")
-# The packages with the published weights are too large to be carried.
+# Up to a case's `end_seconds`, its embeddings are compared with those of the CPU.
+CASES = dict(model_cases.CASES)
+# The packages with the published weights are too large to pack.
 CASES["lite0"] = replace(CASES["lite0"], checkpoints={"": ("timm", MODEL)})
-CASES["shots"] = replace(CASES["shots"], what="shots (a row: 50 frames)", checkpoints={"": ("shots", "transnetv2")})
+CASES["shots"] = replace(CASES["shots"], label="shots (per 50 frames)", checkpoints={"": ("shots", "transnetv2")})
 CASES["pe_av"] = Case(
     name="pe_av",
-    what="pe_av large (frames)",
+    label="pe_av large (frames)",
     feature="pe_av",
     settings={"modality": "video", "extraction_fps": 25},
     end_seconds=0.64,
-    random=("PeAudioVideoModel", "PeVideoVideoProcessor", "PeAudioFeatureExtractor"),
+    hf_classes=("PeAudioVideoModel", "PeVideoVideoProcessor", "PeAudioFeatureExtractor"),
     configuration={"text_config": ONE_LAYER},
 )
 
-# The small form: {name: seconds that give a row or two}, and what differs in the settings and in the configuration.
+# The small form: enough seconds for an embedding or two, and overrides of the settings and the configuration.
 SHORT = {
     **dict.fromkeys(("resnet18", "resnet50", "lite0", "clip", "sscd", "dinov2", "raft", "pwc", "shots"), 0.08),
     **dict.fromkeys(("r21d", "s3d", "torchvision_video", "videomae", "videomae_v2", "synchformer"), 0.64),
@@ -68,8 +64,8 @@ SMALL_CONFIGURATIONS: dict[str, dict[str, Any]] = {
 }
 
 
-def small(case: Case) -> Case:
-    """Return a case that takes a CPU a few seconds."""
+def shrink_case(case: Case) -> Case:
+    """Return a form of the case that runs in a few seconds on a CPU."""
     return replace(
         case,
         end_seconds=SHORT.get(case.name, case.end_seconds),
@@ -78,16 +74,16 @@ def small(case: Case) -> Case:
     )
 
 
-def settings_of(case: Case, folder: Path, device: str) -> dict[str, Any]:
-    """Write the weights and the video of a case, and return its settings. The device decides the size of batches."""
+def prepare_settings(case: Case, folder: Path, device: str) -> dict[str, Any]:
+    """Write a case's weights and input, and return its settings."""
     case.prepare(folder)
-    runtime = "torch" if device == "cpu" else "auto"  # OpenVINO would first convert the network
-    return {name: value for name, value in case.all_settings(folder, runtime).items() if name != "batch_size"}
+    runtime = "torch" if device == "cpu" else "auto"  # OpenVINO would first convert the model
+    return case.all_settings(folder, runtime)
 
 
-def loaded(case: Case, folder: Path, device: str, **settings: Any) -> Extractor:
-    extractor = load(case.feature, device=device, **settings_of(case, folder, device), **settings)
-    if case.feature == "shots":  # random weights find no shots: take what the network says of each window
+def load_case(case: Case, folder: Path, device: str, **settings: Any) -> Extractor:
+    extractor = load(case.feature, device=device, **prepare_settings(case, folder, device), **settings)
+    if case.feature == "shots":  # random weights find no shots: keep the model's raw output for each window
         (stream,) = extractor.streams
-        extractor.streams = [stream.changed(steps=None, join=None, row_shape=(stream.window.size, 3))]
+        extractor.streams = [stream.changed(steps=None, join=None, embedding_shape=(stream.window.size, 3))]
     return extractor

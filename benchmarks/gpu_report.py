@@ -1,4 +1,4 @@
-"""The results of benchmarks/gpu.py, as tables and as a section of docs/measurements.md."""
+"""The results of gpu.py, and their section of docs/measurements.md."""
 
 from __future__ import annotations
 
@@ -7,68 +7,67 @@ from pathlib import Path
 from typing import Any
 
 from gpu_cases import CASES
-from speed_report import DOCUMENT, heading, markers, write_section
+from harness import markdown_table
 
-MARKERS = markers("gpu")
-GOAL = 0.8  # of the lower of two limits, decoding and the network
+DOCUMENT = Path(__file__).parents[1] / "docs" / "measurements.md"
+MARKERS = "<!-- written by benchmarks/gpu.py -->", "<!-- end of benchmarks/gpu.py -->"
+TARGET_EFFICIENCY = 0.8
 COLUMNS = (
     "feature",
     "precision",
-    "model alone, rows/s",
-    "decoding alone, rows/s",
-    "whole run, rows/s",
+    "model alone, embeddings/s",
+    "decoding alone, embeddings/s",
+    "whole run, embeddings/s",
     "video s/s",
-    "of the limit",
+    "efficiency",
     "GPU busy",
     "decoders busy",
-    "waits for",
+    "bottleneck",
     "memory",
     "difference",
 )
-FEEDING = {  # {part: its columns}
+THROUGHPUT_COLUMNS = {  # by part
     "decoding": ("decoder", "threads", "frames/s", "GPU busy", "decoders busy"),
-    "processes": ("decoder", "processes", "rows/s", "GPU busy", "decoders busy"),
+    "processes": ("decoder", "processes", "embeddings/s", "GPU busy", "decoders busy"),
 }
 
 
 @dataclass(frozen=True)
 class Machine:
-    """Where the results come from.
-
-    device: the GPU
-    machine: the processor, the system and the versions of libraries
-    """
-
-    device: str
-    machine: str
+    device: str  # the GPU
+    machine: str  # the CPU, the system and the library versions
 
 
 @dataclass(frozen=True)
 class Failure:
-    """Why there is no result. mode: see `Run`; empty for a whole part"""
-
     error: str
-    mode: str = ""
+    mode: str = ""  # see `Run`; empty if the entire part failed
 
 
 @dataclass(frozen=True)
-class Use:
-    """How busy the GPU and its video decoders were, in parts of 1. None on a machine without a GPU."""
+class Utilization:
+    """The mean utilization, 0 … 1, of the GPU and of its video decoders. None without a GPU."""
 
     gpu: float | None = None
     decoders: float | None = None
 
+    def cells(self) -> list[str]:
+        return ["–" if share is None else f"{share:.0%}" for share in (self.gpu, self.decoders)]
+
 
 @dataclass(frozen=True)
 class Run:
-    """A feature in one mode.
+    """The measurements of a feature in one mode.
 
-    mode: the precision, and NVDEC if the GPU also decodes
-    difference: the largest difference from the rows of the CPU in fp32, relative to the largest value
-    alone, decoding: rows a second of the models alone, and of decoding alone
-    rows, seconds: rows, and seconds of video or audio, in a second of a whole run
-    waits: {step: the part of the time that the thread that reads waits for it, or decodes}
-    megabytes: the largest memory that PyTorch took on the GPU
+    Attributes:
+        mode: The precision, and NVDEC if the GPU also decodes.
+        difference: The largest difference from the CPU's fp32 embeddings, relative to the largest value.
+        alone: Embeddings per second of the models alone.
+        decoding: The same for decoding alone.
+        rows: The same for a whole run.
+        seconds: Seconds of video or audio per second of a whole run.
+        waits: The share of the decoding thread's time that goes to each stage.
+        megabytes: PyTorch's peak GPU memory.
     """
 
     mode: str
@@ -79,102 +78,84 @@ class Run:
     seconds: float
     waits: dict[str, float]
     megabytes: float
-    use: Use
+    use: Utilization
 
-    def row(self, what: str) -> str:
-        """Return the line of the table. what: the feature"""
-        step = max(self.waits, key=lambda name: self.waits[name])
-        of_limit = self.rows / min(self.alone, self.decoding)
-        cells = (
-            *(what, self.mode),
-            *map(rate, (self.alone, self.decoding, self.rows, self.seconds)),
-            f"{of_limit:.2f}" if of_limit >= GOAL else f"**{of_limit:.2f}**",
-            *(share(self.use.gpu), share(self.use.decoders)),
-            f"{step}, {self.waits[step]:.0%}",
+    def cells(self) -> list[str]:
+        bottleneck = max(self.waits, key=lambda name: self.waits[name])
+        efficiency = self.rows / min(self.alone, self.decoding)
+        return [
+            self.mode,
+            *map(format_rate, (self.alone, self.decoding, self.rows, self.seconds)),
+            f"{efficiency:.2f}" if efficiency >= TARGET_EFFICIENCY else f"**{efficiency:.2f}**",
+            *self.use.cells(),
+            f"{bottleneck}, {self.waits[bottleneck]:.0%}",
             f"{self.megabytes / 1000:.1f} GB",
             f"{self.difference:.1e}",
-        )
-        return f"| {' | '.join(cells)} |"
+        ]
 
 
 @dataclass(frozen=True)
-class Feeding:
-    """What several threads or processes do in a second.
-
-    count: their number
-    rows: the frames that threads decode, or the rows that processes compute
-    """
+class Throughput:
+    """The frames that `count` threads decode per second, or the embeddings that `count` processes compute."""
 
     decoder: str
     count: int
     rows: float
-    use: Use
+    use: Utilization
 
-    def row(self) -> str:
-        cells = (self.decoder, str(self.count), rate(self.rows), share(self.use.gpu), share(self.use.decoders))
-        return f"| {' | '.join(cells)} |"
+    def cells(self) -> list[str]:
+        return [self.decoder, str(self.count), format_rate(self.rows), *self.use.cells()]
 
 
-def rate(value: float) -> str:
+def format_rate(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def share(part: float | None) -> str:
-    return "–" if part is None else f"{part:.0%}"
-
-
-def section(results: dict[str, Any], names: dict[str, str]) -> str:
-    """Return the section of docs/measurements.md.
-
-    results: as benchmarks/gpu.py saves them; {} before the first ones
-    names: {part: the feature, for the table}
-    """
-    if not results:
-        return """## GPUs
-
-Not measured yet. `python benchmarks/gpu.py` measures every family on an NVIDIA GPU; then `--write` writes the table."""
-    parts, machine = results["parts"], results["machine"]
-    lines = [(part, line) for part in (*names, *FEEDING) for line in parts.get(part, [])]
-    good = [(part, {**line, "use": Use(**line["use"])}) for part, line in lines if "error" not in line]
-    table = "\n".join([heading(COLUMNS), *(Run(**line).row(names[part]) for part, line in good if part in names)])
-    feeding = {
-        kind: "\n".join([heading(columns), *(Feeding(**line).row() for part, line in good if part == kind)])
-        for kind, columns in FEEDING.items()
+def render_section(results: dict[str, Any]) -> str:
+    """Return the section of docs/measurements.md for the results that gpu.py has saved."""
+    parts, machine, names = results["parts"], results["machine"], (*CASES, *THROUGHPUT_COLUMNS)
+    lines = [(part, line) for part in names for line in parts.get(part, [])]
+    good = [(part, {**line, "use": Utilization(**line["use"])}) for part, line in lines if "error" not in line]
+    table = markdown_table(COLUMNS, [[CASES[part].label, *Run(**line).cells()] for part, line in good if part in CASES])
+    throughput = {
+        name: markdown_table(columns, [Throughput(**line).cells() for part, line in good if part == name])
+        for name, columns in THROUGHPUT_COLUMNS.items()
     }
     notes = [f"{part} {line.get('mode', '')}".strip() + f": {line['error']}" for part, line in lines if "error" in line]
-    notes += [f"{part}: not measured" for part in (*names, *FEEDING) if part not in parts]
+    notes += [f"{part}: not measured" for part in names if part not in parts]
+    note_list = "".join(f"- {note}\n" for note in notes)
     return f"""## GPUs
 
 `python benchmarks/gpu.py`: {machine["device"]}; {machine["machine"]}; {", ".join(results["days"])}.
 
 {table}
 
-{"".join(f"- {note}{chr(10)}" for note in notes)}
+{note_list}
 | column | |
 |---|---|
-| precision | that of the setting `precision`, or `tf32=true`; NVDEC: with `decoder=nvdec`, the GPU also decodes |
-| model alone | as many inputs as in the whole run, ready and in full batches |
-| decoding alone | the same part of the file, by one reader |
-| whole run | from a file to rows in memory, in one process: 720p at 25 fps, or sound |
-| of the limit | the whole run, in parts of the slower of network and decoding; bold below {GOAL} |
-| waits for | what takes most of the time of the thread that reads: decoding, waiting for another step, or its \
-other work, such as resampling sound and collecting rows |
-| memory | the largest that PyTorch took on the GPU |
-| difference | the largest from the rows of the CPU in fp32, in parts of the largest value; a note names those that \
-rounding does not explain |
+| precision | the setting `precision`, or `tf32=true`; NVDEC adds `decoder=nvdec` |
+| model alone | the inputs of the whole run, already preprocessed and in full batches |
+| decoding alone | the same time range, with one decoder |
+| whole run | from a file (720p at 25 fps, or audio) to embeddings in memory, in one process |
+| efficiency | the whole run, relative to the slower of model and decoding; bold below {TARGET_EFFICIENCY} |
+| bottleneck | what the decoding thread spends most of its time on, or waiting for |
+| memory | PyTorch's peak on the GPU |
+| difference | from the CPU's fp32 embeddings, relative to the largest value |
 
-How many frames of this video several threads decode at once:
+Decoding the same video in several threads:
 
-{feeding["decoding"]}
+{throughput["decoding"]}
 
-How many rows of ResNet-50 several processes compute at once on one GPU, in fp32:
+ResNet-50 in fp32, in several processes on one GPU:
 
-{feeding["processes"]}
+{throughput["processes"]}
 
 All weights are synthetic.
 """
 
 
 def write(results: dict[str, Any], document: Path = DOCUMENT) -> None:
-    names = {case.name: case.what.partition(",")[0] for case in CASES.values()}
-    write_section(section(results, names), document, MARKERS)
+    """Replace the text between the markers."""
+    start, end = MARKERS
+    before, _, rest = document.read_text(encoding="utf-8").partition(start)
+    document.write_text(f"{before}{start}\n{render_section(results)}{end}{rest.partition(end)[2]}", encoding="utf-8")

@@ -21,6 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
+from typing import TypeVar
 
 CACHE = Path(os.environ.get("VIDEO_FEATURES_BENCHMARKS") or Path(tempfile.gettempdir(), "video-features-benchmarks"))
 VIDEO_FEATURES = (sys.executable, "-m", "video_features")
@@ -32,6 +33,7 @@ LINES_PER_PAGE = 5
 PR_SET_CHILD_SUBREAPER = 36  # from linux/prctl.h
 
 Command = Sequence[object]
+T = TypeVar("T")
 
 
 def cached(name: str, build: Callable[[Path], object]) -> Path:
@@ -151,6 +153,13 @@ def _wait_for_children() -> Iterator[resource.struct_rusage]:
             yield os.wait4(-1, 0)[2]
 
 
+def time_call(function: Callable[[], T]) -> tuple[float, T]:
+    """Return the seconds that a call in this process takes, and its result."""
+    started = time.perf_counter()
+    result = function()
+    return time.perf_counter() - started, result
+
+
 def median(timings: Iterable[Timing]) -> Timing:
     """Return the run of median duration; of two in the middle, the slower one."""
     ordered = sorted(timings, key=lambda timing: timing.seconds)
@@ -160,18 +169,16 @@ def median(timings: Iterable[Timing]) -> Timing:
 def machine(*packages: str) -> str:
     """Describe the CPU, the system and the versions of our main dependencies and of `packages`."""
     cpu, cores = platform.processor(), os.cpu_count()
-    if sys.platform == "linux":
+    if sys.platform == "linux":  # virtual machines give one name to CPUs of very different speeds, hence the numbers
         fields = dict(re.findall(r"^(model name|cpu family|model)\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.M))
         if len(fields) == 3:
             cpu = f"{fields['model name']} (family {fields['cpu family']}, model {fields['model']})"
         cores = len(os.sched_getaffinity(0))
-    versions = [
-        f"{name} {found.version}"
-        for name in ("torch", "openvino", "av", *packages)
-        for found in metadata.distributions(name=name)
-    ]
-    software = ", ".join([f"Python {platform.python_version()}", *dict.fromkeys(versions)])
-    return f"{cpu}, {cores} cores, {platform.system()}; {software}"
+    versions = [f"Python {platform.python_version()}"]
+    for name in ("torch", "openvino", "av", *packages):
+        with suppress(metadata.PackageNotFoundError):
+            versions.append(f"{name} {metadata.version(name)}")
+    return f"{cpu}, {cores} cores, {platform.system()}; {', '.join(versions)}"
 
 
 def markdown_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:

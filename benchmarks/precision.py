@@ -1,140 +1,89 @@
-"""Measures what precision=bf16 gains and costs on this CPU, in OpenVINO, for every family.
+"""Measures the error and the speedup of precision=bf16 in OpenVINO, on a CPU with AVX-512 BF16 or AMX.
 
-    python benchmarks/precision.py [--rounds 5] [--only resnet18,s3d] [--write]
+    python benchmarks/precision.py [CASE ...] [--repeats 3]
 
-Each case is a case of benchmarks/speed.py, up to an earlier second of its video. The feature is extracted in fp32 and
-in bf16, and the rows are compared. Then the batches of both are run through the models alone, in turns. Loading,
-conversion and compilation are not counted. `--write` saves each finished case in benchmarks/precision.json, together
-with earlier results from this machine, and writes all of them to docs/measurements.md. All cases take about fifteen
-minutes on two cores. Only on a CPU with AVX-512 BF16 or AMX.
+Each feature is extracted in fp32 and in bf16, and the embeddings are compared. The speedup is that of the model alone.
+All cases take about fifteen minutes on two cores.
 """
 
 from __future__ import annotations
 
 import argparse
 import gc
-import sys
 import tempfile
-from dataclasses import replace
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-from limits import Call, network_alone, recorded_batches
-from precision_report import COLUMNS, DOCUMENT, MARKERS, Errors, Pixels, Result, Results, section
-from speed_cases import CASES, Case
-from speed_report import heading, machine, write_section
+from harness import print_table
+from model_cases import CASES, FLOW_FEATURES, Case
+from stage_timing import Call, time_model, watch_batches
 
-from video_features import Extractor, SettingsError
+from video_features import SettingsError, load
 
-PRECISIONS = ("fp32", "bf16")
-FLOW = ("raft", "pwc")
-ROUNDS_OF_SLOW_CASES = 1  # those that benchmarks/speed.py also measures once
-# Seconds of the video, enough for several rows; the networks cost the same in every second.
-SECONDS = {
-    "lite0": 4.0,
-    "resnet18": 4.0,
-    "resnet50": 2.0,
-    "shots": 4.0,
-    "sscd": 1.0,
-    "clip": 2.0,
-    "r21d": 5.2,
-    "s3d": 10.0,
-    "torchvision_video": 5.2,
-    "slowfast": 5.12,
-    "i3d_resnet50": 1.28,
-    "videomae_v2": 1.28,
-    "synchformer": 0.96,
-    "i3d_rgb": 10.0,
-    "i3d_flow": 1.25,
-    "raft": 0.16,
-    "pwc": 0.24,
-    "vggish": 30.0,
-    "vjepa2": 0.64,
-    "videomae": 1.28,
-    "dinov2": 0.64,
-    "clap": 20.0,
-    "wavlm": 20.005,
-}
+HEADER = ("model", "max difference", "min cosine", "error / spread", "speedup")
 
 
-def errors(found: npt.NDArray[Any], exact: npt.NDArray[Any], *, is_flow: bool) -> Errors:
-    """Return how much the rows in bf16 differ from the rows in fp32. Raises SystemExit if the shapes differ."""
-    if found.shape != exact.shape:
-        raise SystemExit(f"bf16 gives an array {found.shape}, and fp32 {exact.shape}")
-    difference = found.astype(np.float64) - exact
-    pixels = None
-    if is_flow:
-        distances, lengths = (np.sqrt((vectors**2).sum(axis=1)) for vectors in (difference, exact.astype(np.float64)))
-        pixels = Pixels(float(distances.mean()), float(distances.max()), float(lengths.mean()))
-    off, ours, theirs = (rows.reshape(len(rows), -1).astype(np.float64) for rows in (difference, found, exact))
-    products = np.linalg.norm(ours, axis=1) * np.linalg.norm(theirs, axis=1)
-    has_direction = theirs.any(axis=1)  # the row of a last shot is 0
-    spread = np.linalg.norm(theirs - theirs.mean(axis=0), axis=1).mean()
-    return Errors(
-        largest=float(np.abs(off).max() / np.abs(theirs).max()),
-        cosine=float(((ours * theirs).sum(axis=1)[has_direction] / products[has_direction]).min()),
-        of_spread=float(np.linalg.norm(off, axis=1).mean() / spread) if spread and not is_flow else None,
-        pixels=pixels,
-    )
+def max_difference(values: npt.NDArray[Any], exact: npt.NDArray[Any]) -> float:
+    """Return the largest absolute difference, relative to the largest exact value. Exits if the shapes differ."""
+    if values.shape != exact.shape:
+        raise SystemExit(f"the features have the shape {values.shape}, and {exact.shape} in fp32")
+    return float(np.abs(values.astype(np.float64) - exact).max() / np.abs(exact).max())
 
 
-def measure(case: Case, folder: Path, rounds: int) -> Result:
-    """Compare the rows of both precisions, and time their networks. Raises SystemExit if this CPU has no bf16."""
-    case.prepare(folder)
-    extractors = {precision: loaded(case, folder, precision) for precision in PRECISIONS}
-    rows, batches, runtimes = {}, {}, {}
-    for precision, extractor in extractors.items():
-        rows[precision], batches[precision], runtimes[precision] = extracted(extractor, case, folder)
-    seconds: list[tuple[float, float]] = []
-    for _ in range(ROUNDS_OF_SLOW_CASES if case.limits_once else rounds):
-        seconds.append((network_alone(batches["fp32"]), network_alone(batches["bf16"])))
-    found = errors(rows["bf16"], rows["fp32"], is_flow=case.feature in FLOW)
-    return Result(case.what.partition(",")[0], len(rows["fp32"]), seconds, found, runtimes)
+def describe_errors(values: npt.NDArray[Any], exact: npt.NDArray[Any], *, is_flow: bool) -> list[str]:
+    """Return the three error columns of the table."""
+    difference = max_difference(values, exact)
+    rounded, reference = (array.reshape(len(array), -1).astype(np.float64) for array in (values, exact))
+    nonzero = reference.any(axis=1)  # the last shot's values are 0
+    norms = np.linalg.norm(rounded, axis=1) * np.linalg.norm(reference, axis=1)
+    cosine = ((rounded * reference).sum(axis=1)[nonzero] / norms[nonzero]).min()
+    if is_flow:  # (N, 2, H, W)
+        distances, lengths = np.linalg.norm(values - exact, axis=1), np.linalg.norm(exact, axis=1)
+        error = f"{distances.mean():.2g} of {lengths.mean():.2g} pixels, at most {distances.max():.2g}"
+    else:
+        spread = np.linalg.norm(reference - reference.mean(axis=0), axis=1).mean()
+        error = f"{np.linalg.norm(rounded - reference, axis=1).mean() / spread:.1%}" if spread else "–"
+    return [f"{difference:.1e}", f"{cosine:.5f}", error]
 
 
-def loaded(case: Case, folder: Path, precision: str) -> Extractor:
+def extract_with_batches(case: Case, folder: Path, precision: str) -> tuple[npt.NDArray[Any], list[Call]]:
+    """Return the embeddings, and the batches that the models saw. Exits if OpenVINO cannot run this precision."""
     try:
-        return replace(case, settings={**case.settings, "precision": precision}).load(folder, "openvino")
+        extractor = load(case.feature, device="cpu", precision=precision, **case.all_settings(folder, "openvino"))
     except SettingsError as error:
         raise SystemExit(f"{case.name}: {error}") from None
+    batches: list[Call] = []
+    with watch_batches(extractor, batches.append):
+        features = extractor.extract(case.source(folder), end_seconds=case.end_seconds)
+    if not all(stream.run.runtime.name.startswith("openvino") for stream in extractor.all_streams()):
+        raise SystemExit(f"{case.name}: the model fell back to PyTorch; leave this case out")
+    return np.array(features.values[extractor.streams[0].key]), batches
 
 
-def extracted(extractor: Extractor, case: Case, folder: Path) -> tuple[npt.NDArray[Any], list[Call], list[str]]:
-    """Extract once, which also warms up. Return the rows, the batches of the networks and the names of the runtimes."""
-    with recorded_batches(extractor) as batches:
-        features = extractor.extract(case.source(folder), end_seconds=SECONDS[case.name])
-    runtimes = sorted({stream.run.runtime.name for stream in extractor.all_streams()})
-    return np.array(features.values[extractor.streams[0].key]), batches, runtimes
+def measure(case: Case, folder: Path, repeats: int) -> list[str]:
+    """Return a case's row of the table."""
+    gc.collect()  # frees the previous case's models
+    case.prepare(folder)
+    values, bf16_batches = extract_with_batches(case, folder, "bf16")
+    exact, fp32_batches = extract_with_batches(case, folder, "fp32")
+    speedup = median(time_model(fp32_batches) / time_model(bf16_batches) for _ in range(repeats))
+    return [case.label, *describe_errors(values, exact, is_flow=case.feature in FLOW_FEATURES), f"×{speedup:.2f}"]
 
 
-def chosen(only: str | None) -> list[Case]:
-    """Return the cases to measure. Raises SystemExit for an unknown name."""
-    wanted = list(SECONDS) if only is None else only.split(",")
-    if unknown := [name for name in wanted if name not in SECONDS]:
-        raise SystemExit(f"unknown case {', '.join(unknown)}; known cases: {', '.join(SECONDS)}")
-    return [case for case in CASES if case.name in wanted]
-
-
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=5, help="timed rounds of each case")
-    parser.add_argument("--only", help=f"cases to measure, joined by commas: {', '.join(SECONDS)}; default: all")
-    parser.add_argument("--write", action="store_true", help="save the results, and write them to docs/measurements.md")
-    options = parser.parse_args()
-    cases, results = chosen(options.only), Results()
-    print(f"{machine()}\n\n{heading(COLUMNS)}", flush=True)
-    with tempfile.TemporaryDirectory(prefix="precision") as temporary:
-        for case in cases:
-            results.cases[case.name] = measure(case, Path(temporary), options.rounds)
-            print(results.cases[case.name].row(), flush=True)
-            gc.collect()  # the networks of this case, before the next ones are loaded
-            if options.write:
-                results.write()
-                write_section(section(results, list(SECONDS)), DOCUMENT, MARKERS)
-    return 0
+    parser.add_argument("cases", nargs="*", metavar="CASE", help=f"{', '.join(CASES)}; by default, all")
+    parser.add_argument("--repeats", type=int, default=3, help="timed runs of each model; the median is reported")
+    arguments = parser.parse_args()
+    if unknown := [name for name in arguments.cases if name not in CASES]:
+        parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(CASES)}")
+    with tempfile.TemporaryDirectory(prefix="precision") as folder:
+        rows = [measure(CASES[name], Path(folder), arguments.repeats) for name in arguments.cases or CASES]
+    print_table(HEADER, rows)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,4 +1,4 @@
-"""Large runs for the benchmarks of what reads them, and the time and memory of a function. Linux only."""
+"""Writes large synthetic output folders, and measures the time and memory of functions that read them. Linux only."""
 
 from __future__ import annotations
 
@@ -18,32 +18,33 @@ from video_features.cli.demo import packaged_video
 
 
 def write_run(folder: Path, videos: Iterable[npt.NDArray[np.float32]]) -> Path:
-    """Write videos, and the outputs of a feature as a run would. Returns the output folder."""
+    """Write each video's embeddings (N, D) as `extract` would, and return the output folder."""
     outputs = folder / "out" / "resnet" / "resnet18"
     outputs.mkdir(parents=True)
-    film = packaged_video()
-    made_by = {"feature": "resnet", "settings": {"model_name": "resnet18"}, "weights": {}, "versions": {}}
-    for number, rows in enumerate(videos):
-        edges = np.linspace(0, 10_000, len(rows) + 1)
+    real_video = packaged_video()
+    provenance = {"feature": "resnet", "settings": {"model_name": "resnet18"}, "weights": {}, "versions": {}}
+    for number, embeddings in enumerate(videos):
+        edges = np.linspace(0, 10_000, len(embeddings) + 1)
         video = folder / f"video{number:04d}.mp4"
-        video.symlink_to(film)
+        video.symlink_to(real_video)
         arrays = {
-            "resnet": rows,
+            "resnet": embeddings,
             "timestamps_ms": edges[:-1],
             "end_timestamps_ms": edges[1:],
-            "fps": np.array(len(rows) / 10),
+            "fps": np.array(len(embeddings) / 10),
         }
         for key, array in arrays.items():
             np.save(outputs / f"{video.stem}_{key}.npy", array)
         source = {"path": str(video), "duration_seconds": 10.0}
-        record = {**made_by, "source": source, "shapes": {"resnet": rows.shape}, "arrays": list(arrays)}
-        (outputs / f"{video.stem}_resnet.json").write_text(json.dumps(record))
-    os.sync()  # or the disk is still busy
+        metadata = {**provenance, "source": source, "shapes": {"resnet": embeddings.shape}, "arrays": list(arrays)}
+        (outputs / f"{video.stem}_resnet.json").write_text(json.dumps(metadata))
+    os.sync()  # so that pending writes do not slow the measurement down
     return folder / "out"
 
 
-def peak_megabytes(process: int) -> float:
-    (kilobytes,) = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process}/status").read_text())
+def read_memory_mb(field: str, process: int | str = "self") -> float:
+    """Return a process's resident memory: "VmRSS" is the current value, and "VmHWM" the peak."""
+    (kilobytes,) = re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{process}/status").read_text())
     return int(kilobytes) / 1024
 
 
@@ -53,11 +54,11 @@ class Measured(NamedTuple):
     megabytes: float
 
 
-def in_a_process(function: Callable[..., Any], *arguments: Any) -> Measured:
+def measure_in_process(function: Callable[..., Any], *arguments: Any) -> Measured:
     with multiprocessing.get_context("spawn").Pool(1) as pool:
-        return pool.apply(_measured, (function, *arguments))
+        return pool.apply(_measure, (function, *arguments))
 
 
-def _measured(function: Callable[..., Any], *arguments: Any) -> Measured:
-    began = time.perf_counter()
-    return Measured(function(*arguments), time.perf_counter() - began, peak_megabytes(os.getpid()))
+def _measure(function: Callable[..., Any], *arguments: Any) -> Measured:
+    started = time.perf_counter()
+    return Measured(function(*arguments), time.perf_counter() - started, read_memory_mb("VmHWM"))

@@ -1,4 +1,4 @@
-"""The benchmark of GPUs runs from the folder that is carried to them, keeps what it has, and says what is missing."""
+"""The GPU benchmark runs from a packed folder, saves its results as it goes, and reports what is missing."""
 
 from __future__ import annotations
 
@@ -27,11 +27,9 @@ sys.path.append(str(Path(__file__).parents[2] / "benchmarks"))
 import gpu
 import gpu_parts
 import gpu_report
-import limits
-import speed_report
-from gpu_cases import CASES, small
-from gpu_report import COLUMNS, FEEDING, Failure, Feeding, Run, Use
-from speed_report import heading
+import stage_timing
+from gpu_cases import CASES, shrink_case
+from gpu_report import COLUMNS, THROUGHPUT_COLUMNS, Failure, Run, Throughput, Utilization
 
 from video_features.media import iter_frames
 from video_features.media.video.nvdec import EXACT_CODECS
@@ -56,7 +54,7 @@ if part == "raft":
     sys.exit(3)
 time.sleep(60 * (part == "pwc"))
 """
-RUN = Run("bf16", 0.0042, 8000, 2468, 1234, 49.4, {"decoding": 0.7, "the network": 0.2}, 1500, Use(0.15, 0))
+RUN = Run("bf16", 0.0042, 8000, 2468, 1234, 49.4, {"decoding": 0.7, "the model": 0.2}, 1500, Utilization(0.15, 0))
 
 
 def required(name: str, extras: Iterable[str] = ()) -> set[str]:
@@ -68,11 +66,11 @@ def required(name: str, extras: Iterable[str] = ()) -> set[str]:
     return found
 
 
-def lent_machine(folder: Path) -> Path:
-    """Return a Python without a network that has PyTorch, transformers and the carried packages, and nothing else."""
+def create_offline_python(folder: Path) -> Path:
+    """Return an offline Python with only PyTorch, transformers and the packed requirements."""
     venv.create(folder, symlinks=True)
     (site,) = folder.glob("lib/*/site-packages")
-    names = {*required("torchvision"), *required("transformers"), *gpu.LACKING} - {"nvidia-ml-py"}
+    names = {*required("torchvision"), *required("transformers"), *gpu.PACKED_REQUIREMENTS} - {"nvidia-ml-py"}
     packages = map(metadata.distribution, names)
     tops = {file.parts[0]: package for package in packages for file in package.files or []}
     for top in tops.keys() - {"..", "__pycache__"}:
@@ -85,15 +83,15 @@ def lent_machine(folder: Path) -> Path:
 @pytest.mark.processes
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the folder is for Linux")
-def test_a_carried_folder_is_all_that_a_machine_needs(tmp_path: Path) -> None:
+def test_packed_folder_runs_offline(tmp_path: Path) -> None:
     folder, results = tmp_path / "carried", tmp_path / "gpu.json"
     subprocess.run([sys.executable, gpu.__file__, "--pack", folder, "--packages", ""], check=True)
     environment = {**os.environ, "PYTHONPATH": "", "TORCH_HOME": str(tmp_path), "HF_HOME": str(tmp_path)}
     options = ["--device", "cpu", "--minutes", "600", "--results", results]
-    command = [lent_machine(tmp_path / "python"), folder / "benchmarks/gpu.py", *options]
+    command = [create_offline_python(tmp_path / "python"), folder / "benchmarks/gpu.py", *options]
     subprocess.run(command, env=environment, cwd=tmp_path, check=True)
     parts = json.loads(results.read_text())["parts"]
-    assert [line["decoder"] for kind in FEEDING for line in parts[kind]] == ["cpu", "nvdec"] * 2
+    assert [line["decoder"] for kind in THROUGHPUT_COLUMNS for line in parts[kind]] == ["cpu", "nvdec"] * 2
     for name in CASES:
         (run,) = parts[name]
         assert run["difference"] < 1e-5 and min(run["alone"], run["decoding"], run["waits"]["decoding"]) > 0, name
@@ -101,26 +99,28 @@ def test_a_carried_folder_is_all_that_a_machine_needs(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_long_run_is_compared_with_exact_rows(tmp_path: Path) -> None:
-    exact, rounded = gpu_parts.runs(small(CASES["resnet18"]), tmp_path, "cpu", ["TF32", "bf16"], run_seconds=0.2)
+def test_long_run_is_compared_with_fp32(tmp_path: Path) -> None:
+    exact, rounded = gpu_parts.measure_modes(
+        shrink_case(CASES["resnet18"]), tmp_path, "cpu", ["TF32", "bf16"], run_seconds=0.2
+    )
     assert isinstance(exact, Run) and isinstance(rounded, Run)
     assert exact.difference == 0 and 1e-4 < rounded.difference < 0.05, "a CPU has no TF32, and bf16 has 8 bits"
 
 
-def test_the_limit_of_a_network_counts_each_input_as_a_part_of_a_full_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    def seconds(calls: list[limits.Call]) -> float:
+def test_model_time_assumes_full_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    def seconds(calls: list[stage_timing.Call]) -> float:
         """8 s a pass, and a second for each value."""
         return sum(8 + np.size(rows) for _, (rows, _) in calls)
 
-    monkeypatch.setattr(limits, "network_alone", seconds)
-    workload = limits.Workload()
+    monkeypatch.setattr(stage_timing, "time_model", seconds)
+    workload = stage_timing.Workload()
     for rows, values in ((4, 10), (1, 10), (2, 3)):
         workload.add((print, ([np.zeros(values)] * rows, 4)))
     assert workload.seconds(passes=3) == 5 * (2 + 10) + 2 * (2 + 3)
 
 
 @pytest.mark.processes
-def test_results_are_saved_at_once_and_the_same_command_goes_on(
+def test_results_are_saved_and_resumed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "gpu_parts.py").write_text(PARTS)
@@ -142,16 +142,18 @@ def test_results_are_saved_at_once_and_the_same_command_goes_on(
         "pwc": [{"rows": 1}, {"error": "did not end within 1 s"}],
     }
     printed = capfd.readouterr().out
-    assert "Go on with --only r21d and --minutes 18" in printed and "--only raft,pwc" in printed
+    assert "Continue with --only r21d and --minutes 18" in printed and "--only raft,pwc" in printed
     with pytest.raises(SystemExit, match="give other --results"):
         parts_after(["clip"], "cpu")
-    assert len(gpu.saved_in(results)["parts"]) == 3, "the results of a GPU are not lost"
+    assert len(gpu.load_results(results)["parts"]) == 3, "the results of a GPU are not lost"
 
 
 def test_the_cpu_does_not_pass_for_nvdec(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu_parts, "choose_device", lambda name: Device("cuda", 0))
     monkeypatch.setattr("video_features.media.video.video_track.create_gpu_decoder", lambda *given: None)
-    (found,) = gpu_parts.runs(small(CASES["resnet18"]), tmp_path, "cuda:0", ["bf16, NVDEC"], run_seconds=0)
+    (found,) = gpu_parts.measure_modes(
+        shrink_case(CASES["resnet18"]), tmp_path, "cuda:0", ["bf16, NVDEC"], run_seconds=0
+    )
     assert isinstance(found, Failure) and "the GPU does not decode" in found.error
 
 
@@ -172,22 +174,22 @@ def test_the_frames_of_each_codec_are_compared(
             yield SimpleNamespace(seconds=frame.seconds, rgb=rgb)
 
     monkeypatch.setattr(gpu_parts, "iter_frames", frames)
-    found = list(gpu_parts.decoding(tmp_path, "cpu", counts=[]))
+    found = list(gpu_parts.measure_decoding(tmp_path, "cpu", counts=[]))
     assert found == [Failure(error, codec) for codec in EXACT_CODECS if error]
     assert sys.platform != "linux" or os.sched_getscheduler(0) != os.SCHED_FIFO, "other processes would starve"
 
 
 @pytest.mark.parametrize("difference", [0.21, float("nan")])
-def test_wrong_rows_are_an_error(difference: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gpu_parts, "loaded", lambda *given, **settings: mock.Mock())
-    monkeypatch.setattr(gpu_parts, "run", lambda *given: replace(RUN, difference=difference))
-    _, failure = gpu_parts.runs(CASES["resnet18"], tmp_path, "cpu", ["bf16"], run_seconds=0)
+def test_wrong_embeddings_are_an_error(difference: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gpu_parts, "load_case", lambda *given, **settings: mock.Mock())
+    monkeypatch.setattr(gpu_parts, "measure_mode", lambda *given: replace(RUN, difference=difference))
+    _, failure = gpu_parts.measure_modes(CASES["resnet18"], tmp_path, "cpu", ["bf16"], run_seconds=0)
     assert isinstance(failure, Failure) and "more than 0.2" in failure.error
     assert gpu_parts.BOUNDS.keys() == gpu_parts.MODES.keys()
 
 
 @pytest.mark.processes
-def test_wheels_are_unpacked_or_a_line_says_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wheels_are_installed_or_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu, "WHEELS", tmp_path)
     monkeypatch.setattr(gpu, "PACKAGES", tmp_path / "packages")
     monkeypatch.setattr(sys, "path", [*sys.path])
@@ -197,7 +199,7 @@ def test_wheels_are_unpacked_or_a_line_says_what_to_do(tmp_path: Path, monkeypat
         wheel.writestr("carried-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: carried\nVersion: 1\n")
         wheel.writestr("carried-1.dist-info/WHEEL", "Wheel-Version: 1.0\n")
         wheel.writestr("carried-1.dist-info/RECORD", "")
-    with pytest.raises(SystemExit, match=f"make a new folder with --python 3.{sys.version_info.minor}"):
+    with pytest.raises(SystemExit, match=f"pack a new folder with --python 3.{sys.version_info.minor}"):
         gpu.unpack()
     with pytest.raises(SystemExit, match="is not empty"):
         gpu.pack(tmp_path, [], "3.12")
@@ -207,52 +209,46 @@ def test_wheels_are_unpacked_or_a_line_says_what_to_do(tmp_path: Path, monkeypat
 
 
 def test_every_family_has_a_part() -> None:
-    assert set(gpu.PARTS) == {*CASES, *FEEDING} and max(gpu.PARTS.values()) <= 600
-    assert {case.feature for case in CASES.values()} == set(registry.names())
+    assert set(gpu.PARTS) == {*CASES, *THROUGHPUT_COLUMNS} and max(gpu.PARTS.values()) <= 600
+    assert {case.feature for case in CASES.values()} == set(registry.names()) - {"quality", "speech"}
     with pytest.raises(SystemExit, match="unknown part resnet19; known parts: resnet50, clip"):
-        gpu.chosen("clip,resnet19")
+        gpu.parse_parts("clip,resnet19")
 
 
-def test_rows_have_what_the_headings_say() -> None:
-    row = RUN.row("resnet50")
-    assert (
-        row
-        == "| resnet50 | bf16 | 8,000 | 2,468 | 1,234 | 49.4 | **0.50** | 15% | 0% | decoding, 70% | 1.5 GB | 4.2e-03 |"
-    )
-    assert row.count("|") == heading(COLUMNS).splitlines()[0].count("|")
-    row = Feeding("nvdec", 4, 2345.6, Use(0.02, 0.97)).row()
-    assert row == "| nvdec | 4 | 2,346 | 2% | 97% |"
-    assert {row.count("|")} == {heading(columns).splitlines()[0].count("|") for columns in FEEDING.values()}
+def test_cells_match_the_columns() -> None:
+    expected = "bf16 | 8,000 | 2,468 | 1,234 | 49.4 | **0.50** | 15% | 0% | decoding, 70% | 1.5 GB | 4.2e-03"
+    assert " | ".join(RUN.cells()) == expected and 1 + len(RUN.cells()) == len(COLUMNS)
+    cells = Throughput("nvdec", 4, 2345.6, Utilization(0.02, 0.97)).cells()
+    assert cells == ["nvdec", "4", "2,346", "2%", "97%"]
+    assert {len(cells)} == set(map(len, THROUGHPUT_COLUMNS.values()))
 
 
-def test_the_section_says_what_is_missing(tmp_path: Path) -> None:
+def test_section_lists_missing_parts(tmp_path: Path) -> None:
     document = tmp_path / "measurements.md"
-    document.write_text("Before\n", encoding="utf-8")
-    gpu_report.write({}, document)
-    assert "Not measured yet." in document.read_text(encoding="utf-8")
+    document.write_text("Before\n{}\nNot measured yet\n{}\nAfter\n".format(*gpu_report.MARKERS), encoding="utf-8")
     machine = {"device": "NVIDIA H200 (cuda:0)", "machine": "a processor"}
     parts = {"clip": [asdict(RUN), asdict(Failure("out of memory", "fp16"))], "decoding": [{"error": "no time"}]}
     gpu_report.write({"machine": machine, "days": ["2026-01-02"], "parts": parts}, document)
     text = document.read_text(encoding="utf-8")
-    assert text.startswith("Before\n") and "Not measured yet" not in text
-    assert "NVIDIA H200 (cuda:0); a processor; 2026-01-02." in text and RUN.row("clip ViT-B/32") in text
+    assert text.startswith("Before\n") and text.endswith("\nAfter\n") and "Not measured yet" not in text
+    assert "NVIDIA H200 (cuda:0); a processor; 2026-01-02." in text and "| clip ViT-B/32 | bf16 | 8,000 |" in text
     assert "- clip fp16: out of memory\n- decoding: no time\n" in text and "- resnet50: not measured\n" in text
-    assert gpu_report.MARKERS[0] in speed_report.DOCUMENT.read_text(encoding="utf-8")
+    assert gpu_report.MARKERS[0] in gpu_report.DOCUMENT.read_text(encoding="utf-8")
 
 
-def test_the_use_of_a_gpu_is_sampled(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gpu_utilization_is_sampled(monkeypatch: pytest.MonkeyPatch) -> None:
     nvml = SimpleNamespace(
         nvmlInit=lambda: None,
         nvmlDeviceGetHandleByUUID={"GPU-5e": 2}.__getitem__,
         nvmlDeviceGetUtilizationRates=lambda gpu: SimpleNamespace(gpu=75, memory=40),
-        nvmlDeviceGetDecoderUtilization=lambda gpu: [15, 167_000],  # per cent, and the microseconds of a sample
+        nvmlDeviceGetDecoderUtilization=lambda gpu: [15, 167_000],  # percent, and the microseconds of a sample
     )
     monkeypatch.setitem(sys.modules, "pynvml", nvml)
     monkeypatch.setattr(torch.cuda, "get_device_properties", lambda: SimpleNamespace(uuid="5e"))
-    with gpu_parts.sampled("cuda") as samples:
+    with gpu_parts.sample_utilization("cuda") as samples:
         while len(samples) < 2:
             time.sleep(0.01)
-    assert gpu_parts.use_of(samples) == Use(0.75, 0.15)
-    with gpu_parts.sampled("cpu") as samples:
+    assert gpu_parts.mean_utilization(samples) == Utilization(0.75, 0.15)
+    with gpu_parts.sample_utilization("cpu") as samples:
         pass
-    assert gpu_parts.use_of(samples) == Use(None, None)
+    assert gpu_parts.mean_utilization(samples) == Utilization(None, None)

@@ -1,9 +1,9 @@
 """Measures how many altered copies of real clips `duplicates` finds, with each feature.
 
-    python benchmarks/copies.py FOLDER [--features resnet18 lite0 dinov2 sscd] [--root /]
+    python benchmarks/duplicate_recall.py FOLDER [--features resnet18 lite0 dinov2 sscd] [--root /]
 
-Needs ffmpeg, the extra `demo`, and the videos of Debian's opencv-doc and python3-imageio. Clips and features stay in
-FOLDER for the next time.
+Needs ffmpeg, the extra `demo`, and the videos of Debian's opencv-doc and python3-imageio. Clips and features are cached
+in FOLDER.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from harness import print_table
 
 from video_features import extract, find_duplicates
 from video_features.analysis.duplicates.blank_embeddings import compute_blank_embeddings
@@ -27,7 +28,7 @@ from video_features.cli.demo import packaged_video
 from video_features.outputs.readers.feature_set import find_feature_sets, get_single_feature_set
 
 SECONDS, PRECISION = 6, 0.95
-FIXED_CAMERAS = ["tree", "vtest"]  # two clips of one of these are a wrong pair only for the strict recall
+FIXED_CAMERAS = ["tree", "vtest"]  # two clips of one of these are a false positive only for the strict recall
 FEATURES: dict[str, dict[str, Any]] = {
     "resnet18": {"features": "timm", "model_name": "resnet18.a1_in1k", "extraction_fps": 2},
     "lite0": {"features": "timm", "model_name": "tf_efficientnet_lite0", "extraction_fps": 2},
@@ -40,9 +41,9 @@ COPIES = {
     "crop50": "crop=0.5*iw:0.5*ih",
     "mirrored": "hflip",
     "faster": "setpts=PTS/1.5",
-    "third": "trim=1.8:3.8,setpts=PTS-STARTPTS",  # its rows lie between those of the original
+    "third": "trim=1.8:3.8,setpts=PTS-STARTPTS",  # its time steps lie between those of the original
     "border": "pad=1.25*iw:1.25*ih:-1:-1",
-    "grey": "hue=s=0",
+    "gray": "hue=s=0",
 }
 
 
@@ -79,23 +80,23 @@ def measure(run: Path) -> list[str]:
     saved = get_single_feature_set(find_feature_sets(run))
     key = saved.resolve_key(None)
     vectors, videos = store_embeddings(saved, key, compute_blank_embeddings(saved.provenance, key), progress=False)
-    twins = DuplicateMatcher(vectors, videos, DEFAULT_SHARE, 1)
+    matcher = DuplicateMatcher(vectors, videos, DEFAULT_SHARE, 1)
     clips, kinds = np.array([video.saved.name.split("-") for video in videos]).T
     copies, originals = np.flatnonzero(kinds != "original"), np.flatnonzero(kinds == "original")
-    matches = [[twins.match(copy, original) for original in originals] for copy in copies]
-    alike = np.array([[match.similarity for match in row] for row in matches])
+    matches = [[matcher.match(copy, original) for original in originals] for copy in copies]
+    similarities = np.array([[match.similarity for match in row] for row in matches])
     means = np.array([[match.mean for match in row] for row in matches])
-    is_true, films = clips[copies, None] == clips[originals], np.char.rstrip(clips, "0123456789")
-    is_same_view = (films[copies, None] == films[originals]) & np.isin(films[originals], FIXED_CAMERAS) & ~is_true
+    is_true, titles = clips[copies, None] == clips[originals], np.char.rstrip(clips, "0123456789")
+    is_same_view = (titles[copies, None] == titles[originals]) & np.isin(titles[originals], FIXED_CAMERAS) & ~is_true
     strict, threshold = (
-        min((value for value in alike[is_true] if is_true[counted >= value].mean() >= PRECISION), default=1.0)
-        for counted in (alike, np.where(is_same_view, 0, alike))
+        min((value for value in similarities[is_true] if is_true[counted >= value].mean() >= PRECISION), default=1.0)
+        for counted in (similarities, np.where(is_same_view, 0, similarities))
     )
-    is_found = alike[is_true] >= threshold
+    is_found = similarities[is_true] >= threshold
     pairs = find_duplicates(run, threshold).pairs
     return [
-        " / ".join(f"{(by[is_true] == by.max(axis=1)).mean():.3f}" for by in (means, alike)),
-        f"{(alike[is_true] >= strict).mean():.2f}",
+        " / ".join(f"{(by[is_true] == by.max(axis=1)).mean():.3f}" for by in (means, similarities)),
+        f"{(similarities[is_true] >= strict).mean():.2f}",
         f"{threshold:.3f}",
         f"{is_found.mean():.2f}",
         *(f"{is_found[kinds[copies] == kind].mean():.2f}" for kind in COPIES),
@@ -111,15 +112,13 @@ def main() -> None:
     parser.add_argument("--root", type=Path, default=Path("/"), help="where Debian's packages are unpacked")
     arguments = parser.parse_args()
     write_clips(arguments.root, arguments.folder)
-    heads = ["network", "original nearest", "strict recall", "threshold", "recall", *COPIES, "left out", "wrongly"]
-    print(f"| {' | '.join(heads)} |\n{'|---' * len(heads)}|")
+    rows = []
     for name in arguments.features:
         run, settings = arguments.folder / name, FEATURES[name]
         for outcome in extract(arguments.folder / "clips", output_path=run, on_extraction="save_numpy", **settings):
             assert outcome.status != "failed", outcome.reason
-        print(
-            f"| {settings['model_name']}, {settings['extraction_fps']} fps | {' | '.join(measure(run))} |", flush=True
-        )
+        rows.append([f"{settings['model_name']}, {settings['extraction_fps']} fps", *measure(run)])
+    print_table(["model", "top-1", "strict recall", "threshold", "recall", *COPIES, "reported", "false"], rows)
 
 
 if __name__ == "__main__":
