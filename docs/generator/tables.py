@@ -10,12 +10,10 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-import json
 import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from statistics import median
 from typing import Any
 
 import griffe
@@ -35,9 +33,7 @@ from video_features.settings import (
 from video_features.settings.visual_settings import CropSettings, SizeSettings, VisualSettings
 
 DOCS = Path(__file__).parents[1]
-SPEED = DOCS.parent / "benchmarks" / "speed.json"
 TABLE = re.compile(r"(<!-- table: (\w+) -->\n).*?(<!-- end of table -->)", flags=re.DOTALL)
-VIDEO_FPS = 25  # assumed for the time per hour of video
 
 
 @dataclasses.dataclass(frozen=True)
@@ -45,30 +41,28 @@ class Choice:
     """A task and the recommended feature for it.
 
     Attributes:
-        case: Key in benchmarks/speed.json; empty if the feature was not measured.
         megabytes: Checkpoint size, if the code does not declare it.
     """
 
     task: str
     feature: str
     settings: dict[str, Any]
-    case: str = ""
     megabytes: int | None = None
 
 
 CHOICES = (
-    Choice("text search", "clip", {"extraction_fps": 1}, "clip", 605),
-    Choice("frame matching", "resnet", {"extraction_fps": 1}, "resnet50"),
+    Choice("text search", "clip", {"extraction_fps": 1}, 605),
+    Choice("frame matching", "resnet", {"extraction_fps": 1}),
     Choice(
         "scene or object retrieval",
         "hf_image",
         {"model_name": "facebook/dinov2-small", "extraction_fps": 1},
         megabytes=88,
     ),
-    Choice("action recognition", "s3d", {}, "s3d", 33),
-    Choice("audio classification", "vggish", {}, "vggish", 289),
+    Choice("action recognition", "s3d", {}, 33),
+    Choice("audio classification", "vggish", {}, 289),
     Choice("speech", "hf_audio", {"model_name": "openai/whisper-base"}, megabytes=290),
-    Choice("optical flow", "raft", {"extraction_fps": 5, "side_size": 256}, "raft", 21),
+    Choice("optical flow", "raft", {"extraction_fps": 5, "side_size": 256}, 21),
 )
 # The features to which each class's settings apply.
 SHARED = {
@@ -84,8 +78,7 @@ SHARED = {
 
 
 def render_choices() -> str:
-    """Return the table of tasks, with each one's command, speed, checkpoint size and license."""
-    cases = json.loads(SPEED.read_text(encoding="utf-8"))["cases"]
+    """Return the table of tasks, with each one's command, checkpoint size and license."""
     rows = []
     for choice in CHOICES:
         info = FamilyInfo(choice.feature)
@@ -93,38 +86,17 @@ def render_choices() -> str:
         model = choice.settings.get("model_name") or info.default_model
         weights = info.weights(model)
         size = round(weights.size_bytes / 1e6) if weights.size_bytes else choice.megabytes
-        speed = "not measured"
-        if choice.case:
-            speed = _format_duration(
-                _count_windows_per_hour(info, choice.settings) / _get_windows_per_second(cases[choice.case])
-            )
         command = f"`video-features extract {choice.feature} *.mp4{options}`"
-        rows.append([choice.task, command, speed, f"{size} MB", weights.licence])
+        rows.append([choice.task, command, f"{size} MB", weights.licence])
     rows.append(
         [
-            "benchmark features",
+            "[benchmark features](../recipes.md)",
             "`video-features extract --recipe qvhighlights *.mp4`",
-            "[recipes](../recipes.md)",
             "–",
             "–",
         ]
     )
-    return format_table(["task", "command", "time per hour of video", "weights", "license"], rows)
-
-
-def _count_windows_per_hour(info: FamilyInfo, settings: dict[str, Any]) -> float:
-    extractor = info.extractor(**settings)
-    if extractor.sound is not None:
-        return 3600 / float(extractor.sound.step_seconds)
-    return 3600 * (extractor.settings.extraction_fps or VIDEO_FPS) / extractor.streams[0].window.step
-
-
-def _get_windows_per_second(case: dict[str, Any]) -> float:
-    return case["rows"] / median(each["ours"] for each in case["rounds"])
-
-
-def _format_duration(seconds: float) -> str:
-    return f"{seconds / 60:.0f} min" if seconds < 5400 else f"{seconds / 3600:.0f} h"
+    return format_table(["task", "command", "weights", "license"], rows)
 
 
 def render_features() -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import sys
 from pathlib import Path
@@ -25,11 +24,8 @@ from doc_examples import (
 __all__ = ["fake_models", "videos", "workdir"]
 
 ROOT = Path(__file__).parents[2]
-sys.path += [str(ROOT), str(ROOT / "docs" / "generator"), str(ROOT / "benchmarks")]
+sys.path += [str(ROOT), str(ROOT / "docs" / "generator")]
 
-import command_report  # noqa: E402
-import precision_report  # noqa: E402
-import speed_report  # noqa: E402
 from hatch_build import with_addresses  # noqa: E402
 from tables import TABLE, refresh_tables  # noqa: E402
 
@@ -91,19 +87,6 @@ def test_as_of_join_pairs_each_frame_with_the_latest_audio(workdir: Path, fake_m
 def test_generated_tables_are_up_to_date(page: Path) -> None:
     text = page.read_text(encoding="utf-8")
     assert refresh_tables(text) == text, "regenerate them: python docs/generator/tables.py"
-
-
-def test_measurements_match_benchmark_results(monkeypatch: pytest.MonkeyPatch) -> None:
-    page = (ROOT / "docs" / "measurements.md").read_text(encoding="utf-8")
-    for report, text in (
-        (speed_report, lambda results: speed_report.document(results, list(results.cases))),
-        (command_report, lambda results: command_report.section(results, list(results.jobs))),
-        (precision_report, lambda results: precision_report.section(results, list(results.cases))),
-    ):
-        machine = json.loads(report.RESULTS.read_text(encoding="utf-8"))["machine"]
-        monkeypatch.setattr("speed_report.machine", lambda machine=machine: machine)
-        rows = [line for line in text(report.Results()).splitlines() if line.startswith("|")]
-        assert len(rows) > 10 and set(rows) <= set(page.splitlines())
 
 
 def test_package_description_has_absolute_links() -> None:

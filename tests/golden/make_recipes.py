@@ -42,7 +42,7 @@ from support import published_forms, synthetic_weights
 from video_features.cli.demo import packaged_video
 
 sys.path.append(str(Path(__file__).parents[2] / "benchmarks"))
-from memory import looped
+from model_cases import loop_stream
 
 HERE = Path(__file__).parent
 # Seconds of each video. All of `carphone_pristine` has 120 frames at 29.97 fps; the others have 25 fps.
@@ -129,7 +129,7 @@ def cut(name: str, seconds: float | None, folder: Path) -> Path:
 
 def eight_seconds(name: str, folder: Path) -> Path:
     """Return the path of a video that is long enough for MMAudio: `carphone_pristine` twice in a row."""
-    return looped(packaged_video(name), folder / f"{name}.mp4", 1 if name == "bikes" else 2, "video")
+    return loop_stream(packaged_video(name), folder / f"{name}.mp4", 1 if name == "bikes" else 2, "video")
 
 
 def write_pictures(video: Path, folder: Path, name: str, *options: str) -> None:

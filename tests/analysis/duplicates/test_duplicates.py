@@ -24,7 +24,7 @@ from video_features.storage import open_storage
 from video_features.storage.locations import parse_location
 
 sys.path.append(str(Path(__file__).parents[3] / "benchmarks"))
-from many_duplicates import share_that_meets
+from many_duplicates import measure_neighbor_recall
 
 __all__ = ["s3"]
 
@@ -92,7 +92,7 @@ def test_share_is_weighted_by_duration() -> None:
 
 @pytest.mark.parametrize(("kind", "least"), [("unstructured", 0.99), ("topics", 0.99), ("narrow", 0.97)])
 def test_neighbor_search_recall(kind: str, least: float) -> None:
-    assert share_that_meets(kind, 88, 250) >= least
+    assert measure_neighbor_recall(kind, 88, 250) >= least
 
 
 def test_identical_vectors_are_not_compared_pairwise() -> None:
