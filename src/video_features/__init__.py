@@ -49,6 +49,7 @@ if TYPE_CHECKING:
         push,
         read_list,
         read_segment_table,
+        search,
         status,
     )
 
@@ -88,6 +89,7 @@ __all__ = [
     "push",
     "read_list",
     "read_segment_table",
+    "search",
     "status",
 ]
 

@@ -18,6 +18,7 @@ from .analysis.duplicates.duplicate_pairs import Duplicates, Pair
 from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
 from .analysis.metrics.comparison import Comparison, Score
+from .analysis.search.search import search
 from .analysis.search.text_embeddings import load_text_encoder
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
@@ -70,6 +71,7 @@ __all__ = [
     "push",
     "read_list",
     "read_segment_table",
+    "search",
     "status",
 ]
 

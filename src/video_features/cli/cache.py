@@ -13,7 +13,7 @@ from .terminal_table import format_table
 CACHE_CONTENTS = {
     "openvino": "models converted to OpenVINO",
     "texts": "tokenizers and prompt embeddings",
-    "view": "search indexes of the viewer",
+    "view": "search indexes",
     "facts": "model metadata",
     "digests": "checksums of checkpoints",
     "demo": "videos and weights of the demo",

@@ -26,6 +26,7 @@ from .error_handling import RootGroup
 from .export import convert, push
 from .extract import CONTEXT_SETTINGS, extract
 from .models import models
+from .search import search
 from .status import status
 from .weights import weights
 
@@ -43,6 +44,7 @@ def cli() -> None:
       video-features extract resnet video.mp4               embed every frame, into ./output
       video-features extract clip *.mp4 --fps 1             embed one frame per second
       video-features status output                          show the progress of a run
+      video-features search output "a dog jumps"            find moments by text
       video-features view output                            browse and search the results
       video-features compare --help                         FVD, FAD and other metrics
       video-features models                                 list the models by task
@@ -54,6 +56,7 @@ def cli() -> None:
 COMMANDS = (
     extract,
     models,
+    search,
     embed_text,
     classify,
     compare,
