@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import pickle
 import subprocess
 import tarfile
@@ -19,7 +20,21 @@ import safetensors.numpy
 from plugins import command
 from plugins.dictation import SILENCE, VOCABULARY
 from support.transcripts import dictation, install_dictation, write_dictation
-from video_features import OutputError, compare, convert, extract, find_duplicates, iter_features, load_features
+from video_features import (
+    OutputError,
+    Video,
+    align,
+    compare,
+    convert,
+    extract,
+    find_duplicates,
+    iter_features,
+    load_features,
+)
+from video_features.inputs.videos import iter_tasks
+from video_features.runner.engines.ray.ray_worker import RayWorker
+from video_features.runner.request import Request
+from video_features.runner.video_processor import WorkerConfig
 
 __all__ = ["dictation"]  # a fixture
 pytestmark = pytest.mark.usefixtures("dictation")
@@ -112,6 +127,10 @@ def test_time_ranges_and_data_frames_keep_the_words(recordings: list[Path], tmp_
     assert list(silent.to_pandas().columns) == list(talk.to_pandas().columns)
 
 
+def test_alignment_to_the_words_keeps_them(recordings: list[Path]) -> None:
+    assert align(extract(recordings[2], "speech,loudness", device="cpu"), like="speech").texts == WORDS["z_short"]
+
+
 def test_words_are_printed(recordings: list[Path], capsys: pytest.CaptureFixture[str]) -> None:
     assert {outcome.status for outcome in extract(recordings, "speech", on_extraction="print")} == {"done"}
     assert "texts\n['Good', 'bye!']\n" in capsys.readouterr().out
@@ -124,6 +143,20 @@ def test_analysis_of_embeddings_refuses_or_skips_speech(recordings: list[Path], 
     list(extract(recordings, "loudness", output_path=tmp_path, device="cpu"))
     with pytest.raises(OutputError, match="speech have no embeddings; choose loudness"):
         compare(tmp_path, tmp_path, feature="speech")
+
+
+def test_replies_of_a_ray_worker_have_the_words(
+    recordings: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)  # restores the working directory, which the worker changes
+    monkeypatch.setattr(logging.getLogger(), "handlers", [])  # the worker replaces them
+    monkeypatch.setattr("video_features.runner.video_processor.set_num_cores", lambda count: None)
+    (tmp_path / ".video_features").mkdir()
+    request = Request.from_settings("speech", {"device": "cpu", "output_path": tmp_path, "engine": "ray"}, recordings)
+    worker = RayWorker(WorkerConfig(request.features, request.run), 1, str(tmp_path))
+    reply = pickle.loads(pickle.dumps(worker.extract(list(iter_tasks(map(Video, recordings), request.run)))))
+    worker.stop()
+    assert [outcome.features.texts for (outcome,) in reply.outcomes] == list(WORDS.values())
 
 
 @pytest.mark.processes

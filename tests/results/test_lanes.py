@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from support.transcripts import make_transcript
 from video_features import Features, Prediction
 from video_features.results import ClassScore
 from video_features.results.lanes import LaneBuilder
@@ -31,6 +32,22 @@ def test_edges_split_overlaps_and_gaps_in_the_middle() -> None:
     assert windows.layers is not None and [layer.tolist() for layer in windows.layers] == [[[0, 2], [10, 12], [20, 22]]]
     (lane,) = LaneBuilder(features(values, [0, 1, 2], [np.nan] * 3)).build(10)  # the reference tool saves no ends
     assert lane.edges.tolist() == [0, 1, 2, 3]
+
+
+def test_quality_has_a_named_curve_per_measure() -> None:
+    values = np.arange(32, dtype=np.float32).reshape(4, 8)
+    quality = Features({"quality": values}, np.arange(4.0), np.arange(1.0, 5), 1)
+    assert quality.measures["sharpness"].tolist() == quality.to_pandas()["sharpness"].tolist() == [2, 10, 18, 26]
+    lanes = {lane.key: lane for lane in LaneBuilder(quality).build(2)}
+    assert lanes["sharpness"].curves["sharpness"].tolist() == [6, 22]  # the mean of two steps
+    assert len(lanes) == 7 and "loudness" not in lanes
+    with_audio = replace(quality, record={"source": {"sample_rate": 16_000}})
+    assert [axes.get_ylabel() for axes in with_audio.plot().axes][7:] == ["loudness, LUFS"]
+
+
+def test_speech_has_a_bar_per_sentence() -> None:
+    (lane,) = LaneBuilder(make_transcript(["Hi", "there.", "Bye."], [(0, 1), (1, 2), (3, 4)])).build(10)
+    assert [layer.tolist() for layer in lane.layers] == [[[0, 2]], [[3, 4]]]
 
 
 def test_windows_of_a_layer_never_overlap() -> None:

@@ -47,7 +47,7 @@ def align(
         step_seconds: Use a regular grid: cells of this length, at multiples of it, from the earliest to the latest
             time step of any feature.
         like: Use the time steps of this feature as the grid: its name here, or the name that was given to `extract`.
-            Its embeddings stay as they are.
+            Its embeddings and texts stay as they are.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,
             and does not normalize the result. "nearest" takes the one whose center is closest to the cell's, and the
             earlier one in a tie; with `keyframes` or `min_change`, the one that covers the cell's center.
@@ -101,7 +101,10 @@ def align(
         "shapes": {key: list(array.shape) for key, array in values.items()},
     }
     arrays = LazyArrays.wrap(first.values).with_arrays(values)
-    return Features(arrays, start_seconds[kept], end_seconds[kept], fps, record=record, output_name=first.name)
+    grid_texts = None if like is None else named[like].texts
+    texts = None if grid_texts is None else [grid_texts[index] for index in kept]
+    times = start_seconds[kept], end_seconds[kept]
+    return Features(arrays, *times, fps, record=record, texts=texts, output_name=first.name)
 
 
 class Resampler:
