@@ -99,13 +99,14 @@ def get_packet_index(track: VideoFileTrack) -> PacketIndex | None:
     if not track.was_indexed:
         track.was_indexed = True
         with suppress(*FFMPEG_ERRORS), track.reopen() as reopened:
-            track.packet_index = _build_packet_index(reopened)
+            track.packet_index = build_packet_index(reopened)
         if (packets := track.packet_index) is not None:
             track.check_header(packets.frame_times(track).extent(track.fps), packets=len(packets.pts))
     return track.packet_index
 
 
-def _build_packet_index(track: VideoFileTrack) -> PacketIndex | None:
+def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> PacketIndex | None:
+    """Read all packets of an unread track. `trusts_order` skips the test of `are_pts_in_decoding_order`."""
     if track.fields is not None:
         return None
     handle, stream, codec = track.container.handle, track.stream, track.codec
@@ -147,12 +148,14 @@ def _build_packet_index(track: VideoFileTrack) -> PacketIndex | None:
         packets.last_duration = durations[last] * Fraction(stream.time_base)
     # Parameter sets apply until new ones arrive, so GOPs can be skipped only if all carry the same ones, or none.
     packets.can_skip_gops = _has_ordered_gops(packets) and len(set(parameter_sets)) == 1
+    if not trusts_order and are_pts_in_decoding_order(stream, packets.pts):
+        return None
     return packets if _has_reliable_times(stream, packets) else None
 
 
 def _has_reliable_times(stream: Any, packets: PacketIndex) -> bool:
     """Return whether the PTS are real presentation times: distinct, and in a plausible order."""
-    if not packets.display_order or are_pts_in_decoding_order(stream, packets.pts):
+    if not packets.display_order:
         return False
     times = [packets.pts[k] for k in packets.display_order]
     max_step = MAX_GAP_SECONDS / Fraction(stream.time_base)
