@@ -22,6 +22,7 @@ class EmbeddingSpan:
     padding: int = 0  # padded frames in the window
     classes: tuple[ClassScore, ...] = ()  # best first
     text: str = ""  # kept if the stream has `has_texts`
+    language: str = ""  # spoken during the span, as a code such as "fr"
 
 
 @dataclass(frozen=True)
