@@ -51,6 +51,7 @@ if TYPE_CHECKING:
         read_segment_table,
         search,
         status,
+        table,
     )
 
 __all__ = [
@@ -91,6 +92,7 @@ __all__ = [
     "read_segment_table",
     "search",
     "status",
+    "table",
 ]
 
 __version__ = "0.1.0"

@@ -20,6 +20,7 @@ from .analysis.metrics.compare import compare
 from .analysis.metrics.comparison import Comparison, Score
 from .analysis.search.search import search
 from .analysis.search.text_embeddings import load_text_encoder
+from .analysis.table.table import table
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
 from .inputs.segment_tables import read_segment_table
@@ -73,6 +74,7 @@ __all__ = [
     "read_segment_table",
     "search",
     "status",
+    "table",
 ]
 
 Checkpoints = str | PathLike[str] | Mapping[str, str | PathLike[str]]

@@ -18,6 +18,7 @@ import pytest
 
 from support.media_files import gray_frames, tones, write_audio
 from video_features.cli import dotlist, reference
+from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
 from video_features.extraction import Stream
 from video_features.models import registry
@@ -149,6 +150,8 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ):
         (folder / name).parent.mkdir(exist_ok=True)
         shutil.copy(folder / "video.mp4", folder / name)
+    (folder / "footage").mkdir()
+    shutil.copy(packaged_video("carphone_pristine"), folder / "footage")  # `quality` needs real motion
     PIL.Image.new("RGB", (160, 128)).save(folder / "photo.jpg")
     (folder / "videos.txt").write_text("a.mp4\nb.mp4\n")
     (folder / "prompts.csv").write_text("video,text\na,a dog\nb,a cat\n")

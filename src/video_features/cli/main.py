@@ -28,6 +28,7 @@ from .extract import CONTEXT_SETTINGS, extract
 from .models import models
 from .search import search
 from .status import status
+from .table import table
 from .weights import weights
 
 PROGRAM = "video-features"
@@ -58,6 +59,7 @@ COMMANDS = (
     models,
     search,
     embed_text,
+    table,
     classify,
     compare,
     duplicates,
