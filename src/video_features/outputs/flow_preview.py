@@ -11,16 +11,15 @@ import av
 import numpy as np
 import PIL.Image
 from av.container import OutputContainer
-from av.video.stream import VideoStream
 
 from ..errors import WriteError, one_line_message
 from ..media import RGB, Frame
+from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..results.flow_image import flow_to_image
 from .buffers import Array, OutputBuffer
 
 CODECS = ("libx264", "mpeg4")  # in order of preference; an FFmpeg build may lack the first
-TIME_BASE = Fraction(1, 60000)  # exact for common frame rates, and about the finest that MPEG-4 allows
-NOMINAL_FPS = 25  # the codecs require a rate, but playback follows the pts
+NOMINAL_FPS = Fraction(25)  # the codecs require a rate, but playback follows the pts
 
 
 class FlowPreviewWriter:
@@ -33,10 +32,8 @@ class FlowPreviewWriter:
         self.path = path
         self._buffer = buffer
         self._pending_frames: deque[Frame] = deque()  # frames whose flow has not been computed yet
-        self._pts = -1  # of the last frame
-        self._duration = 0  # of the last frame, in units of TIME_BASE
         self._container: OutputContainer | None = None
-        self._stream: VideoStream | None = None
+        self._encoder: VideoEncoder | None = None
 
     def add_frame(self, frame: Frame) -> None:
         self._pending_frames.append(frame)
@@ -44,25 +41,17 @@ class FlowPreviewWriter:
     def append(self, flow: Array) -> None:
         self._buffer.append(flow)
         frame = self._pending_frames.popleft()
-        image = self._render(frame.rgb, flow)
+        image = av.VideoFrame.from_ndarray(self._render(frame.rgb, flow), format="rgb24")
         try:
-            if self._container is None or self._stream is None:
-                self._container, self._stream = self._open(image)
-            encoded = av.VideoFrame.from_ndarray(image, format="rgb24")
-            self._pts = max(self._pts + 1, round(frame.seconds / TIME_BASE))
-            encoded.pts, encoded.time_base = self._pts, TIME_BASE
-            self._container.mux(self._stream.encode(encoded))
-            self._duration = round((frame.end_seconds - frame.seconds) / TIME_BASE)
+            self._encoder = self._encoder or self._open(image.width, image.height)
+            self._encoder.write(image, frame.seconds, frame.end_seconds)
         except (av.error.FFmpegError, OSError) as error:
             raise self._write_error(error) from error
 
     def finish(self, count: int) -> Array | Path:
-        assert self._container is not None and self._stream is not None
+        assert self._container is not None and self._encoder is not None
         try:
-            for packet in self._stream.encode():
-                if packet.pts == self._pts:  # the last frame has no successor to imply its duration
-                    packet.duration = self._duration
-                self._container.mux(packet)
+            self._encoder.finish()
             self._container.close()
         except (av.error.FFmpegError, OSError) as error:
             raise self._write_error(error) from error
@@ -73,15 +62,11 @@ class FlowPreviewWriter:
             with suppress(av.error.FFmpegError, OSError):
                 self._container.close()
 
-    def _open(self, image: RGB) -> tuple[OutputContainer, VideoStream]:
+    def _open(self, width: int, height: int) -> VideoEncoder:
         self.path.parent.mkdir(parents=True, exist_ok=True)
-        container = av.open(str(self.path), "w", format="mp4")
+        self._container = open_output(self.path)
         codec = next(name for name in CODECS if name in av.codecs_available)
-        stream: VideoStream = container.add_stream(codec, rate=NOMINAL_FPS)  # type: ignore[assignment]
-        stream.height, stream.width = image.shape[:2]
-        stream.pix_fmt = "yuv420p"
-        stream.codec_context.time_base = TIME_BASE
-        return container, stream
+        return VideoEncoder(self._container, av.VideoFrame(width, height, "yuv420p"), NOMINAL_FPS, codec=codec)
 
     @staticmethod
     def _render(rgb: RGB, flow: Array) -> RGB:

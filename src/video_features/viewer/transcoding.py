@@ -7,16 +7,16 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
 import av
-from av.container import OutputContainer
 
 from .._utils.signals import raise_if_stopped, set_stop_condition
 from ..errors import MediaError, VideoFeaturesError, one_line_message
 from ..media import AudioChunk, Frame, iter_samples, open_source
+from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
+from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..media.source import PLAYBACK_READ_OPTIONS
 from ..storage.locations import display_location
 from ..storage.temporary_download import create_temporary_folder
@@ -26,9 +26,7 @@ BROWSER_VIDEO_CODECS = {"mp4": {"h264", "av1"}, "webm": {"vp8", "vp9", "av1"}}
 BROWSER_AUDIO_CODECS = {"aac", "mp3", "opus", "vorbis", "flac"}
 BROWSER_PIXEL_FORMATS = {"yuv420p", "yuvj420p"}
 PREVIEW_HEIGHT = 480
-TICKS_PER_SECOND = 90_000
-CRF = "28"  # x264 quality; lower is better
-FALLBACK_SAMPLE_RATE = 48_000  # Hz, for audio at a rate that AAC does not support
+ENCODER_OPTIONS = {"crf": "28", "preset": "veryfast"}
 SHUTDOWN_SECONDS = 5  # how long to wait for each thread on exit
 
 
@@ -79,59 +77,23 @@ def _transcode(location: str, path: Path, progress: Callable[[float], object]) -
             tracks.append(source.audio)
             sample_rate = source.audio.describe().sample_rate or FALLBACK_SAMPLE_RATE
         end = float(video.end_seconds or 0)
-        with av.open(str(path), "w", format="mp4", options={"movflags": "faststart"}) as container:
-            writer = _Writer(container, (width, height), video.fps, sample_rate)
+        half = min(1.0, PREVIEW_HEIGHT / height) / 2
+        like = av.VideoFrame(max(1, round(width * half)) * 2, max(1, round(height * half)) * 2, "yuv420p")
+        with open_output(path) as container:
+            video_encoder = VideoEncoder(container, like, video.fps, ENCODER_OPTIONS)
+            audio_encoder = None if sample_rate is None else AudioEncoder(container, sample_rate, "mono")
             for _, sample in source.samples(tracks, in_step=True):
                 raise_if_stopped()
-                if isinstance(sample, AudioChunk):
-                    writer.add_audio(sample)
+                if isinstance(sample, AudioChunk) and audio_encoder is not None:
+                    mono = sample.waveform.mean(axis=1, keepdims=True)
+                    audio_encoder.write(mono, round(sample.seconds * sample.rate), sample.rate)
                 elif isinstance(sample, Frame):  # a track that ends in an error is previewed up to there
-                    writer.add_frame(sample)
+                    scaled = av.VideoFrame.from_ndarray(sample.rgb).reformat(like.width, like.height, "yuv420p")
+                    video_encoder.write(scaled, sample.seconds, sample.end_seconds)
                     progress(min(1.0, float(sample.end_seconds) / end) if end else 0.0)
-            writer.finish()
-
-
-class _Writer:
-    """Encodes frames and audio into a container.
-
-    Both streams are added up front: the first packet writes the header, after which no stream can be added.
-    """
-
-    def __init__(
-        self, container: OutputContainer, size: tuple[int, int], fps: Fraction, sample_rate: int | None
-    ) -> None:
-        self._container = container
-        self._last_pts = -1
-        half = min(1.0, PREVIEW_HEIGHT / size[1]) / 2
-        self._video = container.add_stream("libx264", rate=fps.limit_denominator(100_000))
-        self._video.width, self._video.height = (max(1, round(side * half)) * 2 for side in size)
-        self._video.pix_fmt = "yuv420p"
-        self._video.options = {"crf": CRF, "preset": "veryfast"}
-        self._video.codec_context.time_base = Fraction(1, TICKS_PER_SECOND)
-        self._audio = None
-        if sample_rate is not None:
-            is_supported = sample_rate in (av.Codec("aac", "w").audio_rates or ())
-            self._audio = container.add_stream("aac", rate=sample_rate if is_supported else FALLBACK_SAMPLE_RATE)
-            self._audio.layout = "mono"
-
-    def add_frame(self, frame: Frame) -> None:
-        scaled = av.VideoFrame.from_ndarray(frame.rgb).reformat(self._video.width, self._video.height, "yuv420p")
-        scaled.pts = self._last_pts = max(self._last_pts + 1, round(frame.seconds * TICKS_PER_SECOND))
-        scaled.time_base = Fraction(1, TICKS_PER_SECOND)
-        self._container.mux(self._video.encode(scaled))
-
-    def add_audio(self, chunk: AudioChunk) -> None:
-        assert self._audio is not None
-        mono = chunk.samples.mean(axis=1, keepdims=True).astype("int16").T
-        frame = av.AudioFrame.from_ndarray(mono, format="s16", layout="mono")
-        frame.sample_rate, frame.time_base = chunk.rate, Fraction(1, chunk.rate)
-        frame.pts = round(chunk.seconds * chunk.rate)
-        self._container.mux(self._audio.encode(frame))
-
-    def finish(self) -> None:
-        for stream in (self._video, self._audio):
-            if stream is not None:
-                self._container.mux(stream.encode(None))
+            video_encoder.finish()
+            if audio_encoder is not None:
+                audio_encoder.finish()
 
 
 @dataclass

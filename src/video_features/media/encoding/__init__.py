@@ -1,0 +1,1 @@
+"""Encoding and remuxing with PyAV, for clips and previews."""
