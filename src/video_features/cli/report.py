@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
 
@@ -53,8 +54,7 @@ def run_and_report(
                 pending.append(outcome)
                 if len(pending) < len(job.features):
                     continue
-                # Take the lock here: if tqdm is interrupted while it takes it, it masks Ctrl-C with its own error.
-                with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
+                with progress_bar_hidden():
                     for item in pending if as_json else _suggest_files(_merge_failures(pending), suggester):
                         if as_json:
                             click.echo(json.dumps({"event": "outcome", **item.as_json()}), err=True)
@@ -76,6 +76,16 @@ def run_and_report(
     if profile:
         _print_profile(observer.seconds, as_json)
     return EXIT_FAILED if summary.has_failures else EXIT_OK
+
+
+@contextmanager
+def progress_bar_hidden() -> Iterator[None]:
+    """Clear the progress bar while the block prints to standard error."""
+    from tqdm import tqdm
+
+    # Take the lock here: if tqdm is interrupted while it takes it, it masks Ctrl-C with its own error.
+    with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
+        yield
 
 
 def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:

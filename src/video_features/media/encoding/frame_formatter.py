@@ -1,0 +1,106 @@
+"""Prepares frames for an encoder: upright, of one even size, and in YUV 4:2:0 with the source's colors."""
+
+from __future__ import annotations
+
+from fractions import Fraction
+from typing import cast
+
+from av.filter import Graph
+from av.video.frame import VideoFrame
+from av.video.reformatter import ColorRange
+
+from ..source import DecodedFrame, Frame
+
+Size = tuple[int, int]  # width, height
+
+# Matrix coefficients, as numbered in ITU-T H.273.
+BT601 = 6
+SCALER_MATRICES = {1, 4, 5, 6, 7, 9}
+
+
+class FrameFormatter:
+    """Converts frames to the format that suits the `first` one. Frames of another shape are center-cropped to fit.
+
+    More than 8 bits per sample become 10 bits, so HDR stays HDR.
+
+    Args:
+        size: The shorter side, or the width and height, with square pixels. By default, frames are not resampled: they
+            keep their pixel aspect ratio, and an odd width or height loses its last pixel.
+        pixel_aspect: The width of a stored pixel divided by its height, before rotation.
+
+    Attributes:
+        source_size: The size of the first frame after rotation.
+        size: The size of the converted frames.
+        pixel_aspect: Their pixel aspect ratio.
+    """
+
+    def __init__(self, first: Frame, size: int | Size | None = None, pixel_aspect: Fraction = Fraction(1)) -> None:
+        decoded = _get_decoded(first)
+        self.source_size = width, height = _upright_size(decoded)
+        self._source_aspect = 1 / pixel_aspect if decoded.is_transposed else pixel_aspect
+        self._keeps_size = size is None
+        self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
+        if size is None:
+            size = max(2, width - width % 2), max(2, height - height % 2)
+        elif isinstance(size, int):
+            scale = size / min(width * self._source_aspect, Fraction(height))
+            size = _round_to_even(width * self._source_aspect * scale), _round_to_even(height * scale)
+        self.size = size
+        self._format = "yuv420p10le" if decoded.pixels.format.components[0].bits > 8 else "yuv420p"
+        self._colors = _choose_colors(decoded.pixels)
+        self._graph: Graph | None = None
+        self._input: tuple[object, ...] = ()  # what the graph was built for
+
+    def convert(self, frame: Frame) -> VideoFrame:
+        decoded = _get_decoded(frame)
+        pixels = decoded.pixels
+        key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, *decoded[1:]
+        if self._graph is None or key != self._input:
+            self._graph, self._input = self._build_graph(decoded), key
+        self._graph.push(pixels)
+        return cast(VideoFrame, self._graph.pull())
+
+    def _build_graph(self, decoded: DecodedFrame) -> Graph:
+        pixels, (width, height) = decoded.pixels, self.size
+        filters = [("transpose", "cclock_flip")] if decoded.is_transposed else []
+        filters += [(("vflip", "hflip")[axis], "") for axis in decoded.mirrored]
+        filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
+        filters.append(("scale", f"{width}:{height}:flags=bicubic+accurate_rnd:{self._colors}"))
+        filters.append(("format", self._format))
+        graph = Graph()
+        graph.threads = 1
+        source = graph.add(
+            "buffer",
+            f"video_size={pixels.width}x{pixels.height}:pix_fmt={pixels.format.name}:time_base=1/1000:pixel_aspect=1/1"
+            f":colorspace={pixels.colorspace:d}:range={pixels.color_range:d}",
+        )
+        graph.link_nodes(source, *(graph.add(*filter) for filter in filters), graph.add("buffersink")).configure()
+        return graph
+
+    def _choose_crop(self, width: int, height: int) -> str:
+        """Return the options of FFmpeg's crop filter for the largest area that has the output's shape."""
+        if self._keeps_size and (width, height) == self.source_size:
+            return f"{min(width, self.size[0])}:{min(height, self.size[1])}:0:0:exact=1"
+        shape = Fraction(*self.size) * self.pixel_aspect / self._source_aspect  # in the source's pixels
+        return f"{min(width, _round_to_even(height * shape))}:{min(height, _round_to_even(width / shape))}"
+
+
+def _get_decoded(frame: Frame) -> DecodedFrame:
+    return frame.decoded() or DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
+
+
+def _upright_size(decoded: DecodedFrame) -> Size:
+    width, height = decoded.pixels.width, decoded.pixels.height
+    return (height, width) if decoded.is_transposed else (width, height)
+
+
+def _choose_colors(pixels: VideoFrame) -> str:
+    """Return the options of FFmpeg's scale filter for the color matrix and range. Unknown ones pass through."""
+    matrix, color_range = pixels.colorspace, pixels.color_range
+    if pixels.format.is_rgb or pixels.format.has_palette or pixels.format.name.startswith(("gray", "ya", "mono")):
+        matrix, color_range = BT601, ColorRange.MPEG  # what extraction assumes by default
+    return f"out_range={color_range:d}" + (f":out_color_matrix={matrix:d}" if matrix in SCALER_MATRICES else "")
+
+
+def _round_to_even(side: Fraction) -> int:
+    return max(2, 2 * round(side / 2))

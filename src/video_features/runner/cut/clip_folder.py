@@ -1,0 +1,198 @@
+"""The output folder: which files are ours and up to date, and how they are replaced without risk to others.
+
+A hidden journal gets a line for each file just before the file is renamed into place. A file is ours only if it matches
+such a line, so after a crash at any point, it is either the old version or the new one.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import os
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from ..._utils.signals import signals_blocked
+from ...errors import OutputError
+from ...outputs.segments import SEGMENT_COLUMNS
+from ...storage.atomic_write import (
+    atomic_replace,
+    fsync_path,
+    remove_file,
+    remove_stale_temporaries,
+    temporary_path,
+    translate_write_errors,
+    write_file_atomically,
+)
+from ...storage.file_lock import file_lock
+from .metadata_file import METADATA_NAME, render_metadata
+from .naming import fold_name
+
+log = logging.getLogger(__name__)
+
+JOURNAL_NAME, LOCK_NAME = ".cut.jsonl", ".cut.lock"
+BLOCK_BYTES = 1 << 20
+
+
+@dataclass(frozen=True)
+class FileEntry:
+    """A line of the journal. For metadata.csv, only the first four fields are set.
+
+    Attributes:
+        origin: The source's address, and the row's start and end.
+        inputs: Everything else that determines the content: the settings, and the version of the source.
+        content: The fields of `Clip` that describe the file.
+        rows: The further columns of each row that names this file.
+    """
+
+    file: str
+    size_bytes: int = 0
+    modified_ns: int = 0
+    sha256: str = ""
+    origin: list[Any] = field(default_factory=list)
+    inputs: dict[str, Any] = field(default_factory=dict)
+    content: dict[str, Any] = field(default_factory=dict)
+    rows: list[dict[str, Any]] = field(default_factory=list)
+
+    @property
+    def key(self) -> str:
+        return fold_name(self.file.rpartition(".")[0])
+
+    def matches(self, path: Path) -> bool:
+        """Return whether this is the file at `path`. Copying a folder changes the times, so then the digest decides."""
+        try:
+            status = path.lstat()
+            is_same_size = status.st_size == self.size_bytes and not path.is_symlink()
+            return is_same_size and (status.st_mtime_ns == self.modified_ns or _hash_file(path) == self.sha256)
+        except OSError:
+            return False
+
+    def to_line(self) -> bytes:
+        return f"{json.dumps(asdict(self), default=str)}\n".encode()
+
+
+class ClipFolder:
+    """A locked output folder. Use `open_clip_folder`.
+
+    Attributes:
+        clips: Our unchanged clips by folded name, in the order of metadata.csv.
+    """
+
+    def __init__(self, path: Path, sources: Iterable[str]) -> None:
+        self.path = path
+        self.clips: dict[str, FileEntry] = {}
+        self._sources = {fold_name(source) for source in sources}
+        self._journal = path / JOURNAL_NAME
+        self._metadata: FileEntry | None = None
+        for name, versions in self._read_journal().items():
+            entry = next((entry for entry in reversed(versions) if entry.matches(path / name)), None)
+            if name == METADATA_NAME:
+                self._metadata = entry
+            elif entry is not None:
+                self.clips[entry.key] = entry
+        self.check_writable(METADATA_NAME)
+
+    def create_temporary_path(self) -> Path:
+        return temporary_path(self._journal)
+
+    def check_writable(self, name: str) -> None:
+        """Raise OutputError if a file of this name exists, and is a source or not ours."""
+        if not os.path.lexists(path := self.path / name):
+            return
+        if fold_name(str(path.resolve())) in self._sources:
+            raise OutputError(f"{path} is a source in the table, and is never overwritten; cut into another folder")
+        entry = self._metadata if name == METADATA_NAME else self.clips.get(FileEntry(name).key)
+        if entry is None or not entry.matches(path):
+            raise OutputError(
+                f"{path} was not written by `cut`, or has changed since; move or delete it, or cut into another folder"
+            )
+
+    def add(self, temporary: Path, entry: FileEntry) -> FileEntry:
+        """Move a finished clip into place, replacing our earlier clip of that name."""
+        earlier = self.clips.get(entry.key)
+        with signals_blocked():
+            if earlier is not None and earlier.file != entry.file:  # by its suffix or case
+                self.remove(earlier)
+            entry = self.clips[entry.key] = self._commit(temporary, entry)
+        return entry
+
+    def remove(self, entry: FileEntry) -> None:
+        self.check_writable(entry.file)
+        with translate_write_errors(self.path / entry.file):
+            remove_file(self.path / entry.file)
+        del self.clips[entry.key]
+
+    def move_to_end(self, name: str) -> None:
+        if (entry := self.clips.pop(fold_name(name), None)) is not None:
+            self.clips[entry.key] = entry
+
+    def save(self) -> None:
+        """Update metadata.csv, and drop the outdated lines of the journal."""
+        content = render_metadata(
+            (_to_metadata(entry), columns) for entry in self.clips.values() for columns in entry.rows
+        )
+        is_outdated = self._metadata is None or self._metadata.sha256 != hashlib.sha256(content).hexdigest()
+        if is_outdated and (self.clips or self._metadata):
+            with translate_write_errors(self.path / METADATA_NAME):
+                (temporary := self.create_temporary_path()).write_bytes(content)
+            self._metadata = self._commit(temporary, FileEntry(METADATA_NAME))
+        entries = filter(None, [*self.clips.values(), self._metadata])
+        write_file_atomically(self._journal, lambda file: file.writelines(entry.to_line() for entry in entries))
+
+    def _commit(self, temporary: Path, entry: FileEntry) -> FileEntry:
+        with translate_write_errors(self.path / entry.file):
+            fsync_path(temporary)
+            status, digest = temporary.stat(), _hash_file(temporary)
+            entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
+            self.check_writable(entry.file)
+            with self._journal.open("ab") as file:
+                file.write(b"\n" + entry.to_line())  # a crash may have left the previous line unfinished
+            fsync_path(self._journal)
+            atomic_replace(temporary, self.path / entry.file)
+        return entry
+
+    def _read_journal(self) -> dict[str, list[FileEntry]]:
+        versions = defaultdict(list)
+        with suppress(FileNotFoundError), self._journal.open("rb") as file:
+            for line in file:
+                with suppress(ValueError, TypeError):  # unfinished
+                    entry = FileEntry(**json.loads(line))
+                    if Path(entry.file).name == entry.file:
+                        versions[entry.file].append(entry)
+        return versions
+
+
+@contextmanager
+def open_clip_folder(path: Path, sources: Iterable[str]) -> Iterator[ClipFolder]:
+    """Create and lock a folder. `sources` are the resolved paths of the files that are read.
+
+    Raises:
+        OutputError: The folder cannot be written, or has a metadata.csv that is not ours.
+    """
+    with ExitStack() as stack:
+        with translate_write_errors(path):
+            path.mkdir(parents=True, exist_ok=True)
+            stack.enter_context(file_lock(path / LOCK_NAME, lambda: log.info("Waiting for another `cut` in %s", path)))
+            remove_stale_temporaries(path / JOURNAL_NAME)
+            folder = ClipFolder(path, sources)
+        stack.callback(remove_stale_temporaries, path / JOURNAL_NAME)
+        yield folder
+
+
+def _to_metadata(entry: FileEntry) -> dict[str, Any]:
+    source = dict(zip(SEGMENT_COLUMNS, entry.origin, strict=True))
+    clip = {f"actual_{name}": entry.content[name] for name in ("start_seconds", "end_seconds", "frames")}
+    return {"file_name": entry.file, **source, **clip}
+
+
+def _hash_file(path: Path) -> str:
+    digest = hashlib.sha256()
+    with path.open("rb") as file:
+        while block := file.read(BLOCK_BYTES):
+            digest.update(block)
+    return digest.hexdigest()

@@ -1,0 +1,148 @@
+"""Copies the clips of one source without re-encoding: one pass indexes the packets, and one distributes them."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from fractions import Fraction
+from pathlib import Path
+from typing import Any
+
+from av.packet import Packet
+
+from ..._utils.signals import raise_if_stopped
+from ...errors import MediaError
+from ...media import MediaSource
+from ...media.audio.audio_track import AudioFileTrack
+from ...media.container import FFMPEG_ERRORS, ffmpeg_error_text, iter_packets
+from ...media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
+from ...media.seeking.keyframes import can_start_at
+from ...media.seeking.seek import DELIVERY_CODECS, is_seekable
+from ...media.video.video_track import VideoFileTrack
+from .clip import ClipTask, CutResult, WrittenClip
+from .clip_encoder import empty_range_error
+
+MARGIN_SECONDS = 2  # a clip's packets may be stored this long before its start
+MIN_SEEK_SECONDS = 30
+
+
+@dataclass
+class _Copy:
+    task: ClipTask
+    span: CopyRange
+    path: Path
+    remuxer: Remuxer | None = None
+
+
+class CopyingPass:
+    """Copies ranges of a source. Raises MediaError if its packets cannot be indexed."""
+
+    def __init__(self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None) -> None:
+        self._source, self._video, self._audio = source, video, audio
+        self._planner = CopyPlanner(video)
+        self._waiting: deque[_Copy] = deque()
+        self._active: list[_Copy] = []
+        self._video_until = Fraction(0)  # how far each stream has been read
+        self._audio_until = Fraction(0) if audio is None else audio.start_seconds
+
+    def run(self, tasks: Sequence[ClipTask], create_path: Callable[[], Path]) -> Iterator[CutResult]:
+        """Yield each clip when it is finished. `tasks` are sorted by start."""
+        for task in tasks:
+            try:
+                if (span := self._planner.plan(task.segment)) is None:
+                    raise empty_range_error(self._source, "frame", self._video.end_seconds)
+                self._waiting.append(_Copy(task, span, create_path()))
+            except MediaError as error:
+                yield task, error
+        try:
+            for packet in self._read_packets():
+                raise_if_stopped()
+                self._note_time(packet)
+                for copy in self._active.copy():
+                    yield from self._advance(copy, packet)
+            self._active += self._waiting
+            for copy in self._active.copy():
+                yield from self._advance(copy, None)
+        finally:
+            for copy in self._active:
+                _discard(copy)
+
+    def _read_packets(self) -> Iterator[Packet[Any]]:
+        handle, video = self._video.container.handle, self._video
+        streams = [track.stream for track in (video, self._audio) if track is not None]
+        packets, target = iter_packets(handle, *streams), Fraction(0)
+        while self._active or self._waiting:
+            if not self._active and is_seekable(video):
+                start = self._waiting[0].span.start_seconds - MARGIN_SECONDS
+                if start - max(target, self._video_until) > MIN_SEEK_SECONDS:
+                    ticks = int(start / video.stream.time_base) + video.container.start_ticks(video.stream)
+                    handle.seek(ticks, stream=video.stream)
+                    packets, target = iter_packets(handle, *streams), start
+            if (packet := next(packets, None)) is None:
+                return
+            if packet.size and packet.pts is not None:
+                yield packet
+
+    def _note_time(self, packet: Packet[Any]) -> None:
+        """Advance a stream's position, and start the clips that it approaches."""
+        seconds = self._video.container.to_seconds(packet.stream, packet.pts or 0)
+        if packet.stream.type == "video":
+            self._video_until = max(self._video_until, seconds)
+        else:
+            self._audio_until = max(self._audio_until, seconds)
+        while self._waiting and self._waiting[0].span.start_seconds - MARGIN_SECONDS <= max(seconds, Fraction(0)):
+            self._active.append(self._waiting.popleft())
+
+    def _advance(self, copy: _Copy, packet: Packet[Any] | None) -> Iterator[CutResult]:
+        """Give a clip the next packet, or None after the last one, and yield its result if it has ended."""
+        try:
+            remuxer = copy.remuxer = copy.remuxer or Remuxer(copy.path, copy.span, self._video, self._audio)
+            if packet is not None:
+                self._write(remuxer, copy.span, packet)
+                if remuxer.missing_packets or not self._has_all_audio(copy.span):
+                    return
+            result: CutResult = copy.task, self._finish(copy, remuxer)
+        except (MediaError, OSError) as error:
+            _discard(copy)
+            result = copy.task, error
+        except Exception as error:  # PyAV raises errors of many types
+            _discard(copy)
+            result = copy.task, self._error(f"its streams cannot be copied ({ffmpeg_error_text(error)})")
+        self._active.remove(copy)
+        yield result
+
+    def _write(self, remuxer: Remuxer, span: CopyRange, packet: Packet[Any]) -> None:
+        if packet.stream.type != "video":
+            remuxer.add_audio(packet)
+            return
+        # A keyframe that an edit list hides yields no frame to test, and is the first of its file.
+        needs_test = packet.pts == span.first_pts and self._video.codec in DELIVERY_CODECS and packet.is_keyframe
+        if needs_test and not can_start_at(self._video, [packet]):
+            raise self._error("the keyframe before this range cannot be decoded on its own")
+        remuxer.add_video(packet)
+
+    def _has_all_audio(self, span: CopyRange) -> bool:
+        if self._audio is None or self._audio_until >= span.end_seconds:
+            return True
+        end = self._audio.end_seconds
+        return end is not None and self._video_until > end + MARGIN_SECONDS >= self._audio_until
+
+    def _finish(self, copy: _Copy, remuxer: Remuxer) -> WrittenClip:
+        if remuxer.missing_packets:
+            raise self._error("some packets of this range were not found")
+        remuxer.close()
+        span, suffix = copy.span, choose_suffix(self._video, self._audio)
+        widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
+        return WrittenClip(copy.path, suffix, float(span.start_seconds), float(span.end_seconds), span.frames, widened)
+
+    def _error(self, cause: str) -> MediaError:
+        return MediaError(f"{self._source.location}: {cause}; {REENCODE_HINT}")
+
+
+def _discard(copy: _Copy) -> None:
+    with suppress(*FFMPEG_ERRORS):
+        if copy.remuxer is not None:
+            copy.remuxer.close()
+        copy.path.unlink(missing_ok=True)

@@ -1,0 +1,295 @@
+"""`cut`, and the job behind it: plans a file for each row, skips finished ones, and cuts the rest source by source."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import asdict, replace
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from av.error import FFmpegError
+
+from ..._utils.signals import raise_if_stopped, raise_on_interrupt
+from ...errors import (
+    MediaError,
+    OutputError,
+    SettingsError,
+    WriteError,
+    failure_reason,
+    pluralize,
+    short_repr,
+)
+from ...inputs.segment_tables import read_segment_table
+from ...inputs.videos import Task
+from ...media import identify
+from ...media.container import ffmpeg_error_text
+from ...media.video_spec import Video
+from ...outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
+from ...results import Outcome
+from ...settings.parsing import check_not_empty
+from ...storage.locations import display_location, parse_location
+from ..engines.base import Observer
+from ..progress import ProgressObserver
+from .clip import Clip, ClipStatus, ClipTask, TooShort, WrittenClip
+from .clip_folder import ClipFolder, FileEntry, open_clip_folder
+from .naming import assign_names, fold_name
+from .settings import DEFAULT_CRF, DEFAULT_PRESET, CutSettings
+from .source_cutter import SourceCutter
+
+log = logging.getLogger(__name__)
+
+TableInput = str | os.PathLike[str] | SegmentRow | Iterable[SegmentRow]
+IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the table
+
+WORKER = "cut"
+DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # every later clip would fail too
+
+
+def cut(
+    table: TableInput,
+    *,
+    into: str | os.PathLike[str],
+    copy: bool = False,
+    fps: float | None = None,
+    size: int | str | None = None,
+    frames: int | None = None,
+    crf: float = DEFAULT_CRF,
+    preset: str = DEFAULT_PRESET,
+    audio: bool = True,
+    overwrite: bool = False,
+    source_fps: float | None = None,
+    video_root: str | os.PathLike[str] | None = None,
+    progress: bool = True,
+) -> list[Clip]:
+    """Write a file for each row of a segment table, and a `metadata.csv` that lists the files with the other columns.
+
+    A clip has exactly the frames that `extract` selects for its row, as H.264 with AAC audio in MP4. A source without
+    video gives FLAC files. Files are named after the `id` column, or else the source and the times. Finished clips are
+    skipped, and a source that fails does not stop the others.
+
+    Args:
+        table: The path or URL of a table, a `SegmentTable`, or rows such as the hits of `search`.
+        into: The local output folder.
+        copy: Copy the streams without re-encoding. Clips are widened to keyframes; see `Clip.widened_seconds`.
+        fps: The frame rate of the clips. By default, every frame is kept at its time.
+        size: The shorter side in pixels, or "WIDTHxHEIGHT", which scales and then crops the center.
+        frames: Keep the first this many frames of each row. A shorter row gets no file, and is never padded.
+        crf: The quality of x264, from 0 (lossless) to 51.
+        preset: The speed of x264, from "ultrafast" to "veryslow". Slower presets give smaller files.
+        audio: Keep the audio.
+        overwrite: Replace clips that were cut from another source or range, or with other settings. Files that `cut`
+            did not write are never replaced.
+        source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
+        video_root: The folder or URL that the paths in a table file are relative to.
+        progress: Show a progress bar on standard error.
+
+    Returns:
+        One `Clip` for each row, in the order of the table. Check their `status`.
+
+    Raises:
+        SettingsError: A setting or the table is invalid.
+        OutputError: The folder cannot be written, or has a `metadata.csv` that `cut` did not write.
+    """
+    settings = CutSettings(
+        copy=copy, fps=fps, size=size, frames=frames, crf=crf, preset=preset, audio=audio, source_fps=source_fps
+    )
+    job = CutJob(table, into, settings, overwrite=overwrite, video_root=video_root)
+    clips = dict(job.run(ProgressObserver(job.num_sources) if progress else Observer()))
+    if failed := [clip for clip in clips.values() if clip.status == "failed"]:
+        log.warning("%s failed; the first: %s", pluralize(len(failed), "row"), failed[0].reason)
+    return [clips[index] for index in range(len(clips))]
+
+
+class CutJob:
+    """One run of `cut`. The constructor reads the table, and raises SettingsError if it is invalid."""
+
+    def __init__(
+        self,
+        table: TableInput,
+        into: str | os.PathLike[str],
+        settings: CutSettings,
+        *,
+        overwrite: bool = False,
+        video_root: str | os.PathLike[str] | None = None,
+    ) -> None:
+        check_not_empty("into", os.fspath(into))
+        if not isinstance(folder := parse_location(into), Path):
+            raise SettingsError(f"{display_location(folder)}: into must be a local folder; upload the clips afterward")
+        self.folder = folder
+        self.rows = _read_rows(table, settings.source_fps, video_root)
+        self._settings = settings
+        self._overwrite = overwrite
+        self._tasks, self._unreadable = _create_tasks(self.rows)
+        self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
+        for task in self._tasks:
+            self._by_source[task.source_key].append(task)
+
+    @property
+    def num_sources(self) -> int:
+        return len(self._by_source)
+
+    def run(self, observer: Observer) -> Generator[tuple[int, Clip], None, None]:
+        """Yield each row's position and outcome as it ends. However the run ends, metadata.csv lists the clips."""
+        raise_on_interrupt()  # nothing has been written up to this point
+        with closing(observer), open_clip_folder(self.folder, self._by_source) as folder:
+            assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
+            observer.ready(WORKER, "Cutting")
+            try:
+                yield from self._unreadable.items()
+                for tasks in self._by_source.values():
+                    yield from self._cut_source(tasks, folder, observer)
+            finally:
+                for task in self._tasks:
+                    folder.move_to_end(task.name)
+                folder.save()
+
+    def _cut_source(self, tasks: Sequence[ClipTask], folder: ClipFolder, observer: Observer) -> IndexedClips:
+        pending = []
+        for task in tasks:
+            try:
+                entry = self._find_finished(task, folder)
+            except OutputError as error:
+                yield from _report_problem(task, "failed", error)
+                continue
+            if entry is None:
+                pending.append(task)
+            else:
+                folder.clips[entry.key] = replace(entry, rows=_list_columns(task))
+                yield from _report_file(task, "skipped", folder, entry)
+        source, finished_seconds = Task(Video(tasks[0].video.shown), 0, ""), 0.0
+
+        def show_progress(seconds: float) -> None:
+            observer.progress(WORKER, source, finished_seconds + seconds, cutter.total_seconds)
+
+        if pending:
+            cutter = SourceCutter(pending, self._settings, folder.create_temporary_path, show_progress)
+            with closing(cutter.run()) as results:
+                for task, result in results:
+                    if isinstance(result, WrittenClip):
+                        finished_seconds += result.end_seconds - result.start_seconds
+                    yield from self._store(task, result, folder)
+                    show_progress(0)
+        observer.idle(WORKER)
+        observer.ended([Outcome("", WORKER, "done" if pending else "skipped", video_seconds=finished_seconds)])
+
+    def _find_finished(self, task: ClipTask, folder: ClipFolder) -> FileEntry | None:
+        """Return a task's clip if it is up to date. Raises OutputError if another file is in the way."""
+        if (entry := folder.clips.get(fold_name(task.name))) is None:
+            if not self._settings.copy:  # saves the encoding; other suffixes are checked afterward
+                folder.check_writable(f"{task.name}.mp4")
+            return None
+        inputs = self._describe_inputs(task)
+        changes = [name for name, value in inputs.items() if entry.inputs.get(name) != value]
+        if entry.origin != task.origin:
+            changes = ["source or time range"]
+        if not changes:
+            return entry
+        folder.check_writable(entry.file)
+        if not self._overwrite:
+            raise OutputError(
+                f"{folder.path / entry.file} was cut with a different {' and '.join(changes)}; "
+                "replace it with --overwrite (overwrite=True), or cut into another folder"
+            )
+        return None
+
+    def _describe_inputs(self, task: ClipTask) -> dict[str, Any]:
+        version = {"version of the source": [task.identity.size_bytes, task.identity.modified_ns]}
+        settings = self._settings if task.identity.is_stills else replace(self._settings, source_fps=None)
+        return {**{f"{name} setting": value for name, value in asdict(settings).items()}, **version}
+
+    def _store(self, task: ClipTask, result: WrittenClip | TooShort | Exception, folder: ClipFolder) -> IndexedClips:
+        if isinstance(result, OSError) and result.errno in DISK_ERRNOS:
+            raise WriteError(f"{folder.path}: cannot be written ({result.strerror})") from result
+        if isinstance(result, FFmpegError):
+            result = MediaError(
+                f"FFmpeg cannot write this clip ({ffmpeg_error_text(result)}); try with or without --copy"
+            )
+        if isinstance(result, Exception):
+            return _report_problem(task, "failed", result)
+        try:
+            if isinstance(result, TooShort):
+                if outdated := folder.clips.get(fold_name(task.name)):
+                    folder.remove(outdated)
+                cause = f"{pluralize(result.frames, 'frame')} of {self._settings.frames}"
+                return _report_problem(task, "too short", SettingsError(cause))
+            content = {name: value for name, value in asdict(result).items() if name not in ("temporary", "suffix")}
+            entry = FileEntry(
+                task.name + result.suffix,
+                origin=task.origin,
+                inputs=self._describe_inputs(task),
+                content=content,
+                rows=_list_columns(task),
+            )
+            return _report_file(task, "done", folder, folder.add(result.temporary, entry))
+        except WriteError:
+            raise
+        except OutputError as error:
+            return _report_problem(task, "failed", error)
+
+
+def _read_rows(
+    table: TableInput, source_fps: float | None, video_root: str | os.PathLike[str] | None
+) -> Sequence[SegmentRow]:
+    if isinstance(table, str | os.PathLike):
+        return read_segment_table(table, source_fps, video_root)
+    if video_root is not None:
+        raise SettingsError("video_root applies only to a table in a file; remove it, and put full paths in the rows")
+    rows: list[Any] = list(table) if isinstance(table, Iterable) else [table]
+    for row in rows:
+        if not isinstance(row, SegmentRow):
+            raise SettingsError(
+                f"expected the path of a table, or rows such as SegmentRow('a.mp4', 1.5, 4), found {short_repr(row)}"
+            )
+    return rows
+
+
+def _create_tasks(rows: Sequence[SegmentRow]) -> tuple[list[ClipTask], dict[int, Clip]]:
+    """Return the files to write, and the outcomes of the rows that have invalid times or no source."""
+
+    @cache
+    def identify_once(path: str) -> Any:
+        try:
+            return identify(path)
+        except Exception as error:  # any error fails this source only
+            return error
+
+    tasks: dict[tuple[object, ...], ClipTask] = {}
+    failed = {}
+    for index, row in enumerate(rows):
+        raise_if_stopped()
+        try:
+            video = Video(row.path, row.start_seconds, row.end_seconds)
+            if isinstance(identity := identify_once(video.path), Exception):
+                raise identity
+        except Exception as error:
+            failed[index] = Clip(row, "failed", reason=failure_reason(error, display_location(str(row.path))))
+            continue
+        name = _to_cells(row).get("id")
+        task = ClipTask(video, identity, None if name in (None, "") else str(name))
+        tasks.setdefault((task.source_key, task.segment, task.id), task).rows[index] = row
+    return list(tasks.values()), failed
+
+
+def _to_cells(row: SegmentRow) -> dict[str, Any]:
+    cells = Header(dict.fromkeys(row.columns)).to_dict(row)
+    return {name: value for name, value in cells.items() if name not in SEGMENT_COLUMNS}
+
+
+def _list_columns(task: ClipTask) -> list[dict[str, Any]]:
+    return [_to_cells(row) for row in task.rows.values()]
+
+
+def _report_file(task: ClipTask, status: ClipStatus, folder: ClipFolder, entry: FileEntry) -> IndexedClips:
+    content = {**entry.content, "widened_seconds": tuple(entry.content["widened_seconds"])}
+    return ((index, Clip(row, status, folder.path / entry.file, **content)) for index, row in task.rows.items())
+
+
+def _report_problem(task: ClipTask, status: ClipStatus, error: Exception) -> IndexedClips:
+    reason = Task(task.video, 0, "").failed_outcome(WORKER, error).reason
+    return ((index, Clip(row, status, reason=reason)) for index, row in task.rows.items())

@@ -1,0 +1,75 @@
+"""The settings that determine the content of a clip."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from numbers import Integral, Real
+
+from ...errors import SettingsError, short_repr
+from ...settings.bounds import FPS_BOUNDS
+
+PRESETS = ("ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow", "slower", "veryslow")
+DEFAULT_CRF, DEFAULT_PRESET = 18, "veryfast"
+MAX_CRF = 51
+MAX_SIDE = 16_384  # x264's limit
+
+
+@dataclass(frozen=True, kw_only=True)
+class CutSettings:
+    """See `cut` for the fields. Raises SettingsError if one is invalid."""
+
+    copy: bool = False
+    fps: float | None = None
+    size: int | str | None = None
+    frames: int | None = None
+    crf: float = DEFAULT_CRF
+    preset: str = DEFAULT_PRESET
+    audio: bool = True
+    source_fps: float | None = None
+
+    def __post_init__(self) -> None:
+        for name in ("fps", "source_fps"):
+            if getattr(self, name) is not None:
+                self._set_number(name, FPS_BOUNDS.minimum, FPS_BOUNDS.maximum)
+        self._set_number("crf", 0, MAX_CRF)
+        if self.frames is not None:
+            if not isinstance(self.frames, Integral) or self.frames < 1:
+                raise SettingsError(f"frames must be a whole number of at least 1, got {short_repr(self.frames)}")
+            object.__setattr__(self, "frames", int(self.frames))
+        if self.size is not None:
+            object.__setattr__(self, "size", _check_size(self.size))
+        if self.preset not in PRESETS:
+            raise SettingsError(f"preset must be one of {', '.join(PRESETS)}, got {short_repr(self.preset)}")
+        encoding = ("fps", "size", "frames", "crf", "preset")
+        if self.copy and (changed := [name for name in encoding if getattr(self, name) != getattr(CutSettings, name)]):
+            raise SettingsError(f"copy does not re-encode, so it cannot apply {' or '.join(changed)}; remove one")
+
+    def _set_number(self, name: str, minimum: float, maximum: float) -> None:
+        value = getattr(self, name)
+        if not isinstance(value, Real) or not minimum <= float(value) <= maximum:
+            raise SettingsError(f"{name} must be a number from {minimum:g} to {maximum:g}, got {short_repr(value)}")
+        object.__setattr__(self, name, float(value))
+
+    @property
+    def frame_size(self) -> int | tuple[int, int] | None:
+        """`size` as the shorter side, or as (width, height)."""
+        if self.size is None:
+            return None
+        width, _, height = str(self.size).partition("x")
+        return (int(width), int(height)) if height else int(width)
+
+    @property
+    def needs_video(self) -> bool:
+        return (self.fps, self.size, self.frames) != (None, None, None)
+
+
+def _check_size(size: object) -> str:
+    text = str(size).lower().replace("×", "x")
+    if not re.fullmatch(r"[1-9]\d{0,4}(x[1-9]\d{0,4})?", text):
+        raise SettingsError(
+            f"size must be the shorter side, such as 480, or a width and height, '832x480', got {short_repr(size)}"
+        )
+    if any(int(side) % 2 or int(side) > MAX_SIDE for side in text.split("x")):
+        raise SettingsError(f"size must be even and at most {MAX_SIDE}, as H.264 requires, got {text}")
+    return text
