@@ -20,6 +20,7 @@ from .errors import MediaError, OutputError, SettingsError, VideoFeaturesError, 
 if TYPE_CHECKING:
     from .api import (
         Classification,
+        Clip,
         Comparison,
         Duplicates,
         Evaluation,
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
         classify,
         compare,
         convert,
+        cut,
         embed_text,
         extract,
         find_duplicates,
@@ -56,6 +58,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Classification",
+    "Clip",
     "Comparison",
     "Duplicates",
     "Evaluation",
@@ -79,6 +82,7 @@ __all__ = [
     "classify",
     "compare",
     "convert",
+    "cut",
     "embed_text",
     "extract",
     "find_duplicates",

@@ -35,6 +35,7 @@ from .outputs.readers.load_features import iter_features, load_features
 from .outputs.segments import SegmentRow, SegmentTable
 from .results import Features, Outcome, Prediction, align
 from .runner.convert import convert
+from .runner.cut import Clip, cut
 from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
 from .runner.progress import ProgressObserver
@@ -43,6 +44,7 @@ from .runner.status import Status, status
 
 __all__ = [
     "Classification",
+    "Clip",
     "Comparison",
     "Duplicates",
     "Evaluation",
@@ -61,6 +63,7 @@ __all__ = [
     "classify",
     "compare",
     "convert",
+    "cut",
     "embed_text",
     "extract",
     "find_duplicates",

@@ -19,6 +19,7 @@ from .cache import cache
 from .classify import classify
 from .compare import compare
 from .config import config
+from .cut import cut
 from .doctor import doctor
 from .duplicates import duplicates
 from .embed_text import embed_text
@@ -61,6 +62,7 @@ COMMANDS = (
     embed_text,
     table,
     classify,
+    cut,
     compare,
     duplicates,
     convert,

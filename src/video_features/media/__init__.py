@@ -4,6 +4,7 @@ open_source.py        picks the reader for a source; source.py defines the inter
 media_file.py         the FFmpeg reader: container.py → stream_selection.py → file_track.py → video/, audio/
 formats/              readers for everything else, and HLS and WAV input that is rewritten for FFmpeg
 seeking/              segments and low frame rates without decoding every frame
+encoding/             writing clips and previews
 rendering/            decoded pixels → 8-bit RGB
 checks/, parsers/     detection of encryption, truncation and damage; the binary parsers that it needs
 timeline/             time ranges, frame rates and windows
