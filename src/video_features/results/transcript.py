@@ -115,7 +115,8 @@ def split_sentences(speech: FeaturesLike) -> list[Phrase]:
     Raises:
         SettingsError: The features have no texts.
     """
-    words, sentences, first = get_words(speech), [], 0
+    words, first = get_words(speech), 0
+    sentences: list[Phrase] = []
     pauses = (speech.start_seconds[1:] - speech.end_seconds[:-1]).tolist()
     for stop in range(1, len(words) + 1):
         is_last = stop == len(words)
