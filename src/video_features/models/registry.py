@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from ..extraction import Extractor, ModelCard
 
 ENTRY_POINT_GROUP = "video_features.families"
-NOT_FAMILIES = ("base", "loading", "lookup", "registry")  # besides modules that start with an underscore
+# Besides modules that start with an underscore.
+NOT_FAMILIES = ("base", "loading", "lookup", "registry", "segmenting_features")
 NOT_INSTALLED = "(not installed)"
 
 
