@@ -16,8 +16,9 @@ from support.media_files import gray_frames, write_video
 from video_features import SegmentRow, SegmentTable, SettingsError, Video, read_list, read_segment_table
 from video_features.outputs.segments import parquet, write_segments
 
-# The characters that start a formula, from OWASP's page on CSV injection, and text that spreadsheets convert.
+# The characters that start a formula, from OWASP's page on CSV injection, and text that Gnumeric converts.
 CONVERTED_TEXTS = ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", " =1", "007", "3", "1e5", "1-2", "12:30", "50%", "TRUE"]
+CONVERTED_TEXTS += ["Mar 3", "1 Jan 2020", "#N/A"]
 OTHER_TEXTS = ["'tis", "'=1", "''007", 'a "b", c; d', "two lines\nsee notes.txt", "NA", "日本語", "3 dogs"]
 
 

@@ -19,7 +19,11 @@ from typing import IO, Any
 from ._row import Header, SegmentRow
 
 FORMULA = re.compile(r"'*[=+\-@\s].*", re.DOTALL)  # leading whitespace may be trimmed
-VALUE = re.compile(r"'*([$€£(.]*\d[\d\s.,:/%)-]*(e[+-]?\d+|[ap]m)?|true|false)", re.IGNORECASE)
+NUMERIC = r"[$€£(.]*\d[\d\s.,:/%)-]*(e[+-]?\d+|[ap]m)?"
+MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
+DATE = rf"(?=.*\d)[\d\s./-]*{MONTH}[\d\s.,/-]*"
+ERROR = r"#(n/a|name\?|div/0!|null!|num!|ref!|value!)"
+VALUE = re.compile(rf"'*({NUMERIC}|{DATE}|{ERROR}|true|false)", re.IGNORECASE)
 
 
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
