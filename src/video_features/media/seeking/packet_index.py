@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from array import array
+from bisect import bisect_left
+from collections.abc import MutableSequence, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
 from itertools import pairwise
 from typing import Any, overload
+
+import numpy as np
 
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MP4, iter_packets
@@ -22,6 +26,11 @@ from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_ord
 NONREFERENCE_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4"}
 
 
+def _new_integers() -> MutableSequence[int]:
+    """Return an empty sequence for one integer per packet. A list would take five times the memory."""
+    return array("q")
+
+
 @dataclass
 class PacketIndex:
     """The packets of a video stream with reliable timestamps, in decoding order.
@@ -29,10 +38,10 @@ class PacketIndex:
     Frames after a keyframe do not depend on earlier packets, unless they are displayed before it (an open GOP).
     """
 
-    pts: list[int] = field(default_factory=list)  # ticks
-    dts: list[int | None] = field(default_factory=list)  # None if the container does not store it
+    pts: MutableSequence[int] = field(default_factory=_new_integers)  # ticks
+    dts: MutableSequence[int] = field(default_factory=_new_integers)  # the PTS if the container does not store it
     keyframes: list[int] = field(default_factory=list)  # packet indices
-    display_order: list[int] = field(default_factory=list)  # indices of the displayed packets, whose PTS are distinct
+    display_order: Sequence[int] = ()  # indices of the displayed packets, whose PTS are distinct
     can_skip_nonreference: bool = False
     file_end: Fraction = Fraction(0)  # the end of the last packet of any stream, in seconds
     last_duration: Fraction = Fraction(0)  # of the last frame, in seconds; 0 if not declared
@@ -49,8 +58,14 @@ class PacketIndex:
 
     def seek_ticks(self, packet: int) -> int:
         """Return the timestamp to seek to for a packet: the smaller of PTS and DTS, as containers may use either."""
-        dts = self.dts[packet]
-        return self.pts[packet] if dts is None else min(self.pts[packet], dts)
+        return min(self.pts[packet], self.dts[packet])
+
+    def find_frame(self, pts: int | None) -> int | None:
+        """Return the display index of the frame with this PTS, or None if no such frame is displayed."""
+        if pts is None:
+            return None
+        index = bisect_left(self.display_order, pts, key=self.pts.__getitem__)
+        return index if index < len(self.display_order) and self.pts[self.display_order[index]] == pts else None
 
 
 class _LazyFrameStarts(Sequence[Fraction]):
@@ -112,7 +127,7 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
     handle, stream, codec = track.container.handle, track.stream, track.codec
     packets = PacketIndex(can_skip_nonreference=codec in NONREFERENCE_CODECS)
     parser = NalParser.from_stream(stream)
-    displayed, durations, parameter_sets, ended = [], [], [], False
+    displayed, durations, parameter_sets, ended = _new_integers(), _new_integers(), set(), False
     ends: dict[Any, int] = {}  # {stream: end of the packets so far, in ticks of the stream}
     # If the video declares no end, read the other streams too, because only they can reveal truncation.
     for packet in iter_packets(handle, *([stream] if track.declared_end() is not None else []), ends=ends):
@@ -127,28 +142,29 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
             return None
         index = len(packets.pts)
         packets.pts.append(packet.pts)
-        packets.dts.append(packet.dts)
+        packets.dts.append(packet.pts if packet.dts is None else packet.dts)
         durations.append(packet.duration or 0)
         if not packet.is_discard:
             displayed.append(index)
         if packet.is_keyframe and (not packet.is_discard or not index):
             packets.keyframes.append(index)
-            parameter_sets.append(parser.parameter_sets(packet) if parser else ())
+            parameter_sets.add(parser.parameter_sets(packet) if parser else ())
         if codec == "hevc" and (parser is None or not parser.is_base_layer(packet)):
             packets.can_skip_nonreference = False  # frames of a higher temporal layer may refer to such a frame
     if not packets.pts or not stream.time_base:
         return None
     if track.container.format in BROADCAST_FORMATS and packets.keyframes and (first := packets.keyframes[0]):
         # The recording starts in the middle of a GOP. Nothing before its first keyframe can be decoded.
-        displayed = [k for k in displayed if k >= first and packets.pts[k] >= packets.pts[first]]
+        displayed = array("q", (k for k in displayed if k >= first and packets.pts[k] >= packets.pts[first]))
     packets.file_end = track.container.latest_seconds(ends)
-    packets.display_order = sorted(displayed, key=packets.pts.__getitem__)
+    order = np.asarray(packets.pts)[displayed].argsort(kind="stable")
+    packets.display_order = array("q", np.asarray(displayed)[order].tobytes())
     if displayed:
         last = displayed[-1] if track.container.format == MP4 else packets.display_order[-1]
         packets.last_duration = durations[last] * Fraction(stream.time_base)
     # Parameter sets apply until new ones arrive, so GOPs can be skipped only if all carry the same ones, or none.
-    packets.can_skip_gops = _has_ordered_gops(packets) and len(set(parameter_sets)) == 1
-    if not trusts_order and are_pts_in_decoding_order(stream, packets.pts):
+    packets.can_skip_gops = _has_ordered_gops(packets) and len(parameter_sets) == 1
+    if not trusts_order and are_pts_in_decoding_order(stream, list(packets.pts)):
         return None
     return packets if _has_reliable_times(stream, packets) else None
 
@@ -157,13 +173,13 @@ def _has_reliable_times(stream: Any, packets: PacketIndex) -> bool:
     """Return whether the PTS are real presentation times: distinct, and in a plausible order."""
     if not packets.display_order:
         return False
-    times = [packets.pts[k] for k in packets.display_order]
-    max_step = MAX_GAP_SECONDS / Fraction(stream.time_base)
-    if not all(0 < after - before <= max_step for before, after in pairwise(times)):
+    pts, displayed = np.asarray(packets.pts), np.asarray(packets.display_order)
+    steps = np.diff(pts[displayed])
+    if not np.all((steps > 0) & (steps <= MAX_GAP_SECONDS // Fraction(stream.time_base))):
         return False
     # An edit list may hide frames at the start and at the end, but not in between.
-    hidden = set(range(len(packets.pts))).difference(packets.display_order)
-    return all(not times[0] <= packets.pts[k] <= times[-1] for k in hidden)
+    hidden = np.delete(pts, displayed)
+    return not np.any((pts[displayed[0]] <= hidden) & (hidden <= pts[displayed[-1]]))
 
 
 def _has_ordered_gops(packets: PacketIndex) -> bool:
