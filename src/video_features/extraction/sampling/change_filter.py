@@ -48,7 +48,16 @@ class ChangeFilter:
             yield kept[0].retimed(kept[0].seconds, self._end)
 
     def _has_changed(self, before: CellMeans, after: CellMeans) -> bool:
-        return before.shape != after.shape or bool(np.abs(after - before).max() >= self._min_change)
+        return before.shape != after.shape or measure_change(before, after) >= self._min_change
+
+
+def measure_change(before: CellMeans, after: CellMeans) -> float:
+    """Return the largest difference in the brightness of a cell, or in the color of 2 × 2 cells."""
+    difference = after - before
+    # Video stores color at half the resolution, so it takes four cells to average out as much noise.
+    chroma = np.pad(difference[..., 1:], [(0, 1), (0, 1), (0, 0)], mode="reflect")
+    chroma = (chroma[:-1, :-1] + chroma[1:, :-1] + chroma[:-1, 1:] + chroma[1:, 1:]) / 4
+    return float(max(np.abs(difference[..., 0]).max(), np.abs(chroma).max()))
 
 
 def compute_cell_means(frame: Frame) -> CellMeans:
