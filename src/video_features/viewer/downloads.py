@@ -12,6 +12,7 @@ from typing import IO
 
 from ..errors import MediaError, SettingsError
 from ..outputs.segments import SegmentRow
+from ..runner.cut import cut
 from .catalog import Catalog
 
 # The keys of a search result that are saved, and the columns of `search` that they stand for.
@@ -35,8 +36,6 @@ def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
 
     Raises MediaError if all of them did.
     """
-    from ..runner.cut import cut
-
     if not rows:
         raise SettingsError("there are no segments to cut")
     with TemporaryDirectory(prefix="video_features_clips_") as folder, ExitStack() as on_error:

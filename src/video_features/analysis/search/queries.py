@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import logging
 import math
 import os
 from collections.abc import Callable, Iterable, Sequence
@@ -36,6 +37,8 @@ from .indexed_output import CHUNK_ROWS, get_step_times
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 from .text_embeddings import TEXT_BATCH_SIZE, load_calibration, load_text_encoder
 
+log = logging.getLogger(__name__)
+
 MAX_QUERY_PIXELS = 50_000_000
 MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, nothing matches
 FRAME_SELECTION = ("extraction_fps", "extraction_total", *FRAME_SKIPPING_SETTINGS)  # which an image ignores
@@ -55,7 +58,7 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
     return extractor.streams[0].load_text_encoder is not None
 
 
-def embed_queries(outputs: Sequence[CatalogFeatures], wanted: Sequence[Query]) -> Vectors:
+def compute_query_vectors(outputs: Sequence[CatalogFeatures], wanted: Sequence[Query]) -> Vectors:
     """Return one vector per query, (Q, D), in the embedding space that `outputs` share."""
     saved, vectors = outputs[0], dict[Query, Vectors]()
     texts = [query for query in wanted if isinstance(query, TextQuery)]
@@ -89,7 +92,9 @@ def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float
 
 
 def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
-    return _text_encoder(saved.output.feature, json.dumps(_model_settings(saved)))(texts)
+    encode = _text_encoder(saved.output.feature, json.dumps(_model_settings(saved)))
+    _warn_if_weights_changed(saved)
+    return encode(texts)
 
 
 def embed_image_query(saved: CatalogFeatures, image: bytes | Image.Image) -> Vectors:
@@ -98,8 +103,10 @@ def embed_image_query(saved: CatalogFeatures, image: bytes | Image.Image) -> Vec
         raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
     frame = _decode_image(image) if isinstance(image, bytes) else np.asarray(image.convert("RGB"))
     settings = {name: value for name, value in _model_settings(saved).items() if name not in FRAME_SELECTION}
+    extractor = _extractor(saved.output.feature, json.dumps(settings))
+    _warn_if_weights_changed(saved)
     try:
-        features = _extractor(saved.output.feature, json.dumps(settings)).extract(frame[None], source_fps=1)
+        features = extractor.extract(frame[None], source_fps=1)
     except MediaError as error:
         if saved.is_frame_wise:
             raise
@@ -131,6 +138,7 @@ def _embed_moment(outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
         example = escape_unprintable(PurePath(outputs[0].output.source).name)
         raise SettingsError(f"no such file, nor a video in the searched folder; give a path, or a name like {example}")
     extractor = _extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
+    _warn_if_weights_changed(outputs[0])
     return embed_span_query([extractor.extract(video)], 0, math.inf)
 
 
@@ -178,15 +186,31 @@ def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:
     return restore_model_settings(saved.metadata.provenance)
 
 
+@lru_cache(maxsize=16)  # warn once
+def _warn_if_weights_changed(saved: CatalogFeatures) -> None:
+    """A model's name may now refer to a newer checkpoint than the one that computed the features."""
+    if not (recorded := saved.metadata.provenance.weights if saved.metadata else {}):
+        return
+    stream = _build(saved.output.feature, json.dumps(_model_settings(saved))).streams[0]
+    if stream.key in recorded and recorded[stream.key].sha256 != stream.local_weights.sha256:
+        message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
+        log.warning(message, saved.model)
+
+
 # The last model of each kind stays loaded. The settings are passed as JSON to be hashable.
 @lru_cache(maxsize=1)
+def _build(feature: str, settings: str) -> Extractor:
+    return build_extractor(feature, json.loads(settings))
+
+
+@lru_cache(maxsize=1)
 def _text_encoder(feature: str, settings: str) -> Callable[[Sequence[str]], Vectors]:
-    return load_text_encoder(build_extractor(feature, json.loads(settings)))
+    return load_text_encoder(_build(feature, settings))
 
 
 @lru_cache(maxsize=1)
 def _calibration(feature: str, settings: str) -> Calibration | None:
-    return load_calibration(build_extractor(feature, json.loads(settings)))
+    return load_calibration(_build(feature, settings))
 
 
 @lru_cache(maxsize=1)

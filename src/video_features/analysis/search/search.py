@@ -23,7 +23,7 @@ from .contact_sheet import check_contact_sheet_path, write_contact_sheet
 from .feature_choice import list_outputs, select_embeddings, select_transcripts
 from .index_cache import IndexCache
 from .indexed_output import IndexedOutput
-from .queries import MATCH_PROBABILITY, embed_queries, load_probability_function
+from .queries import MATCH_PROBABILITY, compute_query_vectors, load_probability_function
 from .query_parsing import ImageInput, MomentInput, Query, SpokenQuery, TextQuery, parse_queries, read_queries
 from .ranking import SearchHit, rank_hits
 from .spoken_words import compile_phrase, find_phrase, load_folded_text
@@ -172,7 +172,9 @@ def _search_transcripts(
 def _search_embeddings(
     root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], cache: IndexCache, options: _Options
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
-    vectors = embed_queries(outputs, wanted)  # first, so that a faulty query is reported before the index is built
+    vectors = compute_query_vectors(
+        outputs, wanted
+    )  # first, so that a faulty query is reported before the index is built
     has_text = any(isinstance(query, TextQuery) for query in wanted)
     to_probability = load_probability_function(outputs[0]) if has_text else None
     if options.min_probability and to_probability is None:

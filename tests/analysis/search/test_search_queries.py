@@ -1,0 +1,198 @@
+"""Queries, the choice of feature, and the outputs of `search`, with a tiny random SigLIP and colored videos."""
+
+from __future__ import annotations
+
+import csv
+import json
+import shutil
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+import transformers
+from click.testing import CliRunner
+from PIL import Image
+
+from support.media_files import write_video
+from support.random_checkpoints import SMALL, save_random, save_tokenizer
+from support.viewer_run import fetch_when_indexed, serving, write_features
+from video_features import OutputError, SettingsError, extract, iter_features, read_segment_table, search
+from video_features.cli.main import cli
+
+pytestmark = pytest.mark.slow
+COLORS = {"a": [(250, 0, 0), (0, 250, 0), (0, 0, 250)], "b": [(250, 250, 0), (0, 250, 250), (20, 20, 20)]}
+
+
+def save_siglip(folder: Path, bias: float) -> Any:
+    text = {**SMALL, "vocab_size": 9, "max_position_embeddings": 20, "bos_token_id": 1, "eos_token_id": 8}
+    config = transformers.SiglipConfig(text_config=text, vision_config={**SMALL, "image_size": 32, "patch_size": 16})
+    model = transformers.SiglipModel(config).eval()
+    save_random(folder, model, transformers.SiglipImageProcessor(size={"height": 32, "width": 32}))
+    model.logit_bias.data.fill_(bias)
+    model.save_pretrained(folder)
+    save_tokenizer(folder)
+    return model
+
+
+def index(folder: Path, checkpoint: str, output: str) -> None:
+    settings = {"model_name": str(folder / checkpoint), "extraction_fps": 1, "device": "cpu", "runtime": "torch"}
+    outcomes = extract(folder / "videos", "hf_image", output_path=folder / output, **settings)
+    assert [outcome.status for outcome in outcomes] == ["done", "done"]
+
+
+@pytest.fixture(scope="module")
+def model(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Any]:
+    """A folder with the checkpoint, the videos, which change color every second, and their features in `out`."""
+    folder = tmp_path_factory.mktemp("search")
+    (folder / "videos").mkdir()
+    for name, colors in COLORS.items():
+        frames = [np.full((32, 32, 3), color, np.uint8) for color in colors for _ in range(25)]
+        write_video(folder / "videos" / f"{name}.mp4", frames)
+    siglip = save_siglip(folder / "tiny", bias=-1)
+    index(folder, "tiny", "out")
+    return folder, siglip
+
+
+@pytest.fixture(autouse=True)
+def here(model: tuple[Path, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    shutil.copytree(model[0] / "out", "out")
+    Image.new("RGB", (50, 40), COLORS["b"][1]).save("cyan.png")
+
+
+def run(*arguments: str) -> str:
+    result = CliRunner().invoke(cli, ["search", *arguments])
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def places(hits: Any) -> list[tuple[str, float]]:
+    return [(Path(hit.path).stem, hit.best_seconds) for hit in hits]
+
+
+def test_scores_and_probabilities_are_those_of_transformers(model: tuple[Path, Any]) -> None:
+    folder, siglip = model
+    tokenizer = transformers.AutoTokenizer.from_pretrained(folder / "tiny")
+    tokens = tokenizer(["a dog jumps"], padding="max_length", max_length=20, return_tensors="pt")["input_ids"]
+    saved = torch.from_numpy(np.concatenate([features.embeddings for features in iter_features("out")]))
+    with torch.inference_mode():
+        scores = torch.cosine_similarity(saved, siglip.text_model(tokens).pooler_output).sort(descending=True)
+        probabilities = torch.sigmoid(scores.values * siglip.logit_scale.exp() + siglip.logit_bias)
+    hits = search("out", "a dog jumps", merge=False)
+    assert places(hits) == [("ab"[step // 3], step % 3 + 0.5) for step in scores.indices.tolist()]
+    assert [hit.score for hit in hits] == pytest.approx(scores.values.tolist(), abs=1e-5)
+    assert [hit.probability for hit in hits] == pytest.approx(probabilities.tolist(), rel=1e-3)
+    assert search("out", "a dog jumps", merge=False, min_probability=float(probabilities[1:3].mean())) == hits[:2]
+
+
+def test_nothing_matches_an_improbable_text(model: tuple[Path, Any], caplog: pytest.LogCaptureFixture) -> None:
+    save_siglip(model[0] / "doubtful", bias=-30)
+    index(model[0], "doubtful", "doubtful_out")
+    folder = model[0] / "doubtful_out"
+    assert not search(folder, "rain") and 'nothing matches "rain"' in caplog.text
+    assert search(folder, "rain", min_probability=0) and search(folder, image="cyan.png")
+    with serving(folder) as address:
+        assert fetch_when_indexed(address, "api/features/0/search?text=rain")["nothing_matches"]
+    with serving(Path("out")) as address:
+        assert not fetch_when_indexed(address, "api/features/0/search?text=rain")["nothing_matches"]
+
+
+def test_images_and_moments_find_their_color(model: tuple[Path, Any]) -> None:
+    image = Image.open("cyan.png").convert("RGB")
+    assert places(search("out", image=["cyan.png", image, np.asarray(image)], top=1)) == [("b", 1.5)] * 3
+    shutil.copy(model[0] / "videos" / "b.mp4", "a.mp4")  # not the a.mp4 that was extracted
+    moments = ["a@2.2", f"{model[0]}/videos/a.mp4@1-2", "a.mp4@2-3", "a.mp4@0.4"]
+    assert places(search("out", like=moments, top=1)) == [("a", 2.5), ("a", 1.5), ("b", 2.5), ("b", 0.5)]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "labels"),
+    [
+        ("q.txt", "\ufeffa dog\r\n\r\nrain, applause\r\n", ["a dog", "rain, applause"]),
+        ("q.jsonl", '{"qid": 1, "query": "rain"}\n{"image": "cyan.png"}\n{"like": "a@1"}', ["rain", "cyan.png", "a@1"]),
+        ("q.csv", 'query,like\n"rain, applause",\n,b@0-2\n', ["rain, applause", "b@0-2"]),
+    ],
+)
+def test_queries_from_a_file(name: str, content: str, labels: list[str]) -> None:
+    Path(name).write_bytes(content.encode())
+    hits = json.loads(run("out", "jumps", "--queries", name, "--top", "1", "--json"))
+    assert [hit["query"] for hit in hits] == ["jumps", *labels]
+
+
+def test_table_json_saved_file_and_contact_sheet() -> None:
+    options = ["--image", "cyan.png", "--like", "a@0", "--top", "1"]
+    table = run("out", *options, "--save", "hits.csv", "--contact-sheet", "hits.png").splitlines()
+    assert table[0] == "cyan.png" and table[1].split() == ["#", "video", "start", "end", "score"]
+    assert table[2].split()[1].endswith("b.mp4") and table[2].split()[2:4] == ["0:01.0", "0:02.0"]
+    with Path("hits.csv").open() as file:
+        assert [(row["query"], row["start_seconds"]) for row in csv.DictReader(file)] == [
+            ("cyan.png", "1.0"),
+            ("a@0", "0.0"),
+        ]
+    printed = json.loads(run("out", *options, "--json"))
+    assert [(hit["path"], hit["end_seconds"]) for hit in printed] == [
+        (row.path, row.end_seconds) for row in read_segment_table("hits.csv")
+    ]
+    sheet = Image.open("hits.png")
+    for height, color in [(0.25, COLORS["b"][1]), (0.75, COLORS["a"][0])]:
+        assert sheet.getpixel((sheet.width // 4, int(height * sheet.height))) == pytest.approx(color, abs=8)
+
+
+def test_contact_sheet_survives_a_missing_video(caplog: pytest.LogCaptureFixture) -> None:
+    write_features(Path("other"), Path("gone.mp4").resolve(), "net", np.eye(4))
+    search("other", like="gone@0", contact_sheet="hits.jpg")
+    assert Image.open("hits.jpg").format == "JPEG" and "gone.mp4" in caplog.text
+
+
+def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> None:
+    video, out = model[0] / "videos" / "a.mp4", Path("out")
+    for feature in ("shots", "speech", "quality"):
+        write_features(out, video, feature, np.ones((3, 1), np.float32))
+    assert places(search(out, like="a@1", top=1)) == [("a", 1.5)]
+    write_features(out, video, "vggish", np.eye(4), sample_rate=16_000)
+    write_features(out, video, "s3d", np.eye(8), settings={"stack_size": 64})
+    assert search(out, "rain") and places(search(out, image="cyan.png", top=1)) == [("b", 1.5)]
+    with pytest.raises(SettingsError, match=r'--feature "hf_image tiny" or --feature "s3d" or --feature "vggish"$'):
+        search(out, like="a@1")
+    assert places(search(out, like="a@1", feature="s3d", top=1)) == [("a", 1.25)]
+    with pytest.raises(SettingsError, match=r"no embeddings of 'speech'"):
+        search(out, "rain", feature="speech")
+    shutil.rmtree(out / "hf_image")
+    with pytest.raises(SettingsError, match=r"none of its models \(s3d, vggish\) can embed a text"):
+        search(out, "rain")
+    for feature in ("s3d", "vggish"):
+        shutil.rmtree(out / feature)
+    with pytest.raises(SettingsError, match="only quality and shots and speech; use --said"):
+        search(out, "rain")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({}, "nothing to search for"),
+        ({"text": " "}, "non-empty strings"),
+        ({"text": "cyan.png"}, "pass it as --image"),
+        ({"text": "rain", "top": 0}, "top must be"),
+        ({"text": "rain", "min_score": 30}, "min_score must be"),
+        ({"text": "rain", "save_to": "hits.xyz"}, r"use one of .*\.csv"),
+        ({"text": "rain", "contact_sheet": "hits.csv"}, r"\.jpg or \.png"),
+        ({"image": "missing.png"}, "missing.png: no such file"),
+        ({"image": "cyan.png", "min_probability": 0.5}, "use --min-score"),
+        ({"like": "a@50-60"}, "no embeddings from 50.00 s"),
+        ({"like": "c@1"}, "no such file, nor a video .* a name like a.mp4"),
+        ({"like": "a@1-2-3"}, "expected a time or a range"),
+        ({"said": "rain"}, "has no transcripts; first run `video-features extract speech"),
+        ({"queries": "bad.jsonl"}, "bad.jsonl, line 2: expected one of"),
+    ],
+)
+def test_mistakes_are_explained(arguments: dict[str, Any], message: str) -> None:
+    Path("bad.jsonl").write_text('{"query": "rain"}\n{"sentence": "rain"}\n')
+    with pytest.raises(SettingsError, match=message):
+        search("out", **arguments)
+
+
+def test_a_folder_of_videos_is_not_an_index(model: tuple[Path, Any]) -> None:
+    with pytest.raises(OutputError, match="first run `video-features extract siglip"):
+        search(model[0] / "videos", "rain")
