@@ -76,6 +76,11 @@ def test_cut_is_not_motion_of_either_shot() -> None:
     assert measures["object_motion"].max() < NOISE
 
 
+def test_fast_real_motion_is_not_taken_for_cuts(bikes: Path) -> None:
+    """A bus passes close to the camera, and hides much of the frame within one time step."""
+    assert measure(bikes, start_seconds=3.2, end_seconds=4.2)["object_motion"].min() > 0.05
+
+
 def test_fade_and_noise_are_not_motion() -> None:
     fade = film() * np.linspace(1, 0.3, 5)[:, None, None, None]
     noisy = film() + np.random.default_rng(0).normal(0, 10, (5, 360, 640, 1))
@@ -140,7 +145,7 @@ def test_dark_content_is_not_a_bar() -> None:
 def test_order_of_real_clips_is_independent_of_resolution_and_codec(
     tmp_path: Path, bikes: Path, bigbuckbunny: Path, carphone: Path
 ) -> None:
-    clips = [(bikes, 4.5), (bikes, 5.6), (bikes, 7.6), (bigbuckbunny, 1), (carphone, 0)]
+    clips = [(bikes, 4.5), (bikes, 5.6), (bikes, 7.6), (bigbuckbunny, 1), (carphone, 1.2)]
     encodings = [(360, "libx264 -crf 23"), (1080, "libx264 -preset ultrafast -crf 23"), (360, "mpeg4 -q:v 4")]
     results = []
     for height, codec in encodings:

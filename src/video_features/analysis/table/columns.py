@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Protocol
 
 import numpy as np
@@ -124,14 +125,14 @@ class SimilarityColumns:
         outputs = select_embeddings(run.root, list_outputs(run.root), queries, feature)
         self.label = outputs[0].model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
-        self._embed = lambda: l2_normalize(embed_queries(outputs, queries))
+        self._embed = partial(embed_queries, outputs, queries)
         self._vectors: npt.NDArray[np.float32] | None = None  # embedded on first use, after the condition is checked
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
         if not (features := video.get(self.label)):
             return {}
         if self._vectors is None:
-            self._vectors = self._embed()
+            self._vectors = l2_normalize(self._embed())
         blocks = video.saved.outputs[self.label].iter_vectors(next(iter(features.values)), features)
         cosines = np.concatenate([l2_normalize(block) @ self._vectors.T for block in blocks])  # (N, texts)
         lookup = find_steps(features, ranges)

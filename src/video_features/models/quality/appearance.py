@@ -8,9 +8,8 @@ import cv2
 import numpy as np
 import numpy.typing as npt
 
-from .gray_frames import Gray, find_active_area, get_scaled_size, resize
+from .gray_frames import ActiveImage
 
-SHORTER_SIDE = 250  # pixels; every video of at least 360p has this much detail, so its resolution does not matter
 REBLUR_SIGMA = 1.25  # pixels: 0.5% of the shorter side
 NOISE_ENERGY = 0.05  # (levels per pixel)²; the rounding to 8 bits must not make a blank frame look sharp
 
@@ -22,12 +21,10 @@ class Appearance(NamedTuple):
     borders: float
 
 
-def measure_appearance(gray: Gray) -> Appearance:
-    area = find_active_area(gray)
-    active = area.crop(gray)
-    image = resize(active, get_scaled_size(active, SHORTER_SIDE)).astype(np.float32)
+def measure_appearance(frame: ActiveImage) -> Appearance:
+    image = frame.pixels.astype(np.float32)
     mean, deviation = (statistic.item() / 255 for statistic in cv2.meanStdDev(image))
-    return Appearance(_measure_sharpness(image), mean, deviation, 1 - area.share)
+    return Appearance(_measure_sharpness(image), mean, deviation, 1 - frame.area.share)
 
 
 def _measure_sharpness(image: npt.NDArray[np.float32]) -> float:

@@ -13,6 +13,7 @@ from ...media import RGB
 Gray = npt.NDArray[np.uint8]
 
 MIN_SIDE = 360  # pixels; enough for the measures, even if bars take a quarter of it
+SHORTER_SIDE = 250  # of the measured image; every video of at least 360p has this much detail
 MAX_BLACK_LEVEL = 10  # of 255; lossy codecs do not keep bars at 0
 MIN_LIT_SHARE = 0.25  # of the pixels of a line, for it to be part of the image; subtitles and logos cover less
 MAX_BAR_LIT_SHARE = 0.05
@@ -35,15 +36,34 @@ class ActiveArea(NamedTuple):
         top, left = max(self.top, other.top), max(self.left, other.left)
         return ActiveArea(top, min(self.bottom, other.bottom), left, min(self.right, other.right))
 
-    def crop(self, gray: Gray) -> Gray:
-        """Return this area of a frame, without the smeared edges of the bars. It has at least one pixel."""
+    def relative_to(self, outer: ActiveArea) -> ActiveArea:
+        height, width = outer.bottom - outer.top, outer.right - outer.left
+        top, bottom = ((edge - outer.top) / height for edge in (self.top, self.bottom))
+        left, right = ((edge - outer.left) / width for edge in (self.left, self.right))
+        return ActiveArea(top, bottom, left, right)
+
+    def crop(self, gray: Gray, margin: int = 0) -> Gray:
+        """Return this area of a frame, less `margin` lines beside each bar. It has at least one pixel."""
         height, width = gray.shape
-        return gray[_to_slice(self.top, self.bottom, height), _to_slice(self.left, self.right, width)]
+        return gray[_to_slice(self.top, self.bottom, height, margin), _to_slice(self.left, self.right, width, margin)]
 
 
-def _to_slice(start: float, stop: float, length: int) -> slice:
-    first = min(round(start * length) + EDGE_LINES * (start > 0), length - 1)
-    return slice(first, max(first + 1, round(stop * length) - EDGE_LINES * (stop < 1)))
+def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
+    first = min(round(start * length) + margin * (start > 0), length - 1)
+    return slice(first, max(first + 1, round(stop * length) - margin * (stop < 1)))
+
+
+class ActiveImage(NamedTuple):
+    """A frame without its bars, resized to `SHORTER_SIDE`."""
+
+    pixels: Gray
+    area: ActiveArea
+
+
+def to_active_image(gray: Gray) -> ActiveImage:
+    area = _find_active_area(gray)
+    active = area.crop(gray, EDGE_LINES)
+    return ActiveImage(resize(active, get_scaled_size(active, SHORTER_SIDE)), area)
 
 
 def to_small_gray(rgb: RGB) -> Gray:
@@ -66,7 +86,7 @@ def resize(gray: Gray, size: tuple[int, int]) -> Gray:
     return cv2.resize(gray, size, interpolation=cv2.INTER_AREA if size[1] <= len(gray) else cv2.INTER_CUBIC)
 
 
-def find_active_area(gray: Gray) -> ActiveArea:
+def _find_active_area(gray: Gray) -> ActiveArea:
     """Detect black bars on all four sides. A black frame has none."""
     is_lit = gray > MAX_BLACK_LEVEL
     height, width = gray.shape

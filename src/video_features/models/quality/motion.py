@@ -8,13 +8,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
 import cv2
 import numpy as np
 import numpy.typing as npt
 
-from .gray_frames import Gray, find_active_area, get_scaled_size, resize
+from .gray_frames import ActiveImage, Gray, get_scaled_size, resize
 
 Floats = npt.NDArray[np.float32]
 
@@ -24,10 +25,10 @@ NOISE_LEVELS = 2.5  # of 255; compression alone changes a patch by less
 MISALIGNMENT = 0.15  # pixels; resampling alone shifts an edge by less
 MAX_CORNERS, CORNER_DISTANCE = 150, 10  # spread out, so that the largest area wins and not the most detailed one
 MAX_ROUND_TRIP_ERROR = 1.0  # pixels, for a corner that is tracked forward and back
-TRACKING = {"winSize": (16, 16), "criteria": (cv2.TERM_CRITERIA_COUNT | cv2.TERM_CRITERIA_EPS, 10, 0.02)}
+TRACKING_WINDOW = (16, 16)
+TRACKING_CRITERIA = (cv2.TERM_CRITERIA_COUNT | cv2.TERM_CRITERIA_EPS, 10, 0.02)  # iterations, pixels
 MIN_TRACKS = 10
 MIN_BACKGROUND_SHARE = 0.25  # of the frame; tracks within a smaller area are an object on a plain background
-MIN_CORRELATION = 0.5  # of the aligned frames' details
 
 
 class Change(NamedTuple):
@@ -36,19 +37,20 @@ class Change(NamedTuple):
     Attributes:
         camera: The mean displacement that the camera causes, in shorter sides of the frame.
         objects: The mean displacement that remains, in the same unit.
-        is_related: Whether motion explains the change.
+        correlation: How well motion explains the change, up to 1. Unrelated frames stay below about 0.3.
     """
 
     camera: float = 0.0
     objects: float = 0.0
     is_frozen: bool = False
-    is_related: bool = True
+    correlation: float = 1.0
 
 
-def measure_change(first: Gray, second: Gray) -> Change:
-    area = find_active_area(first).intersect(find_active_area(second))
-    size = get_scaled_size(area.crop(first), SHORTER_SIDE)
-    first, second = (cv2.GaussianBlur(resize(area.crop(gray), size), (3, 3), 0) for gray in (first, second))
+def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
+    shared = before.area.intersect(after.area)
+    crops = [shared.relative_to(frame.area).crop(frame.pixels) for frame in (before, after)]
+    size = get_scaled_size(crops[0], SHORTER_SIDE)
+    first, second = (cv2.GaussianBlur(resize(crop, size), (3, 3), 0) for crop in crops)
     if not _find_differences(first, second, misalignment=0).any():
         return Change(is_frozen=True)
 
@@ -61,8 +63,7 @@ def measure_change(first: Gray, second: Gray) -> Change:
         flow = _compute_flow(first, aligned)
         objects = _mean_length(flow * differs[..., None])  # without a visible change, flow is only a guess
         aligned = _warp(aligned, pixels + flow, fill=first)
-    is_related = _correlate_details(first, aligned) >= MIN_CORRELATION
-    return Change(_mean_length(moved - pixels), objects, is_related=is_related)
+    return Change(_mean_length(moved - pixels), objects, correlation=_correlate_details(first, aligned))
 
 
 def _match_exposure(image: Gray, aligned: Gray, reference: Gray) -> Gray:
@@ -79,12 +80,15 @@ def _estimate_camera(first: Gray, second: Gray) -> npt.NDArray[np.float64]:
     similarity, _ = cv2.estimateAffinePartial2D(starts, ends, method=cv2.LMEDS)
     homography, _ = cv2.findHomography(starts, ends, cv2.LMEDS, maxIters=100)
     camera = np.eye(3) if similarity is None else np.vstack([similarity, [0, 0, 1]])
-
-    def median_error(transform: npt.NDArray[np.float64]) -> float:
-        return float(np.median(np.linalg.norm(cv2.perspectiveTransform(starts, transform) - ends, axis=-1)))
-
+    if homography is None:
+        return camera
     # A turning camera needs the homography, which could also absorb object motion. So it has to fit much better.
-    return homography if homography is not None and 2 * median_error(homography) < median_error(camera) else camera
+    simple, projective = (_median_distance(cv2.perspectiveTransform(starts, fit), ends) for fit in (camera, homography))
+    return homography if 2 * projective < simple else camera
+
+
+def _median_distance(first: Floats, second: Floats) -> float:
+    return float(np.median(np.linalg.norm(first - second, axis=-1)))
 
 
 def _track_corners(first: Gray, second: Gray) -> tuple[Floats, Floats]:
@@ -92,8 +96,9 @@ def _track_corners(first: Gray, second: Gray) -> tuple[Floats, Floats]:
     starts = cv2.goodFeaturesToTrack(first, MAX_CORNERS, qualityLevel=0.001, minDistance=CORNER_DISTANCE)
     if starts is None:
         return np.empty((0, 1, 2), np.float32), np.empty((0, 1, 2), np.float32)
-    ends, found, _ = cv2.calcOpticalFlowPyrLK(first, second, starts, None, **TRACKING)
-    returns, found_again, _ = cv2.calcOpticalFlowPyrLK(second, first, ends, None, **TRACKING)
+    track = partial(cv2.calcOpticalFlowPyrLK, winSize=TRACKING_WINDOW, criteria=TRACKING_CRITERIA)
+    ends, found, _ = track(first, second, starts, None)
+    returns, found_again, _ = track(second, first, ends, None)
     is_reliable = (found & found_again).astype(bool) & (
         np.linalg.norm(returns - starts, axis=-1) < MAX_ROUND_TRIP_ERROR
     )
@@ -109,9 +114,7 @@ def _find_differences(first: Gray, second: Gray, misalignment: float) -> npt.NDA
     """Return where two images differ by more than noise and a shift of `misalignment` pixels explain."""
     difference = cv2.absdiff(first, second).astype(np.float32)
     if misalignment:
-        difference -= misalignment * cv2.magnitude(
-            *(cv2.Sobel(first, cv2.CV_32F, d, 1 - d, scale=1 / 8) for d in (0, 1))
-        )
+        difference -= misalignment * _length(*(cv2.Sobel(first, cv2.CV_32F, dx, 1 - dx, scale=1 / 8) for dx in (0, 1)))
     return cv2.blur(difference, PATCH) > NOISE_LEVELS
 
 
@@ -124,8 +127,12 @@ def _compute_flow(first: Gray, second: Gray) -> Floats:
     return algorithm.calc(first, second, None)
 
 
+def _length(x: Floats, y: Floats) -> Floats:
+    return np.sqrt(x * x + y * y)  # the last bit of `cv2.magnitude` depends on memory alignment
+
+
 def _mean_length(vectors: Floats) -> float:
-    return float(cv2.mean(cv2.magnitude(*cv2.split(vectors)))[0]) / SHORTER_SIDE
+    return float(_length(*cv2.split(vectors)).mean()) / SHORTER_SIDE
 
 
 def _correlate_details(first: Gray, second: Gray) -> float:

@@ -19,10 +19,12 @@ from ...media import Frame
 from ...results.quality_measures import MEASURE_UNITS
 from ...runtimes.thread_pools import get_thread_pools
 from .appearance import Appearance, measure_appearance
+from .gray_frames import ActiveImage, to_active_image
 from .motion import Change, measure_change
 from .quality_sampler import STEPS_PER_SECOND, QualitySampler
 
 MAX_PAIR_SECONDS = 1.2  # frames that are further apart are stills, or have a timestamp gap between them
+UNRELATED_CORRELATION, DOUBTFUL_CORRELATION = 0.35, 0.55
 MAX_CONSECUTIVE_CUTS = 2  # more unrelated pairs in a row are motion that is too fast to follow
 
 
@@ -42,7 +44,7 @@ class QualityChain:
     def __init__(self, stream: Stream, sampler: QualitySampler) -> None:
         self._stream, self._meter = stream, sampler.meter
         self._frames: list[_MeasuredFrame] = []
-        self._previous: PreprocessingChunk | None = None
+        self._previous: Future[ActiveImage] | None = None
         self._running: deque[Future[None]] = deque()
 
     def push(self, items: Sequence[Frame]) -> Sequence[TimedEmbedding]:
@@ -60,8 +62,9 @@ class QualityChain:
         pools = get_thread_pools()
         self._wait(max_running=2 * pools.num_preprocessing_threads)
         chunk = PreprocessingChunk(self._stream, [item])
-        self._running.append(pools.preprocessing.submit(_measure, frame, chunk, self._previous))
-        self._previous = chunk
+        image = pools.preprocessing.submit(lambda: to_active_image(chunk.value(0)))
+        self._running.append(pools.preprocessing.submit(_measure, frame, image, self._previous))
+        self._previous = image
 
     def _wait(self, max_running: int) -> None:
         while len(self._running) > max_running:
@@ -91,20 +94,30 @@ class QualityChain:
             self._running.pop().cancel()
 
 
-def _measure(frame: _MeasuredFrame, chunk: PreprocessingChunk, previous: PreprocessingChunk | None) -> None:
-    frame.appearance = measure_appearance(chunk.value(0))
+def _measure(frame: _MeasuredFrame, image: Future[ActiveImage], previous: Future[ActiveImage] | None) -> None:
+    frame.appearance = measure_appearance(image.result())
     if previous is not None:
-        frame.change = measure_change(previous.value(0), chunk.value(0))
+        frame.change = measure_change(previous.result(), image.result())
 
 
 def _rate_pairs(frames: Sequence[_MeasuredFrame]) -> Iterator[tuple[float, float, float] | None]:
     """Yield (camera motion, object motion, frozen) for each pair of consecutive frames, or None across a cut."""
-    pairs = (
-        (frame.change, float(frame.seconds - before.seconds)) for before, frame in pairwise(frames) if frame.change
-    )
-    for is_related, group in groupby(pairs, key=lambda pair: pair[0].is_related):
-        run = list(group)
-        is_cut = not is_related and len(run) <= MAX_CONSECUTIVE_CUTS
-        for change, seconds in run:
-            is_continuous = not is_cut and 0 < seconds <= MAX_PAIR_SECONDS
-            yield (change.camera / seconds, change.objects / seconds, change.is_frozen) if is_continuous else None
+    changes = [frame.change or Change() for frame in frames[1:]]
+    cuts = _find_cuts([change.correlation for change in changes])
+    for (before, after), change, is_cut in zip(pairwise(frames), changes, cuts, strict=True):
+        seconds = float(after.seconds - before.seconds)
+        is_continuous = not is_cut and 0 < seconds <= MAX_PAIR_SECONDS
+        yield (change.camera / seconds, change.objects / seconds, change.is_frozen) if is_continuous else None
+
+
+def _find_cuts(correlations: Sequence[float]) -> list[bool]:
+    """Return which pairs span a cut. Fast motion lowers the correlation too, but for longer."""
+    cuts: list[bool] = []
+    for is_unrelated, group in groupby(correlation < UNRELATED_CORRELATION for correlation in correlations):
+        length = len(list(group))
+        cuts += [is_unrelated and length <= MAX_CONSECUTIVE_CUTS] * length
+    for index in range(1, len(cuts) - 1):  # an isolated dip: a cut between similar shots
+        cuts[index] |= (
+            correlations[index] < DOUBTFUL_CORRELATION <= min(correlations[index - 1], correlations[index + 1])
+        )
+    return cuts
