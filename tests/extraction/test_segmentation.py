@@ -99,3 +99,20 @@ def test_extraction_total_applies_per_segment(name: str, tmp_path: Path) -> None
     (tmp_path / "parts.csv").write_text(f"path,start,end\na,0,0.4\n{video},0.4,0.8\n")
     features = load("colour", segments=tmp_path / "parts.csv", extraction_total=2).extract(video)
     assert features.start_seconds == pytest.approx([0, 0.2, 0.4, 0.6])
+
+
+@pytest.mark.parametrize("rate", [{"extraction_fps": 1}, {"extraction_fps": 0.2}, {"extraction_total": 1}])
+@pytest.mark.parametrize("gap", [0, 200])
+def test_sparse_decoding_selects_the_frames_of_a_full_decode(rate: dict[str, Any], gap: int, tmp_path: Path) -> None:
+    frames = [np.full((16, 16, 3), k % 250, np.uint8) for k in range(500)]
+    video = write_video(tmp_path / "a.mp4", frames, pts=lambda k: k + gap * (k > 300), b_frames=3)
+    random = np.random.default_rng(0)
+    for _ in range(3):
+        starts = random.uniform(0, 18, 6).round(3)
+        parts = zip(starts, starts + random.choice([0.1, 0.3, 1.7, 9], 6), strict=True)
+        settings = {"segments": table(tmp_path, parts, "a"), **rate}
+        sparse = load("colour", **settings).extract(video)
+        full = load("colour", damaged="fail", **settings).extract(video)  # has to see every frame
+        np.testing.assert_array_equal(sparse.values["colour"], full.values["colour"])
+        assert sparse.start_seconds.tolist() == full.start_seconds.tolist()
+        assert sparse.end_seconds.tolist() == full.end_seconds.tolist()

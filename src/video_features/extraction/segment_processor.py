@@ -42,7 +42,7 @@ class SegmentProcessor:
             else StreamChain(stream, batch_size, batcher)
             for stream in streams
         }
-        self._joiners = {
+        self.joiners = {
             stream.key: (stream.join or OverlapJoiner)() for stream in streams if stream.steps or stream.join
         }
         self._counts = dict.fromkeys(self._chains, 0)
@@ -81,8 +81,8 @@ class SegmentProcessor:
         """Wait for the remaining embeddings and yield them."""
         for key, chain in self._chains.items():
             yield from self._join_steps(key, chain.drain())
-            if key in self._joiners:
-                yield from self._defer_padded(key, self._joiners[key].finish())
+            if key in self.joiners:
+                yield from self._defer_padded(key, self.joiners[key].finish())
         # Keep the streams equally long: a tail of one frame can be padded for RGB, but flow needs a pair of frames.
         for key, embedding in self._padded.items():
             if self._counts[key] == min(self._counts.values()):
@@ -107,8 +107,8 @@ class SegmentProcessor:
             yield from self._join_steps(key, chain.end(items) if is_last else chain.push(items))
 
     def _join_steps(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
-        if key in self._joiners:
-            embeddings = (step for embedding in embeddings for step in self._joiners[key].push(embedding))
+        if key in self.joiners:
+            embeddings = (step for embedding in embeddings for step in self.joiners[key].push(embedding))
         return self._defer_padded(key, embeddings)
 
     def _defer_padded(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:

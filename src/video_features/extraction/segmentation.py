@@ -7,37 +7,70 @@ windows    0 1 2 3                 10 11 12 13            the second shot is too
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
+from itertools import accumulate
 
 import numpy as np
 
 from ..errors import MediaError
-from ..media import AudioChunk, Frame
+from ..media import AudioChunk, Frame, FramePredicate
 from ..media.timeline.frame_ranges import ROUNDING_SECONDS
-from ..media.timeline.segments import Segment, format_seconds
+from ..media.timeline.frame_rates import as_fraction
+from ..media.timeline.segments import MAX_SECONDS, Segment, format_seconds
 from ..runtimes.base import Array
 from .batching import Batcher
 from .sampling.audio_sampler import AudioSampler
 from .sampling.audiovisual_sampler import MAX_FRAME_WAIT_SECONDS
 from .sampling.base import Sampler
+from .sampling.frame_sampler import FrameSampler, build_frame_filter
 from .segment_processor import KeyedEmbeddings, SegmentProcessor
 from .stream import Stream, normalize_embeddings
 from .time_steps import EmbeddingSpan, TimedEmbedding
 
 MAX_PENDING_SEGMENTS = 8  # segments that have ended but still wait for their embeddings
+SEGMENT_MARGIN_SECONDS = 1  # far more than a boundary moves when it snaps to a frame
 
 
 @dataclass(frozen=True)
 class Segmentation:
-    """The segments of one source."""
+    """The segments of one source.
+
+    During decoding, a `ShotFollower` may append segments, and shorten the last one before its last frame arrives.
+    """
 
     segments: Sequence[Segment]  # sorted by start; they may overlap
     create_sampler: Callable[[Segment], Sampler]
     per: str | None  # the setting that pools each segment into one embedding
     texts: Mapping[Segment, str] | None = None  # what is said in each segment, if they are sentences
+
+
+def to_segment(start: float, end: float | None) -> Segment | None:
+    """Return the part of a time range from 0 s on, or None if it is empty."""
+    if end is None:
+        return Segment(as_fraction(max(0, start)))
+    return Segment(as_fraction(max(0, start)), as_fraction(end)) if max(0, start) < end else None
+
+
+def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:
+    """Like `build_frame_filter`, but for thousands of segments: a time range is tested only against those near it."""
+    ordered = sorted(
+        (sampler for sampler in samplers if isinstance(sampler, FrameSampler)), key=lambda each: each.segment.start
+    )
+    if build_frame_filter(ordered) is None:
+        return None
+    starts = [sampler.segment.start for sampler in ordered]
+    latest_ends = list(accumulate((sampler.segment.end or MAX_SECONDS for sampler in ordered), max))
+
+    def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
+        first = bisect_left(latest_ends, seconds - SEGMENT_MARGIN_SECONDS)
+        stop = bisect_right(starts, end_seconds + SEGMENT_MARGIN_SECONDS)
+        return any(sampler.may_select(seconds, end_seconds) for sampler in ordered[first:stop])
+
+    return wants
 
 
 class MultiSegmentProcessor:
@@ -47,7 +80,8 @@ class MultiSegmentProcessor:
         self, streams: Sequence[Stream], segmentation: Segmentation, batcher: Batcher, batch_size: int | None
     ) -> None:
         self._streams, self._segmentation, self._batcher, self._batch_size = streams, segmentation, batcher, batch_size
-        self._waiting = deque(segmentation.segments)
+        self._num_started = 0
+        self._latest = Segment()  # the last one that has started
         self._active: deque[_ActiveSegment] = deque()
         self._shapes: dict[str, tuple[int, ...]] = {}
         self.sample_counts: list[int] = []  # selected frames or audio samples of each segment that has ended
@@ -58,8 +92,14 @@ class MultiSegmentProcessor:
         return len(self.sample_counts) == len(self._segmentation.segments)
 
     def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
-        while self._waiting and _reaches(sample, self._waiting[0]):
-            sampler = self._segmentation.create_sampler(self._waiting.popleft())
+        segments = self._segmentation.segments
+        if self._active and segments[self._num_started - 1] != self._latest:
+            self._latest = segments[self._num_started - 1]
+            self._active[-1].shorten(self._latest)
+        while self._num_started < len(segments) and _reaches(sample, segments[self._num_started]):
+            self._latest = segments[self._num_started]
+            self._num_started += 1
+            sampler = self._segmentation.create_sampler(self._latest)
             processor = SegmentProcessor(self._streams, sampler, self._batcher, self._batch_size)
             self._active.append(_ActiveSegment(processor, self._streams, self._segmentation.per))
         for active in self._active:
@@ -110,7 +150,7 @@ class MultiSegmentProcessor:
                     "need one size; split the video there"
                 )
             if (texts := self._segmentation.texts) is not None:
-                span = replace(embedding.span, text=texts[active.processor.sampler.segment])
+                span = replace(embedding.span, text=texts[active.segment])
                 embedding = replace(embedding, span=span)
             yield key, embedding
 
@@ -119,27 +159,35 @@ class _ActiveSegment:
     """A segment in progress. Trims its audio, and clips or pools its embeddings; the sampler selects its frames."""
 
     def __init__(self, processor: SegmentProcessor, streams: Sequence[Stream], per: str | None) -> None:
-        self.processor, self._segment = processor, processor.sampler.segment
+        self.processor, self.segment = processor, processor.sampler.segment
         self.embeddings: deque[tuple[str, TimedEmbedding]] = deque()
         self.has_ended = False
+        self._unclipped: deque[tuple[str, TimedEmbedding]] = deque()  # these extend beyond the samples so far
         self._has_samples = False
         self._ended_types: set[type] = set()
-        self._end = start = self._segment.start  # the end of the samples received so far
-        end = min(filter(None, (self._segment.end, processor.sampler.track.end_seconds)), default=0)
-        middle, uneven_within = (start + end) / 2, self._segment if processor.sampler.has_uneven_steps else None
-        self._poolers = {stream.key: _SegmentPooler(stream, middle, per, uneven_within) for stream in streams if per}
+        self._end = start = self.segment.start  # the end of the samples received so far
+        end = min(filter(None, (self.segment.end, processor.sampler.track.end_seconds)), default=0)
+        middle, is_uneven = (start + end) / 2, processor.sampler.has_uneven_steps
+        self._poolers = {stream.key: _SegmentPooler(stream, middle, per, is_uneven) for stream in streams if per}
+
+    def shorten(self, segment: Segment) -> None:
+        """Replace the segment with one that has the same start, and whose last frame is still to come."""
+        sampler = self.processor.sampler
+        assert isinstance(sampler, FrameSampler) and segment.start == self.segment.start
+        self.segment = segment
+        sampler.set_segment(segment)
 
     def push(self, sample: Frame | AudioChunk) -> bool:
         """Add a sample, and return whether more are needed."""
-        within = _trim_audio(sample, self._segment) if isinstance(sample, AudioChunk) else sample
+        within = _trim_audio(sample, self.segment) if isinstance(sample, AudioChunk) else sample
         if within is not None and type(sample) not in self._ended_types:
             self._has_samples = True
             if isinstance(sample, Frame) or isinstance(self.processor.sampler, AudioSampler):
-                _, self._end = self._segment.overlap(sample.seconds, sample.end_seconds)
+                _, self._end = self.segment.overlap(sample.seconds, sample.end_seconds)
             self._add(self.processor.push(within))
-        if self._segment.ends_by(sample.end_seconds):
+        if self.segment.ends_by(sample.end_seconds):
             self._ended_types.add(type(sample))
-        audio_overdue = isinstance(sample, Frame) and self._segment.ends_by(sample.seconds - MAX_FRAME_WAIT_SECONDS)
+        audio_overdue = isinstance(sample, Frame) and self.segment.ends_by(sample.seconds - MAX_FRAME_WAIT_SECONDS)
         return len(self._ended_types) < len(self.processor.sampler.tracks) and not audio_overdue
 
     def end(self) -> None:
@@ -150,15 +198,18 @@ class _ActiveSegment:
     def finish(self) -> None:
         self._add(self.processor.drain())
         for key, pooler in self._poolers.items():
-            if (pooled := pooler.result(self._segment.start, self._end)) is not None:
+            if (pooled := pooler.result(self.segment.start, self._end)) is not None:
                 self.embeddings.append((key, pooled))
 
     def _add(self, embeddings: KeyedEmbeddings) -> None:
-        for key, embedding in embeddings:
+        """Clip or pool embeddings. Those that may overrun the segment wait, since its end may not be known yet."""
+        self._unclipped += embeddings
+        while self._unclipped and (self.has_ended or self._unclipped[0][1].span.end_seconds <= self._end):
+            key, embedding = self._unclipped.popleft()
             if self._poolers:
-                self._poolers[key].add(embedding)
+                self._poolers[key].add(embedding, self.segment)
             else:
-                _, end = self._segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
+                _, end = self.segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
                 span = replace(embedding.span, end_seconds=end)
                 self.embeddings.append((key, replace(embedding, span=span)))
 
@@ -181,22 +232,22 @@ def _trim_audio(sample: AudioChunk, segment: Segment) -> AudioChunk | None:
 class _SegmentPooler:
     """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one.
 
-    If the time steps differ in length, `uneven_within` is the segment. The mean is then weighted by the time that each
-    step spends in it, and the middle step is the one that covers its middle.
+    If the time steps differ in length (`is_uneven`), the mean is weighted by the time that each step spends in the
+    segment, and the middle step is the one that covers its middle.
     """
 
-    def __init__(self, stream: Stream, middle: Fraction, per: str, uneven_within: Segment | None) -> None:
-        self._uneven_within = uneven_within
+    def __init__(self, stream: Stream, middle: Fraction, per: str, is_uneven: bool) -> None:
+        self._is_uneven = is_uneven
         self._stream, self._middle, self._takes_mean = stream, middle, per == "shot"
         self._nearest: TimedEmbedding | None = None
         self._sum: Array = np.zeros(())
         self._total_weight, self._padding = 0.0, 0
 
-    def add(self, embedding: TimedEmbedding) -> None:
+    def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
         self._nearest = min(self._nearest or embedding, embedding, key=self._distance_from_middle)
         weight = 1.0
-        if self._uneven_within is not None:
-            start, end = self._uneven_within.overlap(embedding.span.seconds, embedding.span.end_seconds)
+        if self._is_uneven:
+            start, end = segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
             weight = float(max(end - start, ROUNDING_SECONDS))
         self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
         self._total_weight += weight
@@ -204,7 +255,7 @@ class _SegmentPooler:
 
     def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
         start, end = embedding.span.seconds, embedding.span.end_seconds
-        if self._uneven_within is not None:
+        if self._is_uneven:
             return max(start - self._middle, self._middle - end)  # negative for the step that covers it
         return abs((start + end) / 2 - self._middle)
 
