@@ -113,7 +113,6 @@ class _SparseReader:
         self._handle = track.container.handle
         self._packets = packets
         self._times = packets.frame_times(track)
-        self._index_of_pts = {packets.pts[k]: index for index, k in enumerate(packets.display_order)}  # display index
         indices, last = sorted(self._wanted_frames(wants)), len(packets.display_order) - 1
         if not isinstance(wants, KeyframePredicate):  # the last frame reveals truncation
             indices = sorted({*indices, *self._frames_to_check(indices), last})
@@ -128,12 +127,12 @@ class _SparseReader:
 
     def frames(self) -> Iterator[Frame]:
         """Yield each frame once, decoded or as part of a placeholder. Raises PacketMismatch or an FFmpeg error."""
-        count = len(self._index_of_pts)
+        count = len(self._packets.display_order)
         index, needed = 0, next(self._needed, count)  # display indices of the next frame, and of the next needed frame
         for run in plan_packet_runs(self._packets, self._is_needed):
             for decoded in self._decode(run):
-                position = -1 if decoded.pts is None else self._index_of_pts.get(decoded.pts, -1)
-                if not index <= position <= needed or decoded.is_corrupt:
+                position = self._packets.find_frame(decoded.pts)
+                if position is None or not index <= position <= needed or decoded.is_corrupt:
                     raise PacketMismatch
                 if position > index:
                     yield Frame(self._times.starts[index], self._times.starts[position], self._fail_on_skipped_frame)
@@ -176,10 +175,12 @@ class _SparseReader:
             self._handle.seek(packets.seek_ticks(run.first), stream=self._track.stream)
             self._unread = self._demux()
             # The seek may land earlier than needed, and on packets that are never displayed.
-            landed = next((packet for packet in self._unread if packet.pts in self._index_of_pts), None)
-            if landed is None or landed.pts is None:
+            for landed in self._unread:
+                if (position := packets.find_frame(landed.pts)) is not None:
+                    break
+            else:
                 raise PacketMismatch
-            self._packet_index = packets.display_order[self._index_of_pts[landed.pts]]
+            self._packet_index = packets.display_order[position]
             self._unread = itertools.chain([landed], self._unread)
         if self._packet_index > run.first:
             raise PacketMismatch
@@ -219,5 +220,5 @@ class _SparseReader:
         first = packets.display_order[wanted[0]] if wanted else 0
         keyframe = max(keyframe for keyframe in packets.keyframes if keyframe <= first)
         for pts in packets.pts[keyframe : keyframe + CHECKED_PACKETS]:
-            if pts in self._index_of_pts and (not keyframe or pts >= packets.pts[keyframe]):
-                yield self._index_of_pts[pts]
+            if (index := packets.find_frame(pts)) is not None and (not keyframe or pts >= packets.pts[keyframe]):
+                yield index
