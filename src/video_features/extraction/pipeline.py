@@ -10,6 +10,7 @@ from __future__ import annotations
 import ctypes
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from fractions import Fraction
@@ -206,6 +207,8 @@ class FeaturePipeline:
             if isinstance(buffer, QuantizingBuffer)
         }
         has_texts = streams[0].has_texts or (self.segmentation is not None and self.segmentation.texts is not None)
+        languages = Counter(span.language for span in spans if span.language).most_common()
+        source = replace(self._source_metadata, languages=[language for language, _ in languages] or None)
         return Features(
             values=values,
             start_seconds=np.array([float(span.seconds) for span in spans]),
@@ -213,7 +216,7 @@ class FeaturePipeline:
             fps=float(1 / steps.seconds if steps is not None and steps.seconds else self._fps),
             padded_frames=np.array([span.padding for span in spans], np.int64) if pads else None,
             predictions=predictions or None,
-            record=OutputMetadata(self._provenance, self._source_metadata, shapes, runtimes).as_json(),
+            record=OutputMetadata(self._provenance, source, shapes, runtimes).as_json(),
             scales=scales or None,
             texts=[span.text for span in spans] if has_texts else None,
         )
