@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
@@ -14,6 +15,7 @@ from .._compat.aliases import add_legacy_names
 from .._utils.signals import signals_blocked
 from ..settings.feature_settings import Precision
 from .devices import Device
+from .session import Session
 from .thread_pools import get_num_cores
 
 if TYPE_CHECKING:
@@ -99,6 +101,9 @@ class Runtime(Protocol):
         Returns:
             One encoding per item, opaque except to `forward`, and the bytes of host memory that they hold.
         """
+
+    def session(self) -> AbstractContextManager[Session]:
+        """Open a session, in which the outputs of the model's methods can be the inputs of further calls."""
 
 
 def stack_inputs(rows: Sequence[Any], stack: Callable[[Sequence[Any]], Any]) -> Any:

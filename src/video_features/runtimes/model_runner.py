@@ -13,6 +13,7 @@ from ..errors import SettingsError
 from .base import Array, ModelSpec, Placement, Runtime
 from .cache_limit import get_cache_limit
 from .devices import has_openvino, is_out_of_memory
+from .session import Session
 
 if TYPE_CHECKING:
     from torch import nn
@@ -54,6 +55,17 @@ class ModelRunner:
             results += encodings[:count]
             total_bytes += num_bytes
         return results, total_bytes
+
+    def generate(
+        self, function: Callable[[Session, Sequence[Any]], Sequence[T]], inputs: Sequence[Any], size: int | None = None
+    ) -> list[T]:
+        """Call `function`, which returns one result per input, in a session. Padding repeats the last input."""
+
+        def run(batch: Sequence[Any]) -> Sequence[T]:
+            with self.runtime.session() as session:
+                return function(session, batch)
+
+        return [result for count, results in self._run_splitting(run, inputs, size) for result in results[:count]]
 
     def _run_splitting(
         self, run: Callable[[Sequence[Any]], T], inputs: Sequence[Any], size: int | None

@@ -9,6 +9,7 @@ import json
 import logging
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any
@@ -22,6 +23,7 @@ from ..errors import one_line_message
 from .base import Array, iter_leaves, retained_bytes, stack_arrays, stack_inputs
 from .fallbacks import report_fallback
 from .openvino_cache import OpenVinoCache
+from .session import NumpySession, Session
 from .thread_pools import get_num_cores, plan_concurrency
 from .timing import timed
 
@@ -78,9 +80,20 @@ class OpenVinoRuntime:
         encodings: list[Any] = list(outputs[0]) if len(outputs) == 1 else list(zip(*outputs, strict=True))
         return encodings, sum(retained_bytes(output) for output in outputs)
 
+    def session(self) -> AbstractContextManager[Session]:
+        return nullcontext(NumpySession(self._call))
+
+    def _call(self, method: str, inputs: Sequence[Array]) -> list[Array]:
+        if (outputs := self._infer(method, inputs)) is not None:
+            return outputs
+        with self._get_torch_runtime().session() as session:
+            return [session.to_numpy(output) for output in session.call(method, inputs)]
+
     def _run(self, method: str, inputs: Sequence[Any]) -> list[Array] | None:
+        return self._infer(method, stack_inputs(inputs, stack_arrays))
+
+    def _infer(self, method: str, batch: Any) -> list[Array] | None:
         """Return a method's float32 outputs, or None if OpenVINO cannot run the model."""
-        batch = stack_inputs(inputs, stack_arrays)
         leaves = list(iter_leaves(batch))
         requests = self._get_requests(method, batch, leaves)
         if requests is None:

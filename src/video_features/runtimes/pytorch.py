@@ -18,6 +18,7 @@ from .cuda_graphs import CudaGraphRunner
 from .device_transfer import stack_on_device
 from .devices import is_out_of_memory
 from .forward_lock import exclusive_forward, retry_on_oom
+from .session import Session
 from .thread_pools import get_num_cores
 from .timing import timed
 
@@ -65,11 +66,21 @@ class TorchRuntime:
         num_bytes = sum(tensor.untyped_storage().nbytes() for tensor in tensors if tensor.device.type == "cpu")
         return list(output) if isinstance(output, Tensor) else list(zip(*output, strict=True)), num_bytes
 
+    @contextmanager
+    def session(self) -> Iterator[Session]:
+        with self._forward_context():
+            yield _TorchSession(self._device, self._call_model)
+
     def _run(self, method: str, inputs: Sequence[Any]) -> Any:
         # Outside the lock, so that the copy overlaps with another pass.
         batch = retry_on_oom(lambda: stack_inputs(inputs, partial(stack_on_device, self._device)))
-        with exclusive_forward(), timed("network"), torch.inference_mode(), _use_device(self._device), self._autocast():
+        with self._forward_context():
             return self._call_model(method, batch)
+
+    @contextmanager
+    def _forward_context(self) -> Iterator[None]:
+        with exclusive_forward(), timed("network"), torch.inference_mode(), _use_device(self._device), self._autocast():
+            yield
 
     def _call_model(self, method: str, batch: Any) -> Any:
         run = getattr(self.model, method) if method != "forward" else self.model
@@ -81,6 +92,21 @@ class TorchRuntime:
             torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = placement.tf32
         dtype = DTYPES[placement.precision]
         return torch.autocast(placement.device.type, dtype, enabled=dtype != torch.float32)
+
+
+class _TorchSession:
+    def __init__(self, device: torch.device, call_model: Callable[[str, Any], Any]) -> None:
+        self._device, self._call_model = device, call_model
+
+    def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
+        batch = [leaf if isinstance(leaf, Tensor) else stack_on_device(self._device, [leaf])[0] for leaf in inputs]
+        return list(self._call_model(method, batch))
+
+    def zeros(self, shape: Sequence[int], like: Any) -> Any:
+        return like.new_zeros(shape)
+
+    def to_numpy(self, output: Any) -> Array:
+        return _as_array(output)
 
 
 def _as_array(tensor: Tensor) -> Array:
