@@ -108,6 +108,11 @@ class FrameSampler(Sampler):
         assert self._rate is not None
         return self.frame_range.ticks(self._rate)
 
+    def set_segment(self, segment: Segment) -> None:
+        """Move the segment's end, before its last frame is pushed. Not with extraction_total, which needs the end."""
+        self.segment, self.frame_range = segment, FrameRange(segment, self.track.fps)
+        vars(self).pop("_ticks", None)
+
     def _spread_evenly(self, total: int) -> ConstantRate:
         """Return the grid that spreads `total` frames evenly over the time in which the video has frames."""
         track = self.track

@@ -56,7 +56,12 @@ ScoredFrames = Sequence[FrameScores]
 def find_transitions(frames: ScoredFrames, threshold: float) -> list[Transition]:
     """Return the transitions, with at least a frame before, between and after them."""
     transitions: list[Transition] = []
-    for is_cut, run in groupby(range(len(frames)), lambda index: frames[index].cut > threshold):
+    _add_transitions(transitions, frames, range(len(frames)), threshold)
+    return transitions
+
+
+def _add_transitions(transitions: list[Transition], frames: ScoredFrames, within: range, threshold: float) -> None:
+    for is_cut, run in groupby(within, lambda index: frames[index].cut > threshold):
         indices = list(run)
         if not is_cut or indices[-1] == len(frames) - 1:
             continue
@@ -65,7 +70,6 @@ def find_transitions(frames: ScoredFrames, threshold: float) -> list[Transition]
             old = transitions.pop()
             new = Transition(old.first, (old.middle + new.middle) // 2, new.stop, max(old.probability, new.probability))
         transitions.append(new)
-    return transitions
 
 
 def _expand_transition(frames: ScoredFrames, first: int, middle: int) -> Transition:
@@ -85,14 +89,50 @@ def _is_same_transition(old: Transition, new: Transition, frames: ScoredFrames) 
 
 
 def shots_from_transitions(
-    transitions: Iterable[Transition], frames: ScoredFrames, *, drop_transitions: bool
+    transitions: Iterable[Transition], frames: ScoredFrames, *, drop_transitions: bool, start: int = 0
 ) -> Iterator[Shot]:
-    start = 0
     for first, middle, stop, probability in transitions:
         yield Shot(start, first if drop_transitions else middle, probability, float(_duration(frames, first, stop)))
         start = stop if drop_transitions else middle
     if frames:
         yield Shot(start, len(frames))
+
+
+class ShotTracker:
+    """Finds the shots of `shots_from_transitions` while `frames` still grows, as soon as no later frame can alter them.
+
+    A transition never extends across a calm frame, and merges with the next one only within `MAX_BLACK_SECONDS`.
+
+    Attributes:
+        start_seconds: The start of the current shot.
+        settled_seconds: The current shot lasts at least until the end of the frame that starts here.
+    """
+
+    def __init__(self, frames: ScoredFrames, threshold: float, *, drop_transitions: bool) -> None:
+        self.start_seconds = self.settled_seconds = Fraction(0)
+        self._frames, self._threshold, self._drop_transitions = frames, threshold, drop_transitions
+        self._first = 0  # of the current shot
+        self._calm = 0  # the latest calm frame; the frames before it have been searched
+        self._pending: list[Transition] = []  # the latest transition, while it may still merge
+
+    def advance(self) -> list[tuple[Fraction, Fraction]]:
+        """Return the start and end in seconds of each shot that has become final since the last call."""
+        frames, transitions = self._frames, self._pending
+        calm = next(filter(self._is_calm, range(len(frames) - 1, self._calm, -1)), None)
+        if calm is None:
+            return []
+        _add_transitions(transitions, frames, range(self._calm, calm), self._threshold)
+        may_merge = transitions and _duration(frames, transitions[-1].stop, calm + 1) <= MAX_BLACK_SECONDS
+        self._calm, self._pending = calm, [transitions.pop()] if may_merge else []
+        *final, current = shots_from_transitions(
+            transitions, frames, drop_transitions=self._drop_transitions, start=self._first
+        )
+        self._first, self.start_seconds = current.first, frames[current.first].seconds
+        self.settled_seconds = frames[self._pending[0].first - 1 if self._pending else calm].seconds
+        return [(frames[shot.first].seconds, frames[shot.stop - 1].end_seconds) for shot in final]
+
+    def _is_calm(self, index: int) -> bool:
+        return self._frames[index].cut <= self._threshold and self._frames[index].within <= TRANSITION_THRESHOLD
 
 
 def merge_short_shots(shots: Iterable[Shot], frames: ScoredFrames, seconds: float) -> list[Shot]:
