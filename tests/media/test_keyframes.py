@@ -22,6 +22,7 @@ from test_segments import OPEN_GOP, WRITE, extracted, extractor, frames, moving,
 import video_features
 from plugins import colour
 from support.media_files import write_video
+from support.servers import serving
 from video_features import Features, MediaError, SettingsError
 from video_features.media import Frame, open_source
 from video_features.media.timeline.keyframe_selection import KeyframeSelector
@@ -228,6 +229,14 @@ def test_truncated_file_fails(folder: Path) -> None:
     (path := folder / "truncated.mp4").write_bytes(data[: len(data) // 2])
     with pytest.raises(MediaError, match=r"truncated|decod"):
         frames(folder, keyframes=True).extract(path)
+
+
+def test_remote_file_gives_the_same_steps(video: Callable[[str], Path], folder: Path) -> None:
+    keyframes, data = frames(folder, keyframes=True), video("regular.mp4").read_bytes()
+    with serving(lambda request: request.send_part(data)) as (url, _):
+        assert steps(keyframes.extract(f"{url}/a.mp4")) == [(0, 1), (1, 2), (2, 3), (3, 4)]
+        with open_source(f"{url}/a.mp4") as source:
+            assert keyframes.sampler(source).expected_count() == 4
 
 
 def test_audio_is_unaffected(video: Callable[[str], Path], folder: Path, decoded: list[float]) -> None:

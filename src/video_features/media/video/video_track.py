@@ -42,6 +42,7 @@ class VideoFileTrack(VideoTrackMetadata):
         super().__init__(container, stream, options)
         self.packet_index: PacketIndex | None = None  # cached by `get_packet_index`
         self.was_indexed = False
+        self.skips_frames = False  # True once `decode_sparsely` may yield frames without pixels
         self.decodes_all_packets = True  # False when seeking
         self.clock = PresentationClock(self._time_base or 1 / self.fps, self._start_ticks, self.fps)
         self._converter = FrameConverter(container, stream, options)
