@@ -66,6 +66,7 @@ class AdaptiveAudioSampler(AudioSampler):
     ) -> None:
         super().__init__(window, track, segment, settings)
         self.pads_tail = False
+        self.fps = Fraction(window.rate, window.frame.step)  # neither windows nor time steps have a fixed rate
         self._splitting = splitting
 
     @cached_property

@@ -1,0 +1,18 @@
+"""Transcribes files with faster-whisper, and prints a line of JSON with the timed words of each.
+
+python benchmarks/speech_peer.py MODEL_FOLDER COMPUTE_TYPE BEAM_SIZE FILE...
+"""
+
+import json
+import sys
+
+if __name__ == "__main__":
+    # CTranslate2 imports these for its converters if they are installed, which costs seconds that its users do not pay.
+    sys.modules.update(torch=None, transformers=None)
+    from faster_whisper import WhisperModel
+
+    folder, compute_type, beam_size, *files = sys.argv[1:]
+    model = WhisperModel(folder, device="cpu", compute_type=compute_type)
+    for file in files:
+        segments, _ = model.transcribe(file, beam_size=int(beam_size), vad_filter=True, word_timestamps=True)
+        print(json.dumps([(word.word, word.start, word.end) for segment in segments for word in segment.words]))

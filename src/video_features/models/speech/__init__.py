@@ -1,0 +1,183 @@
+"""Speech recognition with Whisper and Silero VAD, one time step per word.
+
+Any Whisper checkpoint in the format of transformers works, from the Hub or a local folder.
+
+    audio → voice_activity → windows → decoding → alignment → words
+
+    speech   float32 (N, 1): the probability of each word. The words are in `Features.texts`
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from ...errors import SettingsError
+from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, Window
+from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
+from ...settings import AudioSettings, setting
+from ...weights import LocalWeights, Weights
+from ...weights.hub_download import download_if_exists
+from ...weights.resolve import find_packaged_file
+from .. import hf_audio
+from .._transformers.audio_processors import build_audio_transform
+from .._transformers.checkpoint import VOCABULARY_FILES, TransformersCheckpoint, get_catalog_weights, open_checkpoint
+from .alignment import FRAME
+from .transcriber import Transcriber
+from .vocabulary import GENERATION_CONFIG, Vocabulary, get_architecture, inspect_whisper, tokenize_prompt
+from .voice_activity import SAMPLE_RATE, load_vad_weights
+from .windows import WINDOW, SpeechSplitter
+from .words import WordJoiner
+
+if TYPE_CHECKING:
+    from torch import nn
+
+log = logging.getLogger(__name__)
+
+SILERO = Paper(
+    key="silero2024vad",
+    title="Silero VAD: pre-trained enterprise-grade Voice Activity Detector (VAD), Number Detector and Language "
+    "Classifier",
+    authors="{Silero Team}",
+    year=2024,
+    url="https://github.com/snakers4/silero-vad",
+)
+CARD = ModelCard(
+    row="One word, with its text and probability.",
+    papers=(hf_audio.WHISPER, SILERO),
+    shapes_are_known=False,
+)
+OPENAI_PREFIX = "openai/whisper-"
+OPENAI_SIZE = re.compile(r"(?:whisper-)?((?:tiny|base|small|medium)(?:\.en)?|large(?:-v[23]|-v3-turbo)?)")
+# Examples. Any other Whisper repository works too.
+CHECKPOINTS = {name: weights for name, weights in hf_audio.CHECKPOINTS.items() if name.startswith(OPENAI_PREFIX)}
+ARCHITECTURE = "WhisperForConditionalGeneration"
+VAD_KEY, VAD_PACKAGE, VAD_FILE = "vad", "silero-vad", "silero_vad/data/silero_vad_16k.safetensors"
+WORDS_PER_SECOND = Fraction(5, 2)  # in a typical talk
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings(AudioSettings):
+    model_name: str = setting(
+        "openai/whisper-small",
+        "Whisper checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",
+        metavar="NAME|DIR",
+    )
+    language: str | None = setting(
+        None,
+        "Spoken language, as a code or an English name, such as fr or French.  [default: detected from the speech]",
+        metavar="LANGUAGE",
+        changes_network=False,
+    )
+    prompt: str | None = setting(
+        None,
+        "Text that shows how to spell names and terms. It precedes every window.",
+        metavar="TEXT",
+        changes_network=False,
+    )
+    translate: bool = setting(
+        False, "Translate the speech into English. Word times are then approximate.", changes_network=False
+    )
+    batch_size: int | None = setting(
+        8, "Windows of 30 s that are decoded together; at most 4 with OpenVINO.", metavar="N", changes_values=False
+    )
+    # Not settings of this feature: in a run with several features, they only apply to the others.
+    per: ClassVar[None] = None  # type: ignore[misc]
+    dtype: ClassVar[str] = "float32"  # type: ignore[misc]
+
+
+def list_models() -> list[str]:
+    return list(CHECKPOINTS)
+
+
+def published_weights(model_name: str) -> Weights:
+    if (size := OPENAI_SIZE.fullmatch(model_name)) and not Path(model_name).is_dir():
+        raise SettingsError(f"unknown speech model {model_name!r}: did you mean {OPENAI_PREFIX}{size[1]}?")
+    weights = get_catalog_weights("speech", model_name, CHECKPOINTS)
+    return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
+
+
+def build(settings: Settings, *, predict: bool) -> Extractor:
+    vad_weights = _locate_vad_weights()
+    checkpoint = _open_whisper(settings)
+    name, info = checkpoint.display_name, checkpoint.inspect(inspect_whisper)
+    if not info["has_alignment_heads"]:
+        log.warning("%s: %s lists no usable alignment_heads, so word times are less accurate", name, GENERATION_CONFIG)
+    vocabulary = Vocabulary(**info["vocabulary"])
+    language = vocabulary.resolve_language(settings.language, name)
+    if settings.translate and not vocabulary.languages:
+        raise SettingsError(f"translate: {name} is English-only; use a multilingual model")
+    compute_spectrogram = build_audio_transform(*info["transform"])
+    prompt = _encode_prompt(checkpoint, settings.prompt, vocabulary)
+    language_token = vocabulary.languages.get(language or "")
+    stream = Stream(
+        key="speech",
+        model=name,
+        weights=checkpoint.weights,
+        configuration=checkpoint.digest,
+        build_model=partial(_load_model, checkpoint.folder, info["alignment_heads"]),
+        embedding_shape=(1,),
+        preprocess=compute_spectrogram,
+        generate=Transcriber(vocabulary, compute_spectrogram, language_token, settings.translate, prompt),
+        join=WordJoiner,
+        has_texts=True,
+    )
+    # Two translations of the same audio need not share a word, so their windows could not be joined.
+    create_splitter = partial(_create_splitter, overlap=not settings.translate)
+    return Extractor(
+        feature="speech",
+        settings=replace(settings, model_name=name, language=language),
+        streams=[stream],
+        audio=AudioWindow(SAMPLE_RATE, Window(FRAME, FRAME), WINDOW // FRAME, Fraction(WINDOW, SAMPLE_RATE), "pad"),
+        splitting=AudioSplitting(create_splitter, {VAD_KEY: vad_weights}, WORDS_PER_SECOND),
+    )
+
+
+def _locate_vad_weights() -> Weights:
+    if (path := find_packaged_file(VAD_PACKAGE, VAD_FILE)) is None:
+        raise SettingsError('speech needs an extra: pip install "video_features[speech]"')
+    return Weights(path=path, licence="mit", paper=SILERO.url)
+
+
+def _open_whisper(settings: Settings) -> TransformersCheckpoint:
+    """Open the checkpoint with its tokenizer and generation config, and extend its digest to them."""
+    published = published_weights(settings.model_name)
+    checkpoint = open_checkpoint("speech", settings, published)
+    folder = checkpoint.folder
+    if (architecture := checkpoint.inspect(get_architecture)) != ARCHITECTURE:
+        raise SettingsError(
+            f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {Settings.model_name}"
+        )
+    checkpoint.fetch_tokenizer()
+    if published.repository:
+        download_if_exists(published.repository, GENERATION_CONFIG, folder, is_optional=False)
+    vocabulary = next(folder / file for file in VOCABULARY_FILES if (folder / file).is_file())
+    digest = hashlib.sha256(checkpoint.digest.encode())
+    for file in filter(Path.is_file, (vocabulary, folder / GENERATION_CONFIG)):
+        digest.update(file.read_bytes())
+    return replace(checkpoint, digest=digest.hexdigest())
+
+
+def _encode_prompt(checkpoint: TransformersCheckpoint, prompt: str | None, vocabulary: Vocabulary) -> list[int]:
+    tokens = checkpoint.inspect(tokenize_prompt, prompt) if prompt and prompt.strip() else []
+    if len(tokens) > (limit := vocabulary.max_tokens // 2 - 1):
+        raise SettingsError(f"prompt has {len(tokens)} tokens, and Whisper takes at most {limit}: shorten it")
+    return tokens
+
+
+def _create_splitter(weights: Mapping[str, LocalWeights], *, overlap: bool) -> SpeechSplitter:
+    return SpeechSplitter(load_vad_weights(weights[VAD_KEY].path), overlap=overlap)
+
+
+def _load_model(folder: Path, alignment_heads: Any, path: Path) -> nn.Module:
+    from .._transformers.modeling_transformers import load
+    from .modeling_speech import Whisper
+
+    return Whisper(load(path, folder), alignment_heads)

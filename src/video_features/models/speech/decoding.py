@@ -1,0 +1,122 @@
+"""Greedy decoding of a batch of windows, without timestamp tokens and without the text of earlier windows.
+
+Each step also returns its cross-attention, so aligning the words needs no further pass.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from ...errors import MediaError
+from ...runtimes.session import Session
+from .vocabulary import Vocabulary
+from .voice_activity import Floats
+
+# A text is in a loop once it ends in this many copies of some tokens, and these add up to this many tokens.
+MIN_LOOP_COPIES, MIN_LOOP_TOKENS = 3, 20
+
+
+@dataclass
+class Hypothesis:
+    """The text tokens of one window.
+
+    Attributes:
+        log_probabilities: One per token, and a last one for the step that ended the text.
+        attention: Likewise, the cross-attention (heads, frames) of each step.
+        is_complete: Whether the model ended the text. Otherwise it was in a loop, or its context was full.
+    """
+
+    tokens: list[int] = field(default_factory=list)
+    log_probabilities: list[float] = field(default_factory=list)
+    attention: list[Floats] = field(default_factory=list)
+    is_complete: bool = False
+
+    def truncate(self, num_tokens: int) -> None:
+        del self.tokens[num_tokens:], self.log_probabilities[num_tokens + 1 :], self.attention[num_tokens + 1 :]
+
+
+class BatchDecoder:
+    """Encodes spectrograms, and decodes them together in a batch of `size` rows. Spare rows are ignored."""
+
+    def __init__(self, session: Session, vocabulary: Vocabulary, spectrograms: Sequence[Floats], size: int) -> None:
+        self._session, self._vocabulary = session, vocabulary
+        self._count, self._size = len(spectrograms), size
+        self._audio: list[Any] = []
+        for row, spectrogram in enumerate(spectrograms):  # one window already has 1,500 frames to work on in parallel
+            outputs = session.call("encode", [spectrogram[None]])
+            self._audio = self._audio or [session.zeros((size, *output.shape[1:]), output) for output in outputs]
+            for batch, output in zip(self._audio, outputs, strict=True):
+                batch[row] = output[0]
+        _, heads, _, width = self._audio[0].shape
+        self._cache = [session.zeros((size, heads, vocabulary.max_tokens, width), like) for like in self._audio]
+
+    def classify(self) -> tuple[Floats, Floats]:
+        """Return the probabilities of `vocabulary.languages` (B, languages), and those of no speech (B,)."""
+        logits, _ = self._step([self._vocabulary.start] * self._count, 0)
+        languages = logits[:, list(self._vocabulary.languages.values())]
+        return np.exp(_log_softmax(languages)), np.exp(_log_softmax(logits)[:, self._vocabulary.no_speech])
+
+    def decode(self, prefixes: Sequence[Sequence[int]]) -> list[Hypothesis]:
+        """Continue each window's prefix, all of one length, until its text ends."""
+        vocabulary, end = self._vocabulary, self._vocabulary.end
+        *forced, tokens = zip(*prefixes, strict=True)
+        for position, column in enumerate(forced):
+            self._step(column, position)
+        bias = np.zeros(end + 1, np.float32)  # no special token other than the end is ever generated
+        bias[[token for token in vocabulary.suppressed if token < end]] = -np.inf
+        hypotheses = [Hypothesis() for _ in prefixes]
+        active = dict(enumerate(hypotheses))
+        for position in range(len(forced), vocabulary.max_tokens):
+            logits, attention = self._step(tokens, position)
+            scores = logits[:, : end + 1] + bias
+            if position == len(forced):
+                scores[:, end] = -np.inf
+            log_probabilities, tokens = _log_softmax(scores), tuple(scores.argmax(axis=1).tolist())
+            for row, hypothesis in list(active.items()):
+                hypothesis.log_probabilities.append(float(log_probabilities[row, tokens[row]]))
+                hypothesis.attention.append(attention[row])
+                hypothesis.is_complete = tokens[row] == end
+                if hypothesis.is_complete or position == vocabulary.max_tokens - 1:
+                    del active[row]
+                    continue
+                hypothesis.tokens.append(tokens[row])
+                if repeated := count_repeated_tokens(hypothesis.tokens):
+                    hypothesis.truncate(len(hypothesis.tokens) - repeated)
+                    del active[row]
+            if not active:
+                break
+        return hypotheses
+
+    def _step(self, tokens: Sequence[int], position: int) -> tuple[Floats, Floats]:
+        """Return the logits (B, vocabulary) and the cross-attention (B, heads, frames) after one more token."""
+        padded = np.pad(np.array(tokens, np.int64), (0, self._size - self._count))
+        inputs = [padded, np.array([position], np.int64), *self._audio, *self._cache]
+        logits, attention, *entries = self._session.call("step", inputs)
+        for cache, entry in zip(self._cache, entries, strict=True):
+            cache[:, :, position : position + 1] = entry
+        logits, attention = (self._session.to_numpy(output)[: self._count] for output in (logits, attention))
+        if not np.isfinite(logits).all():
+            raise MediaError(
+                "NaN or infinity in the output of Whisper; use precision=fp32 (--precision fp32), or check the weights"
+            )
+        return logits, attention
+
+
+def count_repeated_tokens(tokens: Sequence[int]) -> int:
+    """If the tokens end in a loop, return how many follow its first round, and otherwise 0."""
+    for period in range(1, len(tokens) // MIN_LOOP_COPIES + 1):
+        length = period * max(MIN_LOOP_COPIES, -(-MIN_LOOP_TOKENS // period))
+        if length <= len(tokens) and tokens[-length:-period] == tokens[period - length :]:
+            return length - period
+    return 0
+
+
+def _log_softmax(logits: Floats) -> Floats:
+    if not logits.size:
+        return logits
+    shifted = logits - logits.max(axis=1, keepdims=True)
+    return shifted - np.log(np.exp(shifted).sum(axis=1, keepdims=True))

@@ -1,0 +1,92 @@
+"""Whisper from transformers, as the two fixed-shape methods that decoding calls: `encode` and `step`.
+
+The library's own decoder grows its cache with every token, which neither OpenVINO nor CUDA graphs could reuse.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+
+class Whisper(nn.Module):
+    """B windows, L decoder layers, H heads of size d, T encoder frames and a cache of P positions.
+
+    Args:
+        model: A `WhisperForConditionalGeneration`.
+        alignment_heads: The (layer, head) pairs whose cross-attention follows the speech.
+    """
+
+    def __init__(self, model: Any, alignment_heads: Sequence[Sequence[int]]) -> None:
+        super().__init__()
+        self.encoder, self.decoder, self.output = model.model.encoder, model.model.decoder, model.proj_out
+        self._num_heads = model.config.decoder_attention_heads
+        self._alignment_heads = alignment_heads
+
+    def encode(self, inputs: Sequence[Tensor]) -> list[Tensor]:
+        """[spectrograms (B, bands, 2 T)] → the cross-attention keys and values of each layer, 2 L of (B, H, T, d)."""
+        states = self.encoder(inputs[0]).last_hidden_state
+        attentions = [layer.encoder_attn for layer in self.decoder.layers]
+        return [self._split(project(states)) for each in attentions for project in (each.k_proj, each.v_proj)]
+
+    def step(self, inputs: Sequence[Tensor]) -> list[Tensor]:
+        """Decode one token per window.
+
+        Args:
+            inputs: The tokens (B,), their position (1,), the outputs of `encode`, and the self-attention keys and
+                values of earlier tokens, 2 L of (B, H, P, d). Entries from the position on are ignored.
+
+        Returns:
+            The logits (B, vocabulary), the cross-attention of the alignment heads (B, heads, T), and the self-attention
+            keys and values of these tokens, 2 L of (B, H, 1, d).
+        """
+        tokens, position, *tensors = inputs
+        audio, cache = tensors[: len(tensors) // 2], tensors[len(tensors) // 2 :]
+        hidden = (self.decoder.embed_tokens(tokens) + self.decoder.embed_positions.weight[position])[:, None]
+        is_unused = torch.arange(cache[0].shape[2], device=tokens.device) >= position
+        entries, weights = [], []
+        for index, layer in enumerate(self.decoder.layers):
+            pair = slice(2 * index, 2 * index + 2)
+            update, *entry = self._attend_to_text(
+                layer.self_attn, layer.self_attn_layer_norm(hidden), cache[pair], is_unused
+            )
+            hidden = hidden + update
+            update, weight = self._attend_to_audio(
+                layer.encoder_attn, layer.encoder_attn_layer_norm(hidden), audio[pair]
+            )
+            hidden = hidden + update
+            hidden = hidden + layer.fc2(layer.activation_fn(layer.fc1(layer.final_layer_norm(hidden))))
+            entries += entry
+            weights.append(weight)
+        alignment = torch.cat([weights[layer].select(1, head) for layer, head in self._alignment_heads], dim=1)
+        return [self.output(self.decoder.layer_norm(hidden)).squeeze(1), alignment, *entries]
+
+    def _attend_to_text(
+        self, attention: Any, hidden: Tensor, cache: Sequence[Tensor], is_unused: Tensor
+    ) -> tuple[Tensor, Tensor, Tensor]:
+        """Return the output, and this token's key and value. Appending those to the cache here would copy it."""
+        keys, values = cache
+        query = self._split(attention.q_proj(hidden) * attention.scaling)
+        key, value = self._split(attention.k_proj(hidden)), self._split(attention.v_proj(hidden))
+        earlier = (query @ keys.transpose(2, 3)).masked_fill(is_unused, -torch.inf)
+        weights = torch.cat([earlier, query @ key.transpose(2, 3)], dim=-1).softmax(-1)
+        of_earlier, of_own = weights.split([keys.shape[2], 1], dim=-1)
+        return attention.out_proj(self._merge(of_earlier @ values + of_own * value)), key, value
+
+    def _attend_to_audio(self, attention: Any, hidden: Tensor, audio: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
+        """Return the output, and the attention weights (B, H, 1, T)."""
+        keys, values = audio
+        query = self._split(attention.q_proj(hidden) * attention.scaling)
+        weights = (query @ keys.transpose(2, 3)).softmax(-1)
+        return attention.out_proj(self._merge(weights @ values)), weights
+
+    def _split(self, states: Tensor) -> Tensor:
+        """(B, n, H × d) → (B, H, n, d)"""
+        return states.reshape(*states.shape[:2], self._num_heads, -1).transpose(1, 2)
+
+    def _merge(self, states: Tensor) -> Tensor:
+        """(B, H, n, d) → (B, n, H × d)"""
+        return states.transpose(1, 2).flatten(2)

@@ -1,0 +1,142 @@
+"""What decoding needs to know about a Whisper checkpoint, read once with transformers and then cached on disk."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ...errors import SettingsError, WeightsError, short_repr
+from ...settings import unknown_name_message
+from .._transformers.audio_processors import describe_audio_processor
+from .._transformers.checkpoint import TransformersCheckpoint
+from .voice_activity import SAMPLE_RATE
+from .windows import WINDOW
+
+GENERATION_CONFIG = "generation_config.json"
+MULTILINGUAL_VOCABULARY_SIZE = 51865  # English-only models have one token less
+
+
+@dataclass(frozen=True)
+class Vocabulary:
+    """The tokens of a checkpoint.
+
+    Attributes:
+        pieces: The bytes of each text token, decoded as Latin-1. The special tokens follow them, `end` first.
+        languages: The token of each language, by code. Empty for an English-only model.
+        suppressed: Text tokens that are never generated, such as those of annotations like "[music]".
+        max_tokens: The length of the decoder's context.
+    """
+
+    pieces: Sequence[str]
+    end: int
+    start: int
+    previous: int
+    transcribe: int
+    translate: int
+    no_speech: int
+    no_timestamps: int
+    languages: dict[str, int]
+    language_names: dict[str, str]
+    suppressed: Sequence[int]
+    max_tokens: int
+
+    def get_bytes(self, token: int) -> bytes:
+        return self.pieces[token].encode("latin-1")
+
+    def get_language(self, token: int | None) -> str:
+        """Return the code for a language token. An English-only model has none."""
+        return next((code for code, each in self.languages.items() if each == token), "en")
+
+    def resolve_language(self, language: str | None, model: str) -> str | None:
+        """Return the code for a language's code or English name. Raises SettingsError if the model lacks it."""
+        if language is None:
+            return None
+        code = self.language_names.get(language.lower(), language.lower())
+        if not self.languages and code != "en":
+            raise SettingsError(f"language={short_repr(language)}: {model} is English-only; use a multilingual model")
+        if self.languages and code not in self.languages:
+            names = [name for name, code in self.language_names.items() if code in self.languages]
+            raise SettingsError(unknown_name_message("language", language, [*self.languages, *names]))
+        return code
+
+
+def get_architecture(checkpoint: TransformersCheckpoint) -> str:
+    """Return the name of the class that saved the checkpoint. See `checkpoint.inspect`."""
+    config = checkpoint.load_config()
+    return str((config.architectures or [config.model_type])[0])
+
+
+def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
+    """Return the fields of `Vocabulary`, the spectrogram, and the alignment heads. See `checkpoint.inspect`."""
+    config = checkpoint.load_config()
+    extractor = checkpoint.load_processor("AutoFeatureExtractor")
+    transform = describe_audio_processor(extractor, "whisper")
+    if transform is None or (extractor.sampling_rate, extractor.n_samples) != (SAMPLE_RATE, WINDOW):
+        raise SettingsError(f"{checkpoint.name}: speech needs Whisper's usual spectrogram, of 30 s at 16 kHz")
+    generation = _read_generation_config(checkpoint)
+    layers, heads = config.decoder_layers, config.decoder_attention_heads
+    upper_heads = [[layer, head] for layer in range(layers // 2, layers) for head in range(heads)]
+    declared = generation.get("alignment_heads") or []
+    # Distilled models may inherit the list of their teacher, which has more layers.
+    are_valid = bool(declared) and all(layer < layers and head < heads for layer, head in declared)
+    suppressed = generation.get("suppress_tokens") or getattr(config, "suppress_tokens", None) or []
+    return {
+        "transform": transform,
+        "alignment_heads": declared if are_valid else upper_heads,
+        "has_alignment_heads": are_valid,
+        "vocabulary": {**_inspect_tokenizer(checkpoint, config), "suppressed": suppressed},
+    }
+
+
+def _read_generation_config(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
+    path = checkpoint.folder / GENERATION_CONFIG
+    try:
+        return dict(json.loads(path.read_bytes())) if path.is_file() else {}
+    except (ValueError, TypeError) as error:
+        raise WeightsError(f"{path}: not a JSON object ({error}); copy or download it again") from error
+
+
+def _inspect_tokenizer(checkpoint: TransformersCheckpoint, config: Any) -> dict[str, Any]:
+    from transformers.convert_slow_tokenizer import bytes_to_unicode
+    from transformers.models.whisper.tokenization_whisper import LANGUAGES, TO_LANGUAGE_CODE
+
+    tokenizer = _load_tokenizer(checkpoint)
+    ids = tokenizer.get_vocab()
+    special = {
+        "end": "endoftext",
+        "start": "startoftranscript",
+        "previous": "startofprev",
+        "transcribe": "transcribe",
+        "translate": "translate",
+        "no_speech": "nospeech" if "<|nospeech|>" in ids else "nocaptions",
+        "no_timestamps": "notimestamps",
+    }
+    if missing := [name for name in special.values() if f"<|{name}|>" not in ids]:
+        raise WeightsError(
+            f"{checkpoint.folder}: the tokenizer lacks <|{missing[0]}|>; copy all tokenizer files from the checkpoint "
+            "that this one is derived from"
+        )
+    to_latin1 = {ord(character): byte for byte, character in bytes_to_unicode().items()}
+    tokens = tokenizer.convert_ids_to_tokens(list(range(ids["<|endoftext|>"])))
+    codes = LANGUAGES if config.vocab_size >= MULTILINGUAL_VOCABULARY_SIZE else ()
+    return {
+        **{field: ids[f"<|{name}|>"] for field, name in special.items()},
+        "pieces": [token.translate(to_latin1) for token in tokens],
+        "languages": {code: ids[f"<|{code}|>"] for code in codes if f"<|{code}|>" in ids},
+        "language_names": TO_LANGUAGE_CODE,
+        "max_tokens": config.max_target_positions,
+    }
+
+
+def tokenize_prompt(checkpoint: TransformersCheckpoint, prompt: str) -> list[int]:
+    """Return the text tokens of a prompt. See `checkpoint.inspect`."""
+    tokenizer = _load_tokenizer(checkpoint)
+    return list(tokenizer.encode(f" {prompt.strip()}", add_special_tokens=False, split_special_tokens=True))
+
+
+def _load_tokenizer(checkpoint: TransformersCheckpoint) -> Any:
+    from .._transformers.modeling_transformers import load_component
+
+    return load_component("AutoTokenizer", checkpoint.folder)

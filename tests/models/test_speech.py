@@ -1,0 +1,395 @@
+"""`speech` with the published whisper-tiny and Silero VAD, on real speech. Needs the Hugging Face Hub."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tracemalloc
+from collections.abc import Callable
+from functools import cache, partial
+from importlib import metadata
+from pathlib import Path
+from typing import Any
+
+import huggingface_hub
+import numpy as np
+import pytest
+import soxr
+import torch
+
+from support.ffmpeg_cli import ffmpeg
+from support.media_files import gray_frames, write_audio
+from support.simulated_cuda import GPU, simulated_cuda
+from support.spoken_audio import RATE, TEXTS, Recording, read_music, read_prompt, split_words
+from video_features import Extractor, Features, extract, load, load_features, plan
+from video_features.errors import MediaError, SettingsError
+from video_features.models.speech.modeling_speech import Whisper
+from video_features.models.speech.voice_activity import VoiceActivityDetector, find_speech_regions, load_vad_weights
+from video_features.models.speech.words import group_tokens
+from video_features.results.transcript import join_words
+from video_features.runtimes.base import Placement
+from video_features.runtimes.pytorch import TorchRuntime
+from video_features.weights.connectivity import check_reachable
+
+transformers = pytest.importorskip("transformers")
+
+pytestmark = pytest.mark.slow
+TINY = "openai/whisper-tiny"
+TOLERANCE_SECONDS = 0.1
+SENTENCES = tuple(TEXTS)
+FRENCH = ("conf-kicked", "check-number-dial-again", "conf-noempty", "conf-now-unmuted")
+Transcribe = Callable[..., Features]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def tiny_folder() -> Path:
+    try:
+        check_reachable("https://huggingface.co", with_socks=True)
+        return Path(huggingface_hub.snapshot_download(TINY, allow_patterns=["*.json", "*.txt", "model.safetensors"]))
+    except Exception as error:  # the library raises errors of many types
+        pytest.skip(f"needs the Hugging Face Hub ({error})")
+
+
+@cache
+def load_tiny(**settings: Any) -> Extractor:
+    return load("speech", model_name=TINY, device="cpu", runtime="torch", **settings)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def free_models() -> Any:
+    yield
+    load_tiny.cache_clear()
+
+
+@pytest.fixture
+def transcribe(tmp_path: Path) -> Transcribe:
+    return lambda recording, **settings: load_tiny(**settings).extract(recording.write(tmp_path / "recording.wav"))
+
+
+def get_vad_file(name: str) -> Path:
+    return Path(str(metadata.distribution("silero-vad").locate_file(f"silero_vad/data/{name}")))
+
+
+def get_words(speech: Features) -> list[str]:
+    return split_words(join_words(speech.texts))
+
+
+def assert_matches(speech: Features, recording: Recording, offset: float = 0) -> None:
+    """Assert that the words are right and in order, and that each sentence starts and ends on time."""
+    assert get_words(speech) == recording.words
+    starts, ends = speech.start_seconds - offset, speech.end_seconds - offset
+    assert (starts < ends).all() and (ends[:-1] <= starts[1:]).all()
+    for start, end in recording.times:
+        assert np.abs(starts - start).min() < TOLERANCE_SECONDS and np.abs(ends - end).min() < TOLERANCE_SECONDS
+
+
+def test_text_and_probabilities_equal_those_of_transformers(transcribe: Transcribe) -> None:
+    recording = Recording().say(*SENTENCES[:2], pause=0.2)  # one window, which has all of the audio
+    processor = transformers.AutoProcessor.from_pretrained(TINY)
+    model = transformers.WhisperForConditionalGeneration.from_pretrained(TINY).eval()
+    inputs = processor(recording.to_pcm()[:, 0] / 32768, sampling_rate=RATE, return_tensors="pt").input_features
+    output = model.generate(inputs, language="en", return_dict_in_generate=True, output_scores=True)
+    expected = [float(scores[0, : model.config.eos_token_id + 1].softmax(-1).max()) for scores in output.scores[:-1]]
+    tokens = [processor.decode([token]) for token in output.sequences[0, -len(expected) - 1 : -1]]
+    speech = transcribe(recording)
+    assert join_words(speech.texts) == "".join(tokens).strip()
+    assert speech.values["speech"].dtype == np.float32
+    of_words = [[probability] for token, probability in zip(tokens, expected, strict=True) if token != "."]
+    np.testing.assert_allclose(speech.values["speech"], of_words, atol=1e-3)
+
+
+def test_vad_equals_the_published_onnx_model() -> None:
+    openvino = pytest.importorskip("openvino")
+    samples = Recording().pause(0.5).say("transfer").add(read_music(1)).samples[: 128 * 512]
+    file = get_vad_file("silero_vad_16k_sequence.onnx")
+    model = openvino.Core().compile_model(file, "CPU", {"INFERENCE_PRECISION_HINT": "f32"})
+    frames = np.lib.stride_tricks.sliding_window_view(np.pad(samples, (64, 0)), 576)[::512]
+    expected = model([frames.copy(), *np.zeros((2, 1, 1, 128), np.float32)])[0].ravel()
+    detector = VoiceActivityDetector(load_vad_weights(get_vad_file("silero_vad_16k.safetensors")))
+    actual = np.concatenate([detector.compute_probabilities(part) for part in np.split(samples, 4)])
+    np.testing.assert_allclose(actual, expected, atol=1e-4)
+    assert expected.min() < 0.1 and expected.max() > 0.9
+
+
+def add_non_speech(recording: Recording) -> Recording:
+    noise = 0.05 * np.random.default_rng(0).standard_normal(8 * RATE)
+    tone = 0.1 * np.sin(2 * np.pi * 440 * np.arange(5 * RATE) / RATE)
+    return recording.pause(8).add(noise).add(tone).add(read_music(20)).pause(1)
+
+
+def test_silence_noise_and_music_have_no_words(transcribe: Transcribe) -> None:
+    recording = add_non_speech(Recording().pause(1).say(*SENTENCES[:2])).say(*SENTENCES[2:4])
+    assert_matches(transcribe(recording), recording)
+
+
+def test_video_without_speech_is_done(tmp_path: Path) -> None:
+    video = add_non_speech(Recording()).write(tmp_path / "music.wav")
+    run = partial(extract, video, "speech", model_name=TINY, output_path=tmp_path / "out")
+    assert [outcome.status for _ in range(2) for outcome in run()] == ["done", "skipped"]
+    speech = load_features(tmp_path / "out")
+    assert speech.texts == [] and speech.values["speech"].shape == (0, 1)
+
+
+def test_repeated_sentences_are_neither_dropped_nor_multiplied(transcribe: Transcribe) -> None:
+    recording = Recording().say(*["conf-getpin"] * 5, pause=0.4)
+    assert_matches(transcribe(recording), recording)
+
+
+def test_model_that_never_ends_its_text_does_not_loop(transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Tiny rarely loops on clean speech. Here, it starts over whenever it would end."""
+    end, please = transformers.AutoTokenizer.from_pretrained(TINY).convert_tokens_to_ids(["<|endoftext|>", "ĠPlease"])
+    step = Whisper.step
+
+    def step_without_end(model: Whisper, inputs: Any) -> Any:
+        logits, *others = step(model, inputs)
+        logits[:, please], logits[:, end] = logits[:, [please, end]].amax(dim=1), -100
+        return [logits, *others]
+
+    monkeypatch.setattr(Whisper, "step", step_without_end)
+    recording = Recording().say("please-try-call-later")
+    assert_matches(transcribe(recording), recording)
+
+
+def test_language_is_detected_from_speech_after_a_silent_start(transcribe: Transcribe) -> None:
+    speech = transcribe(Recording().pause(35).say(*FRENCH, language="fr"))
+    assert speech.record["source"]["languages"] == ["fr"]
+    assert {"vous", "avez", "conférence", "numéro"} <= set(get_words(speech))
+
+
+@pytest.mark.parametrize("batch_size", [1, 8])
+def test_short_utterance_takes_the_language_of_the_recording(transcribe: Transcribe, batch_size: int) -> None:
+    def say_six() -> Recording:
+        return Recording().say("digits/6", language="fr", pause=7)
+
+    assert transcribe(say_six()).record["source"]["languages"] != ["fr"]
+    speech = transcribe(say_six().say(*FRENCH, language="fr"), batch_size=batch_size)
+    assert speech.record["source"]["languages"] == ["fr"] and speech.start_seconds[0] < 1
+
+
+def test_language_may_change_within_a_recording(transcribe: Transcribe) -> None:
+    speech = transcribe(Recording().say(*SENTENCES[:5]).pause(6).say(*FRENCH[:2], language="fr"))
+    assert speech.record["source"]["languages"] == ["en", "fr"]
+    assert {"please", "vous"} <= set(get_words(speech))
+
+
+def test_language_can_be_set(transcribe: Transcribe) -> None:
+    speech = transcribe(Recording().say("digits/6", language="fr"), language="French")
+    assert speech.record["source"]["languages"] == ["fr"] and speech.record["settings"]["language"] == "fr"
+
+
+def test_translate_gives_english(transcribe: Transcribe) -> None:
+    words = get_words(transcribe(Recording().say(*FRENCH[:2], language="fr"), translate=True))
+    assert {"you", "conference"} <= set(words) and "vous" not in words
+
+
+def test_prompt_gives_the_spelling_of_a_name(transcribe: Transcribe) -> None:
+    recording = Recording().say("demo-thanks")
+    assert "asterix" not in get_words(transcribe(recording))
+    assert "asterix" in get_words(transcribe(recording, prompt="Asterix, the Asterix open source PBX."))
+
+
+@pytest.mark.parametrize("first", [0, 1, 2])  # moves the edge to other words
+def test_no_word_is_lost_or_doubled_in_speech_without_pauses(transcribe: Transcribe, first: int) -> None:
+    recording = Recording().say(*SENTENCES[first:], *SENTENCES[:first], pause=0)
+    detector = VoiceActivityDetector(load_vad_weights(get_vad_file("silero_vad_16k.safetensors")))
+    assert len(find_speech_regions(detector.detect(recording.samples[: 1000 * 512]))) == 1  # no pause within 32 s
+    speech = transcribe(recording)
+    assert "".join(get_words(speech)) == "".join(recording.words)  # "play back" is as good as "playback"
+    assert (speech.start_seconds < speech.end_seconds).all()
+    assert (speech.end_seconds[:-1] <= speech.start_seconds[1:]).all()
+
+
+def test_no_word_is_lost_or_doubled_between_windows_that_end_in_pauses(transcribe: Transcribe) -> None:
+    recording = Recording().say(*SENTENCES, pause=0.3)
+    assert recording.seconds > 35
+    assert_matches(transcribe(recording), recording)
+
+
+def test_no_time_lies_past_the_end(transcribe: Transcribe) -> None:
+    recording = Recording().add(read_prompt("conf-onlyone")[: 2 * RATE + 77])  # ends within a word
+    speech = transcribe(recording)
+    assert get_words(speech)[:5] == ["there", "is", "currently", "one", "other"]
+    assert recording.seconds - TOLERANCE_SECONDS < speech.end_seconds.max() <= recording.seconds
+
+
+def test_times_do_not_drift_and_memory_does_not_grow_in_an_hour(tmp_path: Path) -> None:
+    recording, delay = Recording().pause(0.5).say("transfer"), 3600
+    short, long = recording.write(tmp_path / "short.wav"), tmp_path / "long.flac"
+    ffmpeg("-i", short, f"-af aresample=11025,adelay={delay}s -frame_size 16384", long)
+    extractor = load_tiny()
+    tracemalloc.start()
+    try:
+        speech = extractor.extract(long)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert_matches(speech, recording, delay)
+    assert peak_bytes < 60e6  # the samples alone take 230 MB
+
+
+def test_audio_that_starts_late_is_on_the_clock_of_the_video(tmp_path: Path) -> None:
+    recording = Recording().pause(0.5).say("transfer")
+    samples = soxr.resample(recording.to_pcm(), RATE, 48_000)
+    late = partial(
+        write_audio, rate=48_000, codec="aac", pts=lambda index: index + 7 * 48_000, pictures=gray_frames(25)
+    )
+    assert_matches(load_tiny().extract(late(tmp_path / "late.mkv", samples)), recording, 7)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("我用 Python。好", ["我", "用", " Python。", "好"]),
+        ("彼は「鬱」と", ["彼", "は", "「鬱」", "と"]),  # 鬱 takes several tokens
+        ("น้ำ", ["น้ำ"]),
+        (" 안녕하세요 여러분", [" 안녕하세요", " 여러분"]),
+        (" L'homme dit : « Où ? »", [" L'homme", " dit :", " « Où ? »"]),
+        (" ¿Qué? $3.50, 5 % well-known", [" ¿Qué?", " $3.50,", " 5", " %", " well-known"]),
+        (" ...", []),
+    ],
+)
+def test_tokens_form_words_in_any_script(text: str, expected: list[str]) -> None:
+    ids = transformers.AutoTokenizer.from_pretrained(TINY).encode(text, add_special_tokens=False)
+    vocabulary = load_tiny().streams[0].generate.vocabulary
+    assert [word.text for word in group_tokens([vocabulary.get_bytes(token) for token in ids])] == expected
+
+
+def test_language_without_spaces_has_timed_words(transcribe: Transcribe) -> None:
+    """Debian has no Chinese prompts, but Whisper writes Chinese if it is told to."""
+    speech = transcribe(Recording().say("please-try-call-later"), language="zh", prompt="请稍后再试。")
+    text = join_words(speech.texts)
+    assert sum("一" <= character <= "鿿" for character in text) >= 4 and "\ufffd" not in text
+    assert len(speech) >= 3 and (np.diff(speech.start_seconds) > 0).all()
+
+
+def test_time_range_and_segments(tmp_path: Path) -> None:
+    recording = Recording().say(*SENTENCES[:3], pause=1)
+    video, (start, end) = recording.write(tmp_path / "a.wav"), recording.times[1]
+    expected = Recording().pause(start).say(SENTENCES[1])
+    assert_matches(load_tiny().extract(video, start_seconds=start - 0.5, end_seconds=end + 0.5), expected)
+    table = tmp_path / "segments.csv"
+    table.write_text(f"path,start_seconds,end_seconds\na.wav,{start - 0.5},{end + 0.5}\na.wav,{end + 0.5},{end + 0.9}")
+    assert_matches(load_tiny(segments=str(table)).extract(video), expected)
+
+
+def test_channels(tmp_path: Path) -> None:
+    left, right = Recording().say("conf-getpin"), Recording().say("transfer", pause=1)
+    samples = np.hstack([left.to_pcm(), right.to_pcm()[: len(left.samples)]])
+    assert_matches(load_tiny(channels="right").extract(write_audio(tmp_path / "stereo.wav", samples)), right)
+
+
+@pytest.fixture
+def talks(tmp_path: Path) -> dict[Path, Recording]:
+    """Three short videos with a sentence each."""
+    recordings = {tmp_path / f"{name}.mkv": Recording().pause(0.5).say(name) for name in SENTENCES[:3]}
+    return {write_audio(path, each.to_pcm(), pictures=gray_frames(10)): each for path, each in recordings.items()}
+
+
+def test_windows_of_several_videos_share_a_batch(talks: dict[Path, Recording], monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes, step = set(), Whisper.step
+    monkeypatch.setattr(Whisper, "step", lambda model, inputs: sizes.add(len(inputs[0])) or step(model, inputs))
+    outcomes = {outcome.location: outcome for outcome in extract(list(talks), "speech", model_name=TINY)}
+    assert sizes == {3}
+    for path, recording in talks.items():
+        assert_matches(outcomes[str(path)].features, recording)
+
+
+def test_runs_beside_another_feature_and_records_both_checkpoints(
+    talks: dict[Path, Recording], tiny_folder: Path, tmp_path: Path
+) -> None:
+    (video, recording), *_ = talks.items()
+    run = partial(extract, video, "speech,shots", model_name=TINY, output_path=tmp_path / "out")
+    assert [outcome.status for _ in range(2) for outcome in run()] == ["done", "done", "skipped", "skipped"]
+    speech = load_features(tmp_path / "out", feature="speech")
+    assert_matches(speech, recording)
+    files = {"speech": tiny_folder / "model.safetensors", "vad": get_vad_file("silero_vad_16k.safetensors")}
+    recorded = {key: weights["sha256"] for key, weights in speech.record["weights"].items()}
+    assert recorded == {key: hashlib.sha256(file.read_bytes()).hexdigest() for key, file in files.items()}
+
+
+def test_dry_run_estimates_the_words(tmp_path: Path) -> None:
+    recording = Recording().say(*SENTENCES)
+    (planned,) = plan(recording.write(tmp_path / "a.wav"), "speech", model_name=TINY)
+    assert planned.is_estimate and planned.sound_seconds["speech"] == pytest.approx(recording.seconds)
+    assert planned.shapes["speech"]["speech"] == (pytest.approx(len(recording.words), rel=0.25), 1)
+
+
+@pytest.mark.processes
+def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording], tmp_path: Path) -> None:
+    pytest.importorskip("openvino")
+    command = [sys.executable, "-m", "video_features", "extract", "speech", *talks, "--model", TINY]
+    command += ["--runtime", "openvino", "--device", "cpu", "-o", tmp_path / "out", "--overwrite"]
+    subprocess.run(command, check=True)
+    for name in ("torch", "transformers", "silero_vad"):
+        (tmp_path / f"{name}.py").write_text("raise RuntimeError('must not be imported')")
+    search_path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
+    subprocess.run(command, check=True, env={**os.environ, "PYTHONPATH": search_path})
+    for path, recording in talks.items():
+        speech = load_features(tmp_path / "out", video=path.stem)
+        assert_matches(speech, recording)
+        assert speech.record["runtimes"]["speech"].startswith("openvino")
+    np.testing.assert_allclose(speech.values["speech"], load_tiny().extract(path).values["speech"], atol=1e-3)
+
+
+@pytest.mark.parametrize("precision", ["fp32", "bf16", "fp16"])
+def test_runs_on_the_simulated_gpu(precision: str) -> None:
+    extractor = load("speech", model_name=TINY, device="cpu", runtime="torch")
+    (stream,), splitting = extractor.streams, extractor.splitting
+    splitter = splitting.create_splitter(splitting.local_weights)
+    (excerpt,) = [*splitter.push(Recording().say("transfer").samples), *splitter.finish()]
+    with simulated_cuda():
+        runtime = TorchRuntime(stream.run.runtime.model, Placement(GPU, "torch", precision))
+        with runtime.session() as session:
+            (result,) = stream.generate(session, [(stream.preprocess(excerpt.samples), excerpt)])
+    assert result.span.end_seconds == excerpt.end_seconds and result.value.shape[1:] == (1,)
+
+
+def test_overflow_fails_the_video(transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch) -> None:
+    encode = Whisper.encode
+    monkeypatch.setattr(Whisper, "encode", lambda *arguments: [each * torch.inf for each in encode(*arguments)])
+    with pytest.raises(MediaError, match="NaN or infinity"):
+        transcribe(Recording().say("transfer"))
+
+
+def test_folder_without_alignment_heads(tiny_folder: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """Older fine-tuned checkpoints have neither generation_config.json nor tokenizer.json."""
+    omitted = shutil.ignore_patterns("generation_config.json", "tokenizer.json")
+    folder = shutil.copytree(tiny_folder, tmp_path / "tuned", ignore=omitted)
+    recording = Recording().say("transfer")
+    assert_matches(load("speech", model_name=str(folder)).extract(recording.write(tmp_path / "a.wav")), recording)
+    assert "alignment_heads" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("config", "settings", "message"),
+    [
+        ({}, {"language": "frensh"}, "french"),
+        ({}, {"prompt": "a name " * 200}, "at most 223"),
+        ({"architectures": ["WhisperForAudioClassification"]}, {}, "such as openai/whisper-small"),
+        ({"vocab_size": 51864}, {"language": "fr"}, "English-only"),
+        ({"vocab_size": 51864}, {"translate": True}, "English-only"),
+    ],
+)
+def test_invalid_settings(
+    config: dict[str, Any], settings: dict[str, Any], message: str, tiny_folder: Path, tmp_path: Path
+) -> None:
+    folder = shutil.copytree(tiny_folder, tmp_path / "tuned", ignore=shutil.ignore_patterns("*.safetensors"))
+    (folder / "model.safetensors").touch()
+    (folder / "config.json").write_text(json.dumps(json.loads((folder / "config.json").read_text()) | config))
+    with pytest.raises(SettingsError, match=message):
+        load("speech", model_name=str(folder), **settings)
+
+
+def test_size_in_place_of_a_repository() -> None:
+    with pytest.raises(SettingsError, match=r"did you mean openai/whisper-base\.en"):
+        load("speech", model_name="base.en")
+
+
+def test_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("video_features.models.speech.VAD_PACKAGE", "not-installed")
+    with pytest.raises(SettingsError, match=r"video_features\[speech\]"):
+        load("speech")
