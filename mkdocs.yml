@@ -15,6 +15,7 @@ nav:
   - Many videos and clusters: runs.md
   - Recipes: recipes.md
   - Shots and segments: shots.md
+  - Speech: speech.md
   - Curate a training set: training-set.md
   - Train a classifier: classify.md
   - Metrics: scores.md

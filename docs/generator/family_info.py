@@ -112,7 +112,7 @@ class FamilyInfo:
     def symbolic_shape(self) -> str:
         """The default model's output shape, such as `(N, 512)`."""
         if not self.shapes_are_known:
-            return "(N, D)"
+            return format_shape("N", *(self.card.step_shape or ["D"]))
         return format_shape("N", *get_symbolic_shape(self.extractor().streams[0]))
 
     def weights(self, model: str) -> Weights:

@@ -94,6 +94,9 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
     assert info.card is not None
     yield "## Output"
     yield info.card.row
+    if info.card.step_shape is not None:
+        yield f"Output: `{info.name}` float32 {info.symbolic_shape}. See [{info.name}](../{info.name}.md)."
+        return
     yield (
         "Shapes depend on the checkpoint; `--dry-run` prints them. "
         "See the [supported architectures](index.md#hugging-face-models)."

@@ -61,7 +61,7 @@ CHOICES = (
     ),
     Choice("action recognition", "s3d", {}, 33),
     Choice("audio classification", "vggish", {}, 289),
-    Choice("speech", "hf_audio", {"model_name": "openai/whisper-base"}, megabytes=290),
+    Choice("[speech to text](../speech.md)", "speech", {}, 967),
     Choice("optical flow", "raft", {"extraction_fps": 5, "side_size": 256}, 21),
 )
 # The features to which each class's settings apply.

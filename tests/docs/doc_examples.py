@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import shlex
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import pairwise
+from dataclasses import replace
+from itertools import cycle, pairwise
 from pathlib import Path
 from typing import Any
 
@@ -16,11 +17,13 @@ import numpy as np
 import PIL.Image
 import pytest
 
+from plugins import dictation
 from support.media_files import gray_frames, tones, write_audio
 from video_features.cli import dotlist, reference
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
-from video_features.extraction import Stream
+from video_features.extraction import Extractor, Stream
+from video_features.extraction.time_steps import TimedEmbedding
 from video_features.models import registry
 from video_features.runtimes.base import Placement
 from video_features.weights import LocalWeights, Weights
@@ -116,6 +119,22 @@ class Runner:
         return self.runtime.encode(items)
 
 
+class FakeWords(dictation.WordJoiner):
+    """Hears one word in every window."""
+
+    def __init__(self) -> None:
+        self._words = cycle(["Gradient", "descent", "works."])
+
+    def push(self, window: TimedEmbedding) -> Iterator[TimedEmbedding]:
+        yield TimedEmbedding(replace(window.span, text=next(self._words)), np.ones(1, np.float32))
+
+
+def build_fake_speech(settings: Any, *, predict: bool) -> Extractor:
+    """Take the real settings of `speech`, but need no files from the Hub."""
+    extractor = dictation.build(settings, predict=predict)
+    return replace(extractor, streams=[extractor.streams[0].changed(join=FakeWords)])
+
+
 @pytest.fixture
 def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let every stream run without weights."""
@@ -127,6 +146,7 @@ def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
         return lambda texts: np.ones((len(texts), 512), np.float32)
 
     monkeypatch.setattr(Stream, "on", on)
+    monkeypatch.setattr("video_features.models.speech.build", build_fake_speech)
     monkeypatch.setattr("video_features.models.clip._load_text_encoder", load_text_encoder)
     monkeypatch.setattr(Stream, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
 

@@ -137,7 +137,7 @@ def test_every_model_runs(extractor: Extractor, precision: str) -> None:
 
 def test_every_family_is_covered() -> None:
     names = {module.name for module in pkgutil.iter_modules(models.__path__) if not module.name.startswith("_")}
-    assert {feature for feature, *_ in CASES} == names - set(NOT_FAMILIES)
+    assert {feature for feature, *_ in CASES} == names - {*NOT_FAMILIES, "speech"}  # see test_speech.py
 
 
 class Planted(nn.Module):

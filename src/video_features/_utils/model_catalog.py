@@ -56,6 +56,7 @@ TASKS = {
         Entry("clap", "hf_audio", "laion/clap-htsat-unfused", "512", 615, "apache-2.0"),
         Entry("vggish", "vggish", "", "128", 289, "apache-2.0"),
     ),
+    "Speech to text, with word times": (Entry("speech", "speech", "openai/whisper-small", "1", 967, "mit"),),
     "Speech embeddings": (
         Entry("hubert", "hf_audio", "facebook/hubert-base-ls960", "768", 378, "apache-2.0"),
         Entry("wav2vec2", "hf_audio", "facebook/wav2vec2-base", "768", 380, "apache-2.0"),

@@ -43,6 +43,7 @@ class ModelCard:
         papers: The papers to cite, most important first.
         shown: The models that the page describes. By default, all of them.
         shapes_are_known: False if input and output shapes depend on a checkpoint's configuration.
+        step_shape: The shape of one time step, if it is the same for all checkpoints, despite `shapes_are_known=False`.
         colours: Maps each value of the `colours` setting that reproduces the authors' colors on HD video to the
             evidence for that: Markdown with links to their code, which follows a colon. Empty for audio models.
     """
@@ -51,4 +52,5 @@ class ModelCard:
     papers: tuple[Paper, ...] = ()
     shown: tuple[str, ...] = ()
     shapes_are_known: bool = True
+    step_shape: tuple[int, ...] | None = None
     colours: Mapping[Literal["bt601", "tagged"], str] = field(default_factory=dict)

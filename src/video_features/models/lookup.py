@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from .._utils.model_catalog import WELL_KNOWN, Entry
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
+from ..results.vectors import SPEECH
 from ..settings.choices import find_close_names, unknown_name_message
 from ..settings.parsing import get_model_setting
 from ..weights import Weights
@@ -135,7 +136,7 @@ def suggesting_feature(feature: str, model: str | None, command: str = "extract"
 def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) -> Selection | None:
     with suppress(VideoFeaturesError):
         listed = registry.family(feature).list_models()
-        if model and model not in listed:
+        if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
             is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
             right = select(model, use_hub=is_unknown and not is_typo)
             return None if right in (Selection(feature), Selection(feature, model)) else right

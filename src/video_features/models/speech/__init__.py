@@ -53,6 +53,7 @@ CARD = ModelCard(
     row="One word, with its text and probability.",
     papers=(hf_audio.WHISPER, SILERO),
     shapes_are_known=False,
+    step_shape=(1,),
 )
 OPENAI_PREFIX = "openai/whisper-"
 OPENAI_SIZE = re.compile(r"(?:whisper-)?((?:tiny|base|small|medium)(?:\.en)?|large(?:-v[23]|-v3-turbo)?)")
