@@ -78,7 +78,7 @@ def test_cut_is_not_motion_of_either_shot() -> None:
 
 def test_fast_real_motion_is_not_taken_for_cuts(bikes: Path) -> None:
     """A bus passes close to the camera, and hides much of the frame within one time step."""
-    assert measure(bikes, start_seconds=3.2, end_seconds=4.2)["object_motion"].min() > 0.05
+    assert measure(bikes, start_seconds=3.2, end_seconds=4.4)["object_motion"].min() > 0.05
 
 
 def test_fade_and_noise_are_not_motion() -> None:

@@ -118,14 +118,14 @@ class SimilarityColumns:
 
     def __init__(self, run: SavedRun, texts: Sequence[str], feature: str | None) -> None:
         from ..search.feature_choice import list_outputs, select_embeddings
-        from ..search.queries import embed_queries
+        from ..search.queries import compute_query_vectors
         from ..search.query_parsing import TextQuery
 
         queries = [TextQuery(text) for text in texts]
         outputs = select_embeddings(run.root, list_outputs(run.root), queries, feature)
         self.label = outputs[0].model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
-        self._embed = partial(embed_queries, outputs, queries)
+        self._embed = partial(compute_query_vectors, outputs, queries)
         self._vectors: npt.NDArray[np.float32] | None = None  # embedded on first use, after the condition is checked
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
