@@ -26,6 +26,7 @@ from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media.timeline.segments import MAX_SECONDS
 from ...media.timeline.shot_boundaries import (
     FrameScores,
+    ShotTracker,
     find_transitions,
     merge_short_shots,
     shots_from_transitions,
@@ -140,11 +141,18 @@ def preprocess(rgb: RGB) -> RGB:
 
 
 class ShotAssembler:
-    """Collects the per-frame scores, and turns them into shots at the end of the video. See `Stream.join`."""
+    """Collects the per-frame scores, and turns them into shots at the end of the video. See `Stream.join`.
+
+    Attributes:
+        tracker: Finds the same shots during decoding. None with `min_seconds` or `max_seconds`: where a shot is merged
+            or split depends on frames arbitrarily far ahead.
+    """
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._frames: list[FrameScores] = []
+        tracker = ShotTracker(self._frames, settings.threshold, drop_transitions=settings.transitions == "drop")
+        self.tracker = None if settings.min_seconds or settings.max_seconds else tracker
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
         frames = zip(output.steps[MARGIN:-MARGIN], output.value[MARGIN:].tolist(), strict=False)

@@ -1,0 +1,128 @@
+"""Feeds the features that are segmented by shots from the shot detector's own decoding pass.
+
+The detector confirms a cut only some frames after it. Decoded frames are held until then, and the features follow:
+
+    frames     0 1 2 3 4 | 5 6 7 8 9 10 11 12 13 14
+               released          | held
+    segments   [0, 5)      [5, …                          the last one is open until its cut is confirmed
+"""
+
+from __future__ import annotations
+
+import copy
+from collections import deque
+from collections.abc import Callable
+from fractions import Fraction
+
+from ..errors import MediaError
+from ..media import AudioChunk, Frame, MediaSource
+from ..media.timeline.frame_ranges import intersect_segments
+from ..media.timeline.segments import Segment
+from ..media.timeline.shot_boundaries import ShotTracker
+from ..media.video.video_track import VideoFileTrack
+from ..results import Features
+from ..results.vectors import SHOTS
+from ..runtimes.memory_budget import MemoryReservation, get_memory_budget
+from .pipeline import FeaturePipeline
+from .segmentation import to_segment
+
+# Usually, 200 to 400 frames are held: the detector's windows in flight, and 2 s in which two cuts may still merge.
+MAX_HELD_FRAMES = 512
+BYTES_PER_PIXEL = 3  # of a decoded 10-bit 4:2:0 frame; twice that of an 8-bit one
+
+
+class ShotFollower:
+    """Holds back the detector's frames, and pushes each to other pipelines once it is certain which shot it is in.
+
+    If a transition stays undecided for too long, the follower lets go of its frames, and `finish` decodes them again.
+
+    Attributes:
+        track: The track whose frames can be followed, or None if the features need a pass of their own.
+        segments: The shots so far, for the pipelines' `Segmentation`.
+    """
+
+    def __init__(self, source: MediaSource, detector: FeaturePipeline | None) -> None:
+        self.segments: list[Segment] = []
+        self.pipelines: list[FeaturePipeline] = []
+        self._source, self._detector = source, detector
+        self._tracker: ShotTracker | None = getattr(detector and detector.get_joiner(SHOTS), "tracker", None)
+        self.track = _get_holdable_track(detector) if detector and self._tracker else None
+        self._held: deque[tuple[Frame, MemoryReservation]] = deque()
+        self._num_final = 0  # segments
+        self._released_until = Fraction(0)  # frames that end before this time have been pushed
+        self._has_overflowed = False
+
+    def add(self, *pipelines: FeaturePipeline) -> None:
+        """Add pipelines that were created with this follower as their shots."""
+        assert self._detector is not None and self.track is not None
+        self.pipelines += pipelines
+        self._detector.on_frame = self._hold
+
+    def finish(self, shots: Features, on_progress: Callable[[float], object] = lambda _: None) -> None:
+        """Given the detector's result, push the remaining frames and end the pipelines. The source must be open."""
+        self.segments[:] = self._to_segments(*zip(shots.start_seconds, shots.end_seconds, strict=True))
+        if self._has_overflowed:
+            self._decode_remainder(on_progress)
+        while self._held:
+            self._push(self._held.popleft()[0])
+        for pipeline in self.pipelines:
+            pipeline.end()
+
+    def _hold(self, frame: Frame) -> None:
+        if self._has_overflowed:
+            return
+        self._update_segments()
+        while self._held and self._held[0][0].end_seconds < self._released_until:
+            self._push(self._held.popleft()[0])
+        height, width = frame.size or (0, 0)
+        size, budget = height * width * BYTES_PER_PIXEL, get_memory_budget()
+        if len(self._held) < MAX_HELD_FRAMES and len(self._held) * size < budget.limit:
+            # A copy, because the detector's frame is about to cache its much larger RGB conversion.
+            self._held.append((copy.copy(frame), budget.reserve(size)))
+        else:
+            self._has_overflowed = True
+            self._held.clear()
+
+    def _update_segments(self) -> None:
+        tracker = self._tracker
+        assert tracker is not None
+        final = self._to_segments(*tracker.advance())
+        is_open = tracker.start_seconds < tracker.settled_seconds
+        self.segments[self._num_final :] = final + (self._to_segments((tracker.start_seconds, None)) if is_open else [])
+        self._num_final += len(final)
+        self._released_until = max(tracker.settled_seconds, self._bounds.start)
+
+    @property
+    def _bounds(self) -> Segment:
+        return self._source.segment or Segment()
+
+    def _to_segments(self, *times: tuple[Fraction | float, Fraction | float | None]) -> list[Segment]:
+        """Convert shots as `Extractor.division` does: rounded to floats, and clipped to the source's time range."""
+        segments = (to_segment(float(start), None if end is None else float(end)) for start, end in times)
+        return list(filter(None, (intersect_segments(segment, self._bounds) for segment in segments if segment)))
+
+    def _decode_remainder(self, on_progress: Callable[[float], object]) -> None:
+        assert self.track is not None
+        reported = 0
+        for _, sample in self._source.samples([self.track]):
+            if isinstance(sample, MediaError) or sample.end_seconds >= self._released_until:
+                self._push(sample)
+            if isinstance(sample, MediaError) or (self.segments and self.segments[-1].ends_by(sample.end_seconds)):
+                return
+            if sample.seconds >= reported + 1:
+                on_progress(reported := int(sample.seconds))
+
+    def _push(self, sample: Frame | AudioChunk | MediaError) -> None:
+        for pipeline in self.pipelines:
+            if pipeline.error is None:  # `is_done` only means that the segments so far have ended
+                pipeline.push(sample)
+
+
+def _get_holdable_track(detector: FeaturePipeline) -> VideoFileTrack | None:
+    """Return the detector's track if its frames can be held within the memory limit, and converted a second time."""
+    track = detector.sampler.track
+    # NVDEC has only a few frame buffers, and `bit_depth` scales a frame in place.
+    if not isinstance(track, VideoFileTrack) or track.options.gpu is not None or track.options.bit_depth is not None:
+        return None
+    pixels = track.stream.codec_context.width * track.stream.codec_context.height
+    return track if MAX_HELD_FRAMES * pixels * BYTES_PER_PIXEL <= get_memory_budget().limit else None
