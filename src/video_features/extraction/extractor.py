@@ -6,7 +6,7 @@ import json
 import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import InitVar, dataclass, field, fields
-from functools import cache
+from functools import cache, partial
 from pathlib import PurePath
 from typing import Protocol
 
@@ -16,7 +16,6 @@ from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
 from ..media.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ..media.timeline.frame_ranges import intersect_segments
-from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
 from ..media.timeline.windows import AudioWindow
 from ..media.timestamps import FrameTimes
@@ -46,7 +45,8 @@ from .sampling.audiovisual_sampler import AudioVisualSampler
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.keyframe_sampler import KeyframeSampler
-from .segmentation import Segmentation
+from .segmentation import Segmentation, to_segment
+from .shot_follower import ShotFollower
 from .stream import Stream, flatten_streams
 
 
@@ -181,9 +181,9 @@ class Extractor:
         return result.with_name(Video(source, start, end, video_id).named(opened.identity.name))
 
     def create_pipeline(
-        self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | None = None
+        self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | ShotFollower | None = None
     ) -> FeaturePipeline:
-        """Return the pipeline for one source. `shots` is the result of `segmenter` for that source."""
+        """Return the pipeline for one source. `shots` is the result of `segmenter`, or will supply it."""
         sampler = self.sampler(source)
         fps = getattr(sampler.track, "fps", None)  # audio has none
         return FeaturePipeline(
@@ -199,19 +199,23 @@ class Extractor:
 
     line = create_pipeline  # the released name
 
-    def division(self, source: MediaSource, shots: Features | None = None) -> Segmentation | None:
+    def division(self, source: MediaSource, shots: Features | ShotFollower | None = None) -> Segmentation | None:
         """Return the segments to process independently, or None if `segments` is unset.
 
         Raises MediaError if there are none, except for the sentences of a video without speech.
         """
         if source.segment is not None:
             warn_if_beyond_end(source, self.track(source), [source.segment])
+        read_frame_times, per = cache(source.shown), get_segmentation_settings(self.settings)[1]
+        create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
+        if isinstance(shots, ShotFollower):
+            return Segmentation(shots.segments, create_sampler, per)
         bounds, texts = source.segment or Segment(), None
         if shots is not None and shots.texts is not None:
             texts = _find_sentence_segments(shots, bounds)
             segments: Sequence[Segment | None] = list(texts)
         elif shots is not None:
-            segments = list(map(_to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
+            segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
         elif self.table is not None:
             segments = listed = self.table.get_segments(source)
             warn_if_beyond_end(source, self.track(source), listed)
@@ -220,15 +224,18 @@ class Extractor:
         within = list(filter(None, (intersect_segments(segment, bounds) for segment in segments if segment)))
         if not within and texts is None:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
-        read_frame_times = cache(source.shown)
         if getattr(self.settings, "extraction_total", None):
             read_frame_times(self._read_options)  # scans the whole file, which is impossible during decoding
-        return Segmentation(
-            sorted(within, key=lambda segment: segment.start),
-            lambda segment: self.segment_sampler(source, segment, read_frame_times, has_own_grid=True),
-            get_segmentation_settings(self.settings)[1],
-            texts,
-        )
+        return Segmentation(sorted(within, key=lambda segment: segment.start), create_sampler, per, texts)
+
+    def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
+        """Return whether this feature can process a shot's frames before the shot's end is known."""
+        per = get_segmentation_settings(self.settings)[1]
+        needs_middle = per == "shot-middle" or (per is not None and self.predicts)
+        if needs_middle or getattr(self.settings, "extraction_total", None):
+            return False
+        sampler = self.sampler(source)
+        return type(sampler) is FrameSampler and sampler.track is follower.track
 
     def provenance(self) -> Provenance:
         """Return the feature name, settings, weights and library versions that determine the embeddings."""
@@ -302,26 +309,34 @@ class Extractor:
 
 def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list[Features | Exception]:
     """Return each extractor's features or error. Raises MediaError if the source is unreadable or lacks a track."""
-    batcher, pipelines = Batcher(), []
+    batcher, pipelines, unfed = Batcher(), [], []
     for extractor in extractors:
-        shots = None if extractor.segmenter is None else run_extractors(source, [extractor.segmenter])[0]
-        if isinstance(shots, Exception):
-            raise shots
+        shots = None
+        if extractor.segmenter is not None:
+            detector = extractor.segmenter.create_pipeline(source, Staging(), batcher)
+            follower = ShotFollower(source, detector)
+            if extractor.can_follow(follower, source):
+                follower.add(extractor.create_pipeline(source, Staging(), batcher, follower))
+            feed_pipelines(source, [detector])
+            if isinstance(result := detector.finish(), Exception):
+                raise result
+            shots = result
+            if follower.pipelines:
+                follower.finish(shots)
+                pipelines += follower.pipelines
+                continue
         pipelines.append(extractor.create_pipeline(source, Staging(), batcher, shots))
-    feed_pipelines(source, pipelines)
+        unfed.append(pipelines[-1])
+    if unfed:
+        feed_pipelines(source, unfed)
     return [pipeline.finish() for pipeline in pipelines]
-
-
-def _to_segment(start: float, end: float) -> Segment | None:
-    """Return the part of a time range from 0 s on, or None if it is empty."""
-    return Segment(as_fraction(max(0, start)), as_fraction(end)) if max(0, start) < end else None
 
 
 def _find_sentence_segments(speech: Features, bounds: Segment) -> dict[Segment, str]:
     """Return the text of each sentence, by its time range within `bounds`."""
     texts = {}
     for sentence in split_sentences(speech):
-        segment = _to_segment(sentence.start_seconds, sentence.end_seconds)
+        segment = to_segment(sentence.start_seconds, sentence.end_seconds)
         if segment and (within := intersect_segments(segment, bounds)):
             texts[within] = sentence.text
     return texts

@@ -32,9 +32,9 @@ from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .sampling.keyframe_sampler import build_keyframe_filter
 from .segment_processor import KeyedEmbeddings, SegmentProcessor
-from .segmentation import MultiSegmentProcessor, Segmentation
+from .segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
 from .stream import Stream, check_min_length, count_embeddings, flatten_streams
-from .time_steps import EmbeddingSpan
+from .time_steps import EmbeddingSpan, StepJoiner
 
 REPORT_EVERY_SECONDS = 0.1
 RELEASE_EVERY_SECONDS = 10.0  # each release takes milliseconds
@@ -48,6 +48,7 @@ class FeaturePipeline:
 
     Attributes:
         is_done: No more samples are needed: the pipeline failed, or its time range has ended.
+        on_frame: Called with each decoded frame, before this pipeline processes it.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class FeaturePipeline:
         self.segmentation = segmentation
         self.error: Exception | None = None
         self.is_done = False
+        self.on_frame: Callable[[Frame], object] | None = None
         self._streams = streams
         self._source = source
         self._provenance = provenance
@@ -97,6 +99,8 @@ class FeaturePipeline:
             self._last_end = sample.end_seconds
             if self._first_frame_size is None and isinstance(sample, Frame):
                 self._first_frame_size = sample.size
+            if self.on_frame is not None and isinstance(sample, Frame):
+                self.on_frame(sample)
             self._append(self._processor.push(sample))
             self.is_done = self._processor.is_done
         except Exception as error:
@@ -135,6 +139,10 @@ class FeaturePipeline:
             return self._build_features()
         except Exception as error:
             return self._fail(error)
+
+    def get_joiner(self, key: str) -> StepJoiner | None:
+        """Return the object that `Stream.join` has created for a stream, unless the source is segmented."""
+        return self._processor.joiners.get(key) if isinstance(self._processor, SegmentProcessor) else None
 
     def cancel(self) -> None:
         """Cancel the work that has not started."""
@@ -288,7 +296,7 @@ def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate
     if (keyframe_filter := build_keyframe_filter(_iter_segment_samplers(pipelines))) is not None:
         return keyframe_filter
     if any(pipeline.segmentation for pipeline in pipelines):  # each segment has its own sampling grid
-        return None
+        return build_segmented_frame_filter(_iter_segment_samplers(pipelines))
     return build_frame_filter([pipeline.sampler for pipeline in pipelines])
 
 

@@ -14,13 +14,14 @@ from ..errors import MediaError, NotApplicableError, OutputError, failure_reason
 from ..extraction import Extractor
 from ..extraction.batching import Batcher
 from ..extraction.pipeline import FeaturePipeline, feed_pipelines
+from ..extraction.shot_follower import ShotFollower
 from ..inputs.videos import Task
 from ..media import MediaSource
 from ..models.loading import build_extractors, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
-from ..results.vectors import SEGMENTING_FEATURES
+from ..results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
@@ -166,7 +167,7 @@ class VideoProcessor:
         readable: Sequence[tuple[Extractor, float | None]],
         on_progress: ProgressCallback,
     ) -> None:
-        """Decode the video once, and again for features that need its shots or sentences, which that pass finds."""
+        """Decode the video once, and again for features that cannot start before its shots or sentences are known."""
         start, until = video.task.video.start_seconds or 0.0, video.task.video.end_seconds
         end = max((end for _, end in readable if end is not None), default=until)
         duration = None if end is None else max(0.0, (end if until is None else min(end, until)) - start)
@@ -174,30 +175,42 @@ class VideoProcessor:
         passes: dict[str, list[Extractor]] = {}  # by the feature that gives the segments, or ""
         for extractor, _ in readable:
             passes.setdefault(extractor.segmenter.feature if extractor.segmenter else "", []).append(extractor)
-        seconds_by_pass = dict.fromkeys(passes, 0.0)
+        first_pass = self._create_pipelines(video, source, passes.get("", []))
+        follower = ShotFollower(source, video.pipelines.get(SHOTS))
+        following = [extractor for extractor in passes.get(SHOTS, []) if extractor.can_follow(follower, source)]
+        if following:
+            follower.add(*self._create_pipelines(video, source, following, follower))
+        is_fused = len(following) == len(passes.get(SHOTS, []))
+        seconds_by_pass = {key: 0.0 for key in passes if key != SHOTS or not is_fused}
 
         def report(key: str, seconds: float) -> None:
             seconds_by_pass[key] = max(seconds_by_pass[key], seconds - start)  # tracks do not advance in lockstep
             video.read_seconds = max(seconds_by_pass.values())
             on_progress(sum(seconds_by_pass.values()) / len(seconds_by_pass), duration)
 
-        self._read_once(video, source, passes.get("", []), partial(report, ""))
+        video.get_warnings = source.warnings.texts
+        if first_pass:
+            feed_pipelines(source, first_pass, partial(report, ""))
         for segments, feature in SEGMENTING_FEATURES.items():
-            if feature in passes:
-                self.batches.flush_all()
-                if (outcome := video.outcome(feature)).status in ("done", "skipped"):
-                    self._read_once(video, source, passes[feature], partial(report, feature), outcome.features)
-                else:
-                    video.fail(passes[feature], MediaError(f"{outcome.reason} (for segments={segments})"))
+            if feature not in passes:
+                continue
+            self.batches.flush_all()
+            if (outcome := video.outcome(feature)).status not in ("done", "skipped"):
+                video.fail(passes[feature], MediaError(f"{outcome.reason} (for segments={segments})"))
+                continue
+            if feature == SHOTS and following and outcome.features is not None:
+                follower.finish(outcome.features, partial(report, ""))
+            remaining = [extractor for extractor in passes[feature] if extractor.feature not in video.pipelines]
+            if pipelines := self._create_pipelines(video, source, remaining, outcome.features):
+                feed_pipelines(source, pipelines, partial(report, feature))
 
-    def _read_once(
+    def _create_pipelines(
         self,
         video: VideoInProgress,
         source: MediaSource,
         extractors: Sequence[Extractor],
-        report: Callable[[float], None],
-        shots: Features | None = None,
-    ) -> None:
+        shots: Features | ShotFollower | None = None,
+    ) -> list[FeaturePipeline]:
         pipelines = []
         for extractor in extractors:
             feature = extractor.feature
@@ -208,9 +221,7 @@ class VideoProcessor:
                 pipelines.append(video.pipelines[feature])
             except MediaError as error:  # the segment table does not list this video
                 video.fail([extractor], error)
-        if pipelines:
-            feed_pipelines(source, pipelines, report)
-        video.get_warnings = source.warnings.texts
+        return pipelines
 
 
 class VideoInProgress:
@@ -259,6 +270,8 @@ class VideoInProgress:
 
     def fail(self, extractors: Sequence[Extractor], error: BaseException) -> None:
         for extractor in extractors:
+            if (pipeline := self.pipelines.pop(extractor.feature, None)) is not None:
+                pipeline.cancel()
             self.outcomes[extractor.feature] = self.task.failed_outcome(extractor.feature, error)
 
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
