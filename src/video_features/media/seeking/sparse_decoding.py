@@ -63,6 +63,7 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         return
     if packets is None or not packets.can_skip_gops or len(packets.display_order) < min_frames:
         return
+    track.skips_frames = True
     end: Fraction | None = None
     with suppress(PacketMismatch, *FFMPEG_ERRORS), track.reopen() as reopened:
         try:
