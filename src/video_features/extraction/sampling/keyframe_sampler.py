@@ -85,8 +85,8 @@ class KeyframeSampler(FrameSampler):
 
     @cached_property
     def _followed_plan(self) -> _Plan | None:
-        """The plan, unless the decoder has not indexed the file: for a short segment, that would not pay off."""
-        return self._plan if getattr(self.track, "was_indexed", False) else None
+        """The plan, if the decoder skips frames. Otherwise, it is not worth indexing the file."""
+        return self._plan if getattr(self.track, "skips_frames", False) else None
 
     def _make_plan(self, times: FrameTimes) -> _Plan:
         """Run another sampler over frames without pixels."""
