@@ -15,6 +15,7 @@ from support.s3_server import put_all, s3
 from support.viewer_run import fetch_when_indexed, serving, text_encoder, write_features
 from video_features import OutputError, Video, convert, search
 from video_features.storage.local_storage import LocalStorage
+from video_features.storage.object_storage import ObjectStorage
 
 __all__ = ["s3", "text_encoder"]
 pytestmark = pytest.mark.usefixtures("text_encoder")
@@ -132,10 +133,20 @@ def test_every_format_gives_the_same_hits(format: str) -> None:
 
 
 @pytest.mark.slow
-def test_object_storage(s3: str) -> None:
+def test_object_storage_is_read_incrementally(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def upload(pattern: str) -> None:
+        put_all(url, {f"clip/{path.name}": path.read_bytes() for path in Path("out/clip").glob(pattern)})
+
+    url = f"{s3}/search"
     write_all(RANDOM[:3])
-    put_all(f"{s3}/search", {f"clip/{path.name}": path.read_bytes() for path in Path("out/clip").iterdir()})
-    assert ranges(search(f"{s3}/search", "2", merge=False)) == best_steps(RANDOM[:3], 2, 10)
+    upload("*")
+    assert ranges(search(url, "2", merge=False)) == best_steps(RANDOM[:3], 2, 10)
+    names, read = set[str](), ObjectStorage.read
+    monkeypatch.setattr(ObjectStorage, "read", lambda self, name, *end: names.add(name) or read(self, name, *end))
+    write("1", with_scores(0, 1))
+    upload("1_*")
+    assert ranges(search(url, "0", top=1)) == [("1", 1, 2)]
+    assert {name.partition("_")[0] for name in names} == {"clip/1"}
 
 
 @pytest.mark.processes

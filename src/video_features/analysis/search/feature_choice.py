@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import shlex
 from collections.abc import Sequence
+from pathlib import Path
 
 from ...errors import OutputError, SettingsError, pluralize
 from ...outputs.readers.discovery import iter_outputs
@@ -13,17 +14,22 @@ from ...storage.atomic_write import short_hash
 from ...storage.locations import Location, display_location, split_location
 from . import queries
 from .catalog_items import CatalogFeatures, CatalogVideo
+from .index_cache import IndexCache
 from .query_parsing import ImageQuery, Query, TextQuery
+from .remote_listing import list_remote_outputs
 
 log = logging.getLogger(__name__)
 
 
-def list_outputs(root: Location) -> list[CatalogFeatures]:
-    """Return the finished outputs with metadata. One that is saved in two formats counts once."""
+def list_outputs(root: Location, cache: IndexCache | None = None) -> list[CatalogFeatures]:
+    """Return the finished outputs with metadata. One that is saved in two formats counts once.
+
+    With a `cache`, sidecar files in object storage are downloaded only once.
+    """
     outputs: dict[object, CatalogFeatures] = {}
     videos: dict[str, CatalogVideo] = {}
     without_metadata = 0
-    for output in iter_outputs(root):
+    for output in iter_outputs(root) if cache is None or isinstance(root, Path) else list_remote_outputs(root, cache):
         if (metadata := output.stored_metadata) is None:
             without_metadata += 1
             continue

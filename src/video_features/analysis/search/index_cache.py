@@ -14,6 +14,7 @@ from ...storage.disk_cache import cache_folder
 from ...storage.locations import Location, absolute_path, display_location
 
 CHUNK_FORMAT = 2  # version of the chunk layouts in indexed_output.py and spoken_words.py
+LISTING_KEY = "listing"  # the other keys are versions of outputs
 MAX_IDLE_SECONDS = 30 * 24 * 3600  # cache files unused for this long are deleted
 SCHEMA = """
     PRAGMA page_size = 32768;
@@ -51,7 +52,8 @@ class IndexCache:
     def keep_only(self, keys: Collection[str]) -> None:
         """Evict the outputs that were deleted or rewritten."""
         with self._lock, suppress(sqlite3.Error):
-            stale = [row for row in self._databases[0].execute("SELECT DISTINCT key FROM pieces") if row[0] not in keys]
+            stored = self._databases[0].execute("SELECT DISTINCT key FROM pieces WHERE key != ?", (LISTING_KEY,))
+            stale = [row for row in stored if row[0] not in keys]
             self._databases[0].executemany("DELETE FROM pieces WHERE key = ?", stale)
 
     def close(self) -> None:

@@ -140,10 +140,11 @@ def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: 
 
 
 def _search_folder(root: Location, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
-    outputs, rows = list_outputs(root), dict[Query, list[SegmentRow]]()
+    rows = dict[Query, list[SegmentRow]]()
     spoken = [query for query in wanted if isinstance(query, SpokenQuery)]
     embedded = [query for query in wanted if not isinstance(query, SpokenQuery)]
     with closing(IndexCache(root)) as cache:
+        outputs = list_outputs(root, cache)
         cache.keep_only({saved.version for saved in outputs})
         if spoken:
             rows.update(_search_transcripts(root, select_transcripts(root, outputs), spoken, cache, options))
