@@ -78,10 +78,11 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
     try:
         with _progress_bars_disabled():
             return download_hub_file(repository, filename, revision=snapshot.name)
-    except LocalEntryNotFoundError:  # the Hub is unreachable
-        return None
-    except EntryNotFoundError:
-        write_cache_entry(marker, key, "")
+    except EntryNotFoundError as error:
+        # The library reports a mirror's plain 404 with the same class as an unreachable Hub.
+        status = getattr(getattr(error.__cause__, "response", None), "status_code", None)
+        if status == 404 or not isinstance(error, LocalEntryNotFoundError):
+            write_cache_entry(marker, key, "")
         return None
     except Exception as error:  # the library raises errors of many types
         raise WeightsError(f"{repository}: {filename} could not be downloaded ({one_line_message(error)})") from error
