@@ -17,6 +17,7 @@ nav:
   - Shots and segments: shots.md
   - Speech: speech.md
   - Curate a training set: training-set.md
+  - Search and cut: search.md
   - Train a classifier: classify.md
   - Metrics: scores.md
   - Duplicates: duplicates.md

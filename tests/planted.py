@@ -491,10 +491,17 @@ FAULTS = [
     ),
     Fault(
         "search ranks by length instead of similarity",
-        "analysis/search/search_index.py",
-        "1 / np.maximum(np.linalg.norm(quantized, axis=1), 1)",
-        "1 / 127",
+        "analysis/search/indexed_output.py",
+        "yield steps, l2_normalize(to_vectors(features, key, steps))",
+        "yield steps, to_vectors(features, key, steps)",
         "viewer/test_search_index.py",
+    ),
+    Fault(
+        "search trusts the 8-bit index",
+        "analysis/search/ranking.py",
+        'chunk.dot(directions) + chunk.rows["error"][:, None]',
+        "chunk.dot(directions)",
+        "analysis/search/test_search_ranking.py",
     ),
     Fault(
         "the viewer is served to other sites",
