@@ -105,15 +105,14 @@ def measure_modes(
             continue
         try:
             check_decoder(MODES[mode].get("decoder", "cpu"), device)
-            yield (
-                found := measure_mode(
-                    mode, load_case(case, folder, device, **MODES[mode]), exact, case, folder, run_seconds
-                )
-            )
-            if not found.difference <= BOUNDS[mode]:  # NaN, too
-                yield Failure(f"the embeddings differ by {found.difference:.1e}, more than {BOUNDS[mode]:g}", mode)
+            extractor = load_case(case, folder, device, **MODES[mode])
+            run = measure_mode(mode, extractor, exact, case, folder, run_seconds)
+            yield run
+            if not run.difference <= BOUNDS[mode]:  # NaN, too
+                yield Failure(f"the embeddings differ by {run.difference:.1e}, more than {BOUNDS[mode]:g}", mode)
         except Exception as error:  # the other modes may work
             yield Failure(one_line_message(error), mode)
+        extractor = None
         gc.collect()  # frees this mode's model before the next one is loaded
 
 
