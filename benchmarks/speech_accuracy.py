@@ -93,18 +93,16 @@ def find_ctc_path(log_probabilities: np.ndarray, letters: list[int], blank: int)
     return np.array(states[::-1])
 
 
-def measure_inner_words(found: list[list[Word]], expected: list[list[Word]]) -> np.ndarray:
-    """Return the signed errors (words, 2) of the start and end of correct words, except each first and last one."""
-    errors = []
-    for words, reference in zip(found, expected, strict=True):
+def measure_inner_words(found: list[list[Word]], expected: list[list[Word]]) -> dict[tuple[int, int], np.ndarray]:
+    """Return the errors of the start and end of correct words by (utterance, word), except each first and last word."""
+    errors = {}
+    for utterance, (words, reference) in enumerate(zip(found, expected, strict=True)):
         texts = ([re.sub(r"\W", "", text).lower() for text, *_ in each] for each in (words, reference))
-        for block in SequenceMatcher(None, *texts, autojunk=False).get_matching_blocks():
-            errors += [
-                np.subtract(words[block.a + offset][1:], reference[block.b + offset][1:])
-                for offset in range(block.size)
-                if 0 < block.b + offset < len(reference) - 1
-            ]
-    return np.array(errors)
+        for first, first_expected, count in SequenceMatcher(None, *texts, autojunk=False).get_matching_blocks():
+            for index, word in enumerate(words[first : first + count], first_expected):
+                if 0 < index < len(reference) - 1:
+                    errors[utterance, index] = np.abs(np.subtract(word[1:], reference[index][1:]))
+    return errors
 
 
 def get_forced_alignment() -> list[list[Word]]:
@@ -116,14 +114,16 @@ def get_forced_alignment() -> list[list[Word]]:
 
 
 def print_word_table() -> None:
-    files, expected, rows = list(read_utterances()), get_forced_alignment(), []
-    for system, found in {
-        "`speech`": run_ours(*files)[1],
-        "faster-whisper": get_peer_words("pocketsphinx", *files),
-    }.items():
-        errors = 1000 * np.abs(measure_inner_words(found, expected))
-        rows.append([system, len(errors), *(f"{np.median(e):.0f} / {np.percentile(e, 95):.0f} ms" for e in errors.T)])
-    harness.print_table([MODEL, "Words", "Start, median / p95", "End, median / p95"], rows, *PEER_PACKAGES)
+    """Compare the inner words that both systems recognize."""
+    files, expected = list(read_utterances()), get_forced_alignment()
+    found = {"`speech`": run_ours(*files)[1], "faster-whisper": get_peer_words("pocketsphinx", *files)}
+    errors = {system: measure_inner_words(words, expected) for system, words in found.items()}
+    shared, rows = set.intersection(*map(set, errors.values())), []
+    for system, by_word in errors.items():
+        edges = 1000 * np.array([by_word[word] for word in shared]).T
+        cells = (f"{np.median(each):.0f} / {each.mean():.0f} / {np.percentile(each, 95):.0f} ms" for each in edges)
+        rows.append([system, len(shared), *cells])
+    harness.print_table([MODEL, "Words", "Start, median / mean / p95", "End"], rows, *PEER_PACKAGES)
 
 
 def print_memory_table() -> None:

@@ -24,7 +24,7 @@ import torch
 from support.ffmpeg_cli import ffmpeg
 from support.media_files import gray_frames, write_audio
 from support.simulated_cuda import GPU, simulated_cuda
-from support.spoken_audio import RATE, TEXTS, Recording, read_music, read_prompt, split_words
+from support.spoken_audio import RATE, TEXTS, Recording, Samples, read_music, read_prompt, split_words
 from video_features import Extractor, Features, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
 from video_features.models.speech.modeling_speech import Whisper
@@ -72,6 +72,11 @@ def transcribe(tmp_path: Path) -> Transcribe:
 
 def get_vad_file(name: str) -> Path:
     return Path(str(metadata.distribution("silero-vad").locate_file(f"silero_vad/data/{name}")))
+
+
+def detect_speech(samples: Samples) -> list[range]:
+    detector = VoiceActivityDetector(load_vad_weights(get_vad_file("silero_vad_16k.safetensors")))
+    return find_speech_regions(detector.detect(samples.astype(np.float32)))
 
 
 def get_words(speech: Features) -> list[str]:
@@ -126,6 +131,12 @@ def test_silence_noise_and_music_have_no_words(transcribe: Transcribe) -> None:
     assert_matches(transcribe(recording), recording)
 
 
+def test_music_that_deceives_the_detector_has_no_words(transcribe: Transcribe) -> None:
+    music = read_music(4, "reno_project-system")
+    assert detect_speech(music)
+    assert transcribe(Recording().add(music)).texts == []
+
+
 def test_video_without_speech_is_done(tmp_path: Path) -> None:
     video = add_non_speech(Recording()).write(tmp_path / "music.wav")
     run = partial(extract, video, "speech", model_name=TINY, output_path=tmp_path / "out")
@@ -152,6 +163,26 @@ def test_model_that_never_ends_its_text_does_not_loop(transcribe: Transcribe, mo
     monkeypatch.setattr(Whisper, "step", step_without_end)
     recording = Recording().say("please-try-call-later")
     assert_matches(transcribe(recording), recording)
+
+
+@pytest.mark.parametrize("pause", [0, 0.5])
+def test_window_whose_text_ends_early_is_retried(
+    transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch, pause: float
+) -> None:
+    """Whisper sometimes ends after the first sentence. Here, it does so once."""
+    period, end = transformers.AutoTokenizer.from_pretrained(TINY).convert_tokens_to_ids([".", "<|endoftext|>"])
+    step, has_ended = Whisper.step, False
+
+    def step_with_early_end(model: Whisper, inputs: Any) -> Any:
+        nonlocal has_ended
+        logits, *others = step(model, inputs)
+        if inputs[0][0] == period and not has_ended:
+            logits[0, end], has_ended = 1000, True
+        return [logits, *others]
+
+    monkeypatch.setattr(Whisper, "step", step_with_early_end)
+    recording = Recording().say(*SENTENCES[:4], pause=pause)
+    assert get_words(transcribe(recording)) == recording.words and has_ended
 
 
 def test_language_is_detected_from_speech_after_a_silent_start(transcribe: Transcribe) -> None:
@@ -195,8 +226,7 @@ def test_prompt_gives_the_spelling_of_a_name(transcribe: Transcribe) -> None:
 @pytest.mark.parametrize("first", [0, 1, 2])  # moves the edge to other words
 def test_no_word_is_lost_or_doubled_in_speech_without_pauses(transcribe: Transcribe, first: int) -> None:
     recording = Recording().say(*SENTENCES[first:], *SENTENCES[:first], pause=0)
-    detector = VoiceActivityDetector(load_vad_weights(get_vad_file("silero_vad_16k.safetensors")))
-    assert len(find_speech_regions(detector.detect(recording.samples[: 1000 * 512]))) == 1  # no pause within 32 s
+    assert len(detect_speech(recording.samples[: 32 * RATE])) == 1  # no pause within 32 s
     speech = transcribe(recording)
     assert "".join(get_words(speech)) == "".join(recording.words)  # "play back" is as good as "playback"
     assert (speech.start_seconds < speech.end_seconds).all()

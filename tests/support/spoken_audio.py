@@ -57,8 +57,8 @@ def read_prompt(name: str, language: str = "en") -> Samples:
     return samples[audible[0] : audible[-1] + 1]
 
 
-def read_music(seconds: int) -> Samples:
-    return _decode(SHARE / "asterisk/moh/macroform-cold_day.g722")[10 * RATE : (10 + seconds) * RATE]
+def read_music(seconds: int, title: str = "macroform-cold_day") -> Samples:
+    return _decode(SHARE / f"asterisk/moh/{title}.g722")[: seconds * RATE]
 
 
 def split_words(text: str) -> list[str]:

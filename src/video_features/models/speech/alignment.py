@@ -20,14 +20,15 @@ from .voice_activity import SAMPLE_RATE, Floats, find_runs
 
 Indices = npt.NDArray[np.intp]
 
-# Lengths in samples.
+# Lengths in samples, 16 per millisecond.
 FRAME = 320  # of the encoder
-ATTENTION_LEAD = 480  # the attention moves on to a word this long before the previous one has ended
-LEVEL_FRAME, MIN_GAP = 160, 480
-GAP_REACH = 1600  # how long after a boundary a silence may start
-MAX_WORD, MAX_TOKEN = SAMPLE_RATE, SAMPLE_RATE // 4  # a word lasts at most the first plus the second per token
+ATTENTION_LEAD = 320  # the attention turns to a word this long before the previous one has ended
+MIN_WORD = 960
+MAX_WORD, MAX_TOKEN = SAMPLE_RATE, SAMPLE_RATE // 4  # a word lasts at most the first, plus the second per token
+LEVEL_FRAME, MIN_GAP = 160, 480  # for finding silences between words
+GAP_REACH = 1600  # how long after the attention's boundary such a silence may start
 
-GAP_POWER = 0.03  # relative to the loud parts of a region
+GAP_POWER = 0.06  # relative to the peak of the quieter word
 OWNER_FRAMES = 2  # from the end of a word, whose very last frame may already lie in the next region
 MEDIAN_FRAMES = 7
 
@@ -93,25 +94,30 @@ def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], sa
 
 def _divide_region(region: range, attended: Sequence[range], samples: Floats) -> list[range]:
     """Divide a region among its words. A brief silence between two words belongs to neither."""
-    gaps = _find_gaps(region, samples)
+    shortest = min(MIN_WORD, len(region) // len(attended))
     spans, start = [], region.start
-    for word, following in pairwise(attended):
-        latest = min(following.stop, region.stop) - 1
-        boundary = min(following.start + ATTENTION_LEAD, latest)
-        between = [gap for gap in gaps if start < gap.start <= boundary + GAP_REACH and word.stop <= gap.stop <= latest]
-        gap = max(between, key=len, default=range(boundary, boundary))
+    for index, (word, following) in enumerate(pairwise(attended), 1):
+        earliest, latest = start + shortest, region.stop - shortest * (len(attended) - index)
+        boundary = min(max(following.start + ATTENTION_LEAD, earliest), latest)
+        gaps = [
+            gap
+            for gap in _find_gaps(word, following, samples)
+            if earliest <= gap.start <= boundary + GAP_REACH
+            and word.stop <= gap.stop <= min(following.stop + ATTENTION_LEAD - shortest, latest)
+        ]
+        gap = max(gaps, key=len, default=range(boundary, boundary))
         spans.append(range(start, gap.start))
         start = gap.stop
     return [*spans, range(start, region.stop)]
 
 
-def _find_gaps(region: range, samples: Floats) -> list[range]:
-    """Return the silences within a region, which were too brief for the voice activity detector."""
-    if not (count := len(region) // LEVEL_FRAME):
-        return []
-    power = samples[region.start : region.start + count * LEVEL_FRAME].reshape(count, -1).var(axis=1)
-    runs = find_runs((power < GAP_POWER * np.percentile(power, 90)).tolist())
-    gaps = (range(region.start + run.start * LEVEL_FRAME, region.start + run.stop * LEVEL_FRAME) for run in runs)
+def _find_gaps(word: range, following: range, samples: Floats) -> list[range]:
+    """Return the silences within two consecutive words, which were too brief for the voice activity detector."""
+    both = samples[word.start : following.stop]
+    power = np.pad(both, (0, -len(both) % LEVEL_FRAME)).reshape(-1, LEVEL_FRAME).var(axis=1)
+    peaks = (part.max() for part in np.split(power, [(following.start - word.start) // LEVEL_FRAME]))
+    runs = find_runs((power < GAP_POWER * min(peaks)).tolist())
+    gaps = (range(word.start + run.start * LEVEL_FRAME, word.start + run.stop * LEVEL_FRAME) for run in runs)
     return [gap for gap in gaps if len(gap) >= MIN_GAP]
 
 

@@ -73,7 +73,7 @@ class Whisper(nn.Module):
         key, value = self._split(attention.k_proj(hidden)), self._split(attention.v_proj(hidden))
         earlier = (query @ keys.transpose(2, 3)).masked_fill(is_unused, -torch.inf)
         weights = torch.cat([earlier, query @ key.transpose(2, 3)], dim=-1).softmax(-1)
-        of_earlier, of_own = weights.split([keys.shape[2], 1], dim=-1)
+        of_earlier, of_own = torch.split(weights, [keys.shape[2], 1], dim=-1)
         return attention.out_proj(self._merge(of_earlier @ values + of_own * value)), key, value
 
     def _attend_to_audio(self, attention: Any, hidden: Tensor, audio: Sequence[Tensor]) -> tuple[Tensor, Tensor]:

@@ -20,6 +20,8 @@ from .words import group_tokens, trim_overlap
 
 # Whisper's own rule: a window has no speech if the model says so and is unsure of its text.
 NO_SPEECH_PROBABILITY, MIN_LOG_PROBABILITY = 0.6, -1.0
+# The model is often fairly sure of a single invented word, so for this little speech its first verdict is enough.
+BRIEF_SPEECH, BRIEF_NO_SPEECH_PROBABILITY = SAMPLE_RATE, 0.75
 # A window has its own language, rather than that of its recording, if it is this clear from this many samples.
 CLEAR_LANGUAGE_PROBABILITY, CLEAR_LANGUAGE_SPEECH = 0.9, 3 * SAMPLE_RATE
 MAX_UNATTENDED_SPEECH = 2 * SAMPLE_RATE  # more means that the model skipped words
@@ -68,7 +70,8 @@ class Transcriber:
 
     def _transcribe(self, session: Session, tasks: Sequence[_Task], size: int, depth: int) -> list[TimedEmbedding]:
         """Transcribe any number of windows. One that fails is transcribed again in two parts."""
-        results, retries = [], {}
+        results: list[TimedEmbedding] = []
+        retries: dict[int, list[_Task]] = {}  # by the index of the result to replace
         for start in range(0, len(tasks), size):
             for task, hypothesis in self._decode(session, tasks[start : start + size], size):
                 can_retry = depth < MAX_RETRY_DEPTH and len(task.window.samples) >= MIN_RETRY_WINDOW
@@ -90,10 +93,10 @@ class Transcriber:
         if self.vocabulary.languages and tasks[0].language is None:
             tasks = self._choose_languages(session, tasks, languages, size)
         hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks])
-        for row, hypothesis in enumerate(hypotheses):
-            if no_speech[row] > NO_SPEECH_PROBABILITY and np.mean(hypothesis.log_probabilities) < MIN_LOG_PROBABILITY:
-                hypotheses[row] = Hypothesis(is_complete=True)
-        return list(zip(tasks, hypotheses, strict=True))
+        return [
+            (task, Hypothesis(is_complete=True) if _is_invented(task.window, hypothesis, probability) else hypothesis)
+            for task, hypothesis, probability in zip(tasks, hypotheses, no_speech.tolist(), strict=True)
+        ]
 
     def _choose_languages(
         self, session: Session, tasks: Sequence[_Task], probabilities: Floats, size: int
@@ -151,3 +154,11 @@ class Transcriber:
             np.array([probabilities[word.tokens].mean() for word in words], np.float32).reshape(-1, 1),
             tuple(task.get_span(span, word.text, language) for span, word in zip(spans, words, strict=True)),
         )
+
+
+def _is_invented(window: SpeechWindow, hypothesis: Hypothesis, no_speech_probability: float) -> bool:
+    """Whether the detector mistook something else for speech."""
+    if window.num_speech_samples < BRIEF_SPEECH and no_speech_probability > BRIEF_NO_SPEECH_PROBABILITY:
+        return True
+    is_unsure = float(np.mean(hypothesis.log_probabilities)) < MIN_LOG_PROBABILITY
+    return is_unsure and no_speech_probability > NO_SPEECH_PROBABILITY
