@@ -73,6 +73,8 @@ class LaneBuilder:
     """Builds the lanes of one feature. Raises ValueError if it has no time steps or no timestamps."""
 
     def __init__(self, features: FeaturesLike) -> None:
+        if SPEECH in features.values and not features.texts:
+            raise ValueError("no speech was detected")
         self._features = features
         self._edges = compute_step_edges(features.start_seconds, features.end_seconds)
         self._segments = features.record.get("source", {}).get("segments")
@@ -131,6 +133,8 @@ class LaneBuilder:
         """Yield a lane of the windows if they overlap or leave gaps."""
         starts, ends = self._features.start_seconds, self._features.end_seconds
         if any(is_flow(values.shape) for values in self._features.values.values()):  # frame pairs always overlap
+            return
+        if self._segments and len(starts) == len(self._segments):  # the lane of segments already shows the steps
             return
         if len(starts) > 1 and np.abs(starts[1:] - ends[:-1]).max() > 0.1 * np.median(np.diff(starts)):
             layers = split_into_layers(np.stack([starts, ends], axis=1)[first:stop])

@@ -18,7 +18,7 @@ class Lane {
     }
     for (const curve of this.curves) {
       Object.assign(curve, { canvas: canvas(`${this.unit} of ${curve.label}`), value: h("b") });
-      this.element.append(legend(`${shortLabel(curve.label)} `, curve.value, this.isMeasure && h("small", {}, ` ${this.unit}`)), curve.canvas);
+      this.element.append(legend(`${shortLabel(curve.label)} `, curve.value, this.isMeasure && h("small", {}, ` (${this.unit})`)), curve.canvas);
     }
     if (this.unit === "probability") this.element.append(legend(colorLegend("0", "100%", this.is_exact ? "probability" : "probability, maximum per pixel")));
   }
