@@ -245,14 +245,23 @@ class OutputMetadata:
 
 def _from_known_keys(cls: type[T], data: Mapping[str, Any]) -> T:
     """Build a dataclass from JSON, ignoring keys of other versions. Raises ValueError for a value of the wrong type."""
-    annotations = {field.name: str(field.type) for field in fields(cls)}  # type: ignore[arg-type]  # all are dataclasses
-    values = {name: value for name, value in data.items() if name in annotations}
+    field_types = _get_field_types(cls)  # type: ignore[arg-type]  # classes are hashable
+    values = {name: value for name, value in data.items() if name in field_types}
     for name, value in values.items():
-        # `dict[str, int] | None` → dict, None
-        type_names = [part.partition("[")[0] for part in annotations[name].split(" | ")]
-        if not isinstance(value, tuple(JSON_TYPES.get(part, object) for part in type_names)):
-            raise ValueError(f"{name} is {type(value).__name__}, expected {annotations[name]}")
+        annotation, types = field_types[name]
+        if not isinstance(value, types):
+            raise ValueError(f"{name} is {type(value).__name__}, expected {annotation}")
     return cls(**values)
+
+
+@cache
+def _get_field_types(cls: Any) -> dict[str, tuple[str, tuple[Any, ...]]]:
+    """Return the annotation of each field of a dataclass, and its types: `dict[str, int] | None` → dict, NoneType."""
+    annotations = {field.name: str(field.type) for field in fields(cls)}
+    return {
+        name: (text, tuple(JSON_TYPES.get(part.partition("[")[0], object) for part in text.split(" | ")))
+        for name, text in annotations.items()
+    }
 
 
 def segment_as_json(segment: Segment | None) -> dict[str, float | None] | None:
