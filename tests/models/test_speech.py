@@ -15,7 +15,6 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-import huggingface_hub
 import numpy as np
 import pytest
 import soxr
@@ -24,7 +23,17 @@ import torch
 from support.ffmpeg_cli import ffmpeg
 from support.media_files import gray_frames, write_audio
 from support.simulated_cuda import GPU, simulated_cuda
-from support.spoken_audio import RATE, TEXTS, Recording, Samples, read_music, read_prompt, split_words
+from support.spoken_audio import (
+    RATE,
+    TEXTS,
+    TINY,
+    Recording,
+    Samples,
+    download_whisper_tiny,
+    read_music,
+    read_prompt,
+    split_words,
+)
 from video_features import Extractor, Features, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
 from video_features.models.speech.modeling_speech import Whisper
@@ -33,12 +42,10 @@ from video_features.models.speech.words import group_tokens
 from video_features.results.transcript import join_words
 from video_features.runtimes.base import Placement
 from video_features.runtimes.pytorch import TorchRuntime
-from video_features.weights.connectivity import check_reachable
 
 transformers = pytest.importorskip("transformers")
 
 pytestmark = pytest.mark.slow
-TINY = "openai/whisper-tiny"
 TOLERANCE_SECONDS = 0.1
 SENTENCES = tuple(TEXTS)
 FRENCH = ("conf-kicked", "check-number-dial-again", "conf-noempty", "conf-now-unmuted")
@@ -47,11 +54,7 @@ Transcribe = Callable[..., Features]
 
 @pytest.fixture(scope="module", autouse=True)
 def tiny_folder() -> Path:
-    try:
-        check_reachable("https://huggingface.co", with_socks=True)
-        return Path(huggingface_hub.snapshot_download(TINY, allow_patterns=["*.json", "*.txt", "model.safetensors"]))
-    except Exception as error:  # the library raises errors of many types
-        pytest.skip(f"needs the Hugging Face Hub ({error})")
+    return download_whisper_tiny()
 
 
 @cache
@@ -352,16 +355,16 @@ def test_dry_run_estimates_the_words(tmp_path: Path) -> None:
 def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording], tmp_path: Path) -> None:
     pytest.importorskip("openvino")
     command = [sys.executable, "-m", "video_features", "extract", "speech", *talks, "--model", TINY]
-    command += ["--runtime", "openvino", "--device", "cpu", "-o", tmp_path / "out", "--overwrite"]
-    subprocess.run(command, check=True)
+    command += ["--runtime", "openvino", "--device", "cpu", "-o"]
+    subprocess.run([*command, tmp_path / "first"], check=True)
     for name in ("torch", "transformers", "silero_vad"):
         (tmp_path / f"{name}.py").write_text("raise RuntimeError('must not be imported')")
     search_path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
-    subprocess.run(command, check=True, env={**os.environ, "PYTHONPATH": search_path})
+    subprocess.run([*command, tmp_path / "out"], check=True, env={**os.environ, "PYTHONPATH": search_path})
     for path, recording in talks.items():
         speech = load_features(tmp_path / "out", video=path.stem)
         assert_matches(speech, recording)
-        assert speech.record["runtimes"]["speech"].startswith("openvino")
+        assert speech.record["runtime"]["speech"].startswith("openvino")
     np.testing.assert_allclose(speech.values["speech"], load_tiny().extract(path).values["speech"], atol=1e-3)
 
 

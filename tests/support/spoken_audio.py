@@ -11,14 +11,18 @@ from functools import cache
 from pathlib import Path
 
 import av
+import huggingface_hub
 import numpy as np
 import numpy.typing as npt
 import pytest
+
+from video_features.weights.connectivity import check_reachable
 
 from .media_files import write_audio
 
 Samples = npt.NDArray[np.floating]
 
+TINY = "openai/whisper-tiny"
 RATE = 16_000
 SHARE = Path("/usr/share")
 VOICES = {"en": "en_US_f_Allison", "fr": "fr_CA_f_June"}
@@ -40,6 +44,15 @@ TEXTS = {
     "queue-callswaiting": "Waiting to speak with a representative",
     "conf-roll-callcomplete": "Playback of the list of people attending is complete.",
 }
+
+
+def download_whisper_tiny() -> Path:
+    """Return the folder of the published checkpoint, or skip the test."""
+    try:
+        check_reachable("https://huggingface.co", with_socks=True)
+        return Path(huggingface_hub.snapshot_download(TINY, allow_patterns=["*.json", "*.txt", "model.safetensors"]))
+    except Exception as error:  # the library raises errors of many types
+        pytest.skip(f"needs the Hugging Face Hub ({error})")
 
 
 def _decode(path: Path) -> Samples:
