@@ -91,6 +91,13 @@ def test_row_per_video(run: Path) -> None:
     assert (a.loudness, b.loudness) == (-23.01, None)  # half the power of -20 LUFS
 
 
+@pytest.mark.parametrize("declared", [None, 1.0])
+def test_video_lasts_as_long_as_it_was_decoded(tmp_path: Path, declared: float | None) -> None:
+    save_quality(tmp_path / "run", "a.mp4", source={"duration_seconds": declared}, frozen=[0] * 5 + [1] * 15)
+    (row,) = table(tmp_path / "run")
+    assert (row.seconds, row.source_seconds, row.frozen) == (4, 4, 0.75)
+
+
 def test_shot_gets_nothing_from_its_neighbors(run: Path) -> None:
     rows = table(run, per="shot")
     assert column(rows, "seconds") == [1, 2.1, 0.9, 4]

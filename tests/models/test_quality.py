@@ -187,6 +187,12 @@ def test_loudness_matches_ffmpeg(tmp_path: Path, bigbuckbunny: Path, audio: str 
     assert 10 * np.log10((power[:-1] + power[1:]) / 2) == pytest.approx(read_ebur128(path)[:9], abs=0.2)
 
 
+def test_video_shorter_than_a_step_gets_one(tmp_path: Path) -> None:
+    path = encode(film(seconds=0.2), tmp_path / "frame.mp4", fps=25)
+    assert len(measure(path)["sharpness"]) == 1
+    assert next(iter(plan(path, "quality"))).shapes == {"quality": {"quality": (1, 8)}}
+
+
 def test_loudness_without_audio_differs_from_silence(tmp_path: Path) -> None:
     assert np.isnan(measure(film(seconds=0.4))["loudness"]).all()
     loudness = measure(write_tone(tmp_path / "short.mov", "sine=997:d=1"))["loudness"]

@@ -41,7 +41,9 @@ class SourceColumns:
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
         source, count = video.saved.source, len(ranges.starts)
-        fps, duration = to_cells(np.array([source.fps, source.duration_seconds], float), 6)
+        # Without a declared end, the time steps of a time range do not reveal that of the video.
+        duration = source.duration_seconds if video.saved.segment else video.end_seconds
+        fps, duration = to_cells(np.array([source.fps, duration], float), 6)
         constants = {"width": source.width, "height": source.height, "fps": fps, "source_seconds": duration}
         seconds = to_cells(ranges.ends - ranges.starts, 6)
         return {"seconds": seconds, **{name: [value] * count for name, value in constants.items()}}

@@ -6,6 +6,7 @@ import logging
 import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from ...errors import OutputError, SettingsError, pluralize
 from ...media.timeline.segments import Segment
@@ -14,10 +15,13 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.discovery import iter_outputs
 from ...outputs.readers.feature_set import FeatureSet
 from ...results import Features
+from ...results.quality_measures import QUALITY
+from ...results.vectors import SHOTS
 from ...storage.locations import Location, display_location, split_location
 
 log = logging.getLogger(__name__)
 
+HEADER_TOLERANCE_SECONDS = 0.2  # the last time step may extend beyond the video
 VideoKey = tuple[str, Segment | None]
 
 
@@ -47,6 +51,14 @@ class LoadedVideo:
         if label in self.saved.outputs and label not in self._features:
             self._features[label] = self.saved.outputs[label].load()
         return self._features.get(label)
+
+    @cached_property
+    def end_seconds(self) -> float:
+        """The declared end of the video, or that of its last time step if the header lacks it or is too short."""
+        declared = self.saved.source.duration_seconds
+        labels = self.saved.outputs if declared is None else (SHOTS, QUALITY)  # the others may be slow to load
+        last = max((float(one.end_seconds.max()) for one in map(self.get, labels) if one), default=0.0)
+        return declared if declared is not None and last <= declared + HEADER_TOLERANCE_SECONDS else last
 
 
 class SavedRun:

@@ -10,7 +10,6 @@ from typing import Any
 import numpy as np
 
 from ...errors import SettingsError
-from ...media.timeline.segments import Segment
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.vectors import SHOTS, SPEECH
@@ -143,7 +142,7 @@ class TableBuilder:
         return [replace(row, columns=dict.fromkeys(self.columns) | dict(row.columns)) for row in rows]
 
     def _annotate(self, video: LoadedVideo, rows: Sequence[SegmentRow]) -> Iterator[SegmentRow]:
-        last = _find_end(video)
+        last = video.end_seconds
         starts = np.array([row.start_seconds or 0 for row in rows], float)
         ends = np.array([min(row.end_seconds or last, last) for row in rows], float).clip(min=starts)
         for row, cells in zip(rows, self._compute_cells(video, TimeRanges(starts, ends)), strict=True):
@@ -154,16 +153,6 @@ class TableBuilder:
         for group in self._groups:
             columns |= dict.fromkeys(group.types, [None] * len(ranges.starts)) | group.compute(video, ranges)
         return (dict(zip(columns, cells, strict=True)) for cells in zip(*columns.values(), strict=True))
-
-
-def _find_end(video: LoadedVideo) -> float:
-    """Return the end of the video in seconds: as declared, or else that of its last time step."""
-    if (declared := video.saved.source.duration_seconds) is not None:
-        return declared
-    features = filter(None, map(video.get, video.saved.outputs))
-    return max(
-        (float(one.end_seconds.max()) for one in features), default=float((video.saved.segment or Segment()).start)
-    )
 
 
 def _rename_taken(given: Sequence[str], computed: Sequence[str]) -> dict[str, str]:

@@ -33,7 +33,7 @@ class QualitySampler(FrameSampler):
         self.meter = LoudnessMeter(STEPS_PER_SECOND, self.segment.start if has_own_grid else Fraction(0))
         self._audio = audio
         self._is_segmented = has_own_grid
-        self._video_end: Fraction | None = None
+        self._latest: Frame | None = None
 
     @property
     def tracks(self) -> Sequence[Track]:
@@ -47,11 +47,20 @@ class QualitySampler(FrameSampler):
         if isinstance(sample, AudioChunk):
             self._push_audio(sample)
         elif self.track not in self.finished_tracks:
-            self._video_end = sample.end_seconds
+            self._latest = sample
             yield from super().push(sample)
             if self.is_done:
                 self.finished_tracks.add(self.track)
         self.is_done = len(self.finished_tracks) == len(self.tracks)
+
+    def finish(self) -> Iterator[Frame]:
+        yield from super().finish()
+        if not self.num_selected and self._latest is not None and self.segment == Segment():
+            self.num_selected = 1  # the video ends before the middle of the first step
+            yield self._latest
+
+    def expected_count(self) -> int:
+        return max(super().expected_count(), int(self.segment == Segment()))
 
     def _push_audio(self, chunk: AudioChunk) -> None:
         assert self._audio is not None
@@ -62,4 +71,5 @@ class QualitySampler(FrameSampler):
             self.finished_tracks.add(self._audio)
 
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
-        super().check_start(self._video_end or end, tolerance_seconds=tolerance_seconds)  # `end` may be the audio's
+        end = end if self._latest is None else self._latest.end_seconds  # the given one may be that of the audio
+        super().check_start(end, tolerance_seconds=tolerance_seconds)
