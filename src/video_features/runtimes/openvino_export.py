@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 import openvino.opset8 as opset
 import torch
+from openvino import Type
 from openvino.frontend import FrontEndManager
 from openvino.frontend.pytorch.fx_decoder import TorchFXPythonDecoder
 from openvino.passes import ConstantFolding, Manager
@@ -22,6 +23,7 @@ from .forward_lock import exclusive_forward
 
 RELATIVE_TOLERANCE = 0.01  # of PyTorch's largest output; fp32 rounding stays below 0.001
 ABSOLUTE_TOLERANCE = 0.001  # for outputs near zero, such as the flow between two equal frames
+MASKED_LOGIT = -1e30  # as good as minus infinity beside any unmasked logit
 
 # The converters' warnings do not help users.
 logging.getLogger("openvino").setLevel(logging.ERROR)
@@ -79,6 +81,7 @@ def export_to_openvino(
     passes.register_pass(ConstantFolding())
     passes.run_passes(converted)
     _rewrite_tanh_gelu(converted)
+    _soften_attention_masks(converted)
     return converted, expected
 
 
@@ -97,10 +100,26 @@ def _rewrite_tanh_gelu(model: Any) -> None:
             node.output(0).replace(opset.multiply(x, opset.sigmoid(twice_u)).output(0))
 
 
+def _soften_attention_masks(model: Any) -> None:
+    """Replace boolean attention masks with finite offsets.
+
+    A padding token may have only padding in its sliding window. For such a row PyTorch returns zeros, but OpenVINO
+    returns NaN, which the next layer spreads to all tokens.
+    """
+    for node in model.get_ordered_ops():
+        if node.get_type_name() == "ScaledDotProductAttention" and node.get_input_size() > 3:
+            mask, dtype = node.input_value(3), node.get_input_element_type(0)
+            if mask.get_element_type() == Type.boolean:
+                offsets = opset.select(mask, opset.constant(0, dtype), opset.constant(MASKED_LOGIT, dtype))
+                node.input(3).replace_source_output(offsets.output(0))
+
+
 def verify_export(compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
     """Raise RuntimeError if a converted model disagrees with PyTorch. Compile it in fp32: bf16 would hide errors."""
     outputs = compiled.create_infer_request().infer(list(leaves)).to_tuple()
     for reference, output in zip(expected, outputs, strict=True):
+        if np.isfinite(reference).all() and not np.isfinite(output).all():
+            raise RuntimeError("its results contain NaN or infinity, unlike PyTorch's")
         difference = float(np.abs(reference - output).max(initial=0))
         largest = float(np.abs(reference).max(initial=0))
         if difference > RELATIVE_TOLERANCE * largest + ABSOLUTE_TOLERANCE:  # False where PyTorch gives NaN
