@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+import test_embeddinggemma
 import test_hf_audio
 import test_hf_image
 import test_hf_video
@@ -49,6 +50,7 @@ TRANSFORMERS_MODELS: dict[str, dict[str, Any]] = {
 ARCHITECTURES = [
     *((feature, name) for feature, models in TRANSFORMERS_MODELS.items() for name in models),
     ("pe_av", "both"),
+    ("embeddinggemma", "both"),
     ("clip", "custom"),
     ("timm", "test_vit"),
 ]
@@ -62,6 +64,9 @@ def save_checkpoint(feature: str, name: str, folder: Path) -> dict[str, Any]:
         torch.save(small_clip() if feature == "clip" else timm.create_model(name).state_dict(), folder / "model.pth")
         return {"model_name": name, "weights": folder / "model.pth"}
     settings: dict[str, Any] = {"model_name": str(folder)}
+    if feature == "embeddinggemma":
+        test_embeddinggemma.save_embeddinggemma(folder)
+        return settings | {"modality": name, "stack_size": 4, "extraction_fps": 25}
     if feature == "pe_av":
         processor = transformers.PeVideoVideoProcessor(do_resize=True, size=test_pe_av.SIZE, do_rescale=True)
         model = transformers.PeAudioVideoModel(test_pe_av.tiny_pe_av())
@@ -85,8 +90,8 @@ def save_sentencepiece(folder: Path) -> None:
     transformers.SiglipTokenizer(str(folder / "spiece.model")).save_pretrained(folder)
 
 
-def write_clip(path: Path, seconds: float) -> Path:
-    frames = np.random.default_rng(0).integers(0, 256, (9, 48, 64, 3), np.uint8)
+def write_clip(path: Path, seconds: float, width: int) -> Path:
+    frames = np.random.default_rng(0).integers(0, 256, (9, 48, width, 3), np.uint8)
     return write_audio(path, tones(seconds, 48_000), rate=48_000, pictures=frames)
 
 
@@ -112,7 +117,7 @@ def assert_close(actual: Any, expected: Any) -> None:
 @pytest.mark.parametrize(("feature", "name"), ARCHITECTURES)
 def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Path) -> None:
     settings = save_checkpoint(feature, name, tmp_path / "model")
-    first, second = write_clip(tmp_path / "a.mkv", 0.6), write_clip(tmp_path / "b.mkv", 1.3)
+    first, second = write_clip(tmp_path / "a.mkv", 0.6, 64), write_clip(tmp_path / "b.mkv", 1.3, 32)
     if feature == "timm":  # its metadata is cached only by a process that has not imported timm yet
         run_command("extract", feature, first, "--device=cpu", "-o", tmp_path / "first", settings=settings)
     else:

@@ -26,7 +26,8 @@ from .completion import complete_feature, complete_model
     shell_complete=complete_model,
 )
 @click.option("--weights", metavar="FILE", help="The checkpoint used with `extract`, if any.")
-@click.option("--modality", metavar="NAME", help="With pe_av: the modality used with `extract`.")
+@click.option("--modality", metavar="NAME", help="With pe_av and embeddinggemma: the modality used with `extract`.")
+@click.option("--truncate-dim", metavar="N", help="With embeddinggemma: the dimensions kept by `extract`.")
 @click.option("--normalize", is_flag=True, help="L2-normalize the embeddings, like `extract --normalize`.")
 @click.option(
     "--queries",

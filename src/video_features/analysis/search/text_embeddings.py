@@ -74,7 +74,7 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
         raise SettingsError(
-            f"{stream.model} has no text encoder, or none for this --pool; use clip, pe_av, hf_image with SigLIP or "
-            "CLIP, hf_audio with CLAP, or hf_video with X-CLIP or VideoPrism LVT"
+            f"{stream.model} has no text encoder, or none for this --pool; use clip, embeddinggemma, pe_av, "
+            "hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video with X-CLIP or VideoPrism LVT"
         )
     return stream, stream.load_text_encoder(stream.local_weights.path)

@@ -45,6 +45,7 @@ class PortableTokenizer:
         library: The package that runs it.
         model: For tokenizers, its JSON, which includes truncation and padding. For sentencepiece, its model in Base64.
         cleaning: The keys of the `CLEANING_STEPS` to apply first, in order.
+        prompt: Text to prepend.
         length: For sentencepiece, the fixed number of tokens. The end-of-text token fills the rest.
         has_mask: Whether to return the attention mask too.
     """
@@ -52,11 +53,12 @@ class PortableTokenizer:
     library: Literal["tokenizers", "sentencepiece"] = "tokenizers"
     model: str
     cleaning: Sequence[str] = ()
+    prompt: str = ""
     length: int = 0
     has_mask: bool = False
 
     def __call__(self, text: str) -> Tokens:
-        text = reduce(lambda text, step: CLEANING_STEPS[step](text), self.cleaning, text)
+        text = reduce(lambda text, step: CLEANING_STEPS[step](text), self.cleaning, self.prompt + text)
         if self.library == "sentencepiece":
             ids = self._backend.encode(text)[: self.length - 1]
             return [ids + [self._backend.eos_id()] * (self.length - len(ids))]

@@ -193,13 +193,13 @@ class TransformersCheckpoint:
 
     def build_stream(self, settings: Any, **fields: Any) -> Stream:
         """Build a `Stream` from the family's `fields` and those that all checkpoints share."""
-        postprocess = normalize_embeddings if settings.normalize else identity
+        if "postprocess" not in fields:
+            fields["postprocess"] = normalize_embeddings if settings.normalize else identity
         return Stream(
             key=self.feature,
             model=self.display_name,
             weights=self.weights,
             configuration=self.digest,
-            postprocess=postprocess,
             **fields,
         )
 

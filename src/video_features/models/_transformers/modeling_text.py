@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,11 +21,11 @@ INPUT_NAMES = ("input_ids", "attention_mask")
 
 
 class TransformersTextTower(TextTower):
-    """The text side of the weights at `path`, whose config and tokenizer are in `folder`."""
+    """The text side of the weights at `path`, whose config and tokenizer are in `folder`. See `load`."""
 
-    def __init__(self, path: Path, folder: Path) -> None:
+    def __init__(self, path: Path, folder: Path, *, without: Sequence[str] = ()) -> None:
         super().__init__()
-        self.model = load(path, folder)
+        self.model = load(path, folder, without=without)
         self._tokenizer: Any = transformers.AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
         model_type, text_config = self.model.config.model_type, self.model.config.text_config
         self._is_siglip, self._pads = model_type in SIGLIP_TYPES, model_type in FULL_PADDING_TYPES

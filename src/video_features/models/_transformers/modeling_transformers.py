@@ -50,10 +50,15 @@ def load_component(class_name: str, folder: Path) -> Any:
             ) from error
 
 
-def load(path: Path, folder: Path) -> Any:
-    """Load the weights at `path` into the model configured in `folder`. Raises WeightsError on any mismatch."""
+def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
+    """Load the weights at `path` into the model configured in `folder`. Raises WeightsError on any mismatch.
+
+    `without` names the configs of optional encoders to leave out, such as "audio_config".
+    """
     with _loading_lock, _silence_loading_report():
         config = load_component("AutoConfig", folder)
+        for name in without:
+            setattr(config, name, None)
         model_class = get_model_class(config)
         try:
             model, report = model_class.from_pretrained(

@@ -1,0 +1,273 @@
+"""EmbeddingGemma 2: frames, clips, audio and text in one embedding space.
+
+The model comes from https://github.com/huggingface/transformers. Pooling and prompts follow its model card,
+https://huggingface.co/google/embeddinggemma-2.
+
+    embeddinggemma   float32 (N, 768), L2-normalized: one embedding per frame or, with `modality`, per clip of frames,
+                     of audio, or of both
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal
+
+import numpy as np
+
+from ...errors import SettingsError, WeightsError
+from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Window, normalize_embeddings
+from ...extraction.preprocessing.array_ops import single_item
+from ...extraction.zero_shot import ZeroShotPrompts
+from ...media.timeline.frame_rates import as_fraction
+from ...runtimes.base import Array
+from ...settings import AudioSettings, ClipSettings, FrameSettings, setting
+from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
+from ...weights import Weights
+from .._text.text_encoder import build_zero_shot_head
+from .._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, open_checkpoint
+from .preprocessing import LogMelSpectrogram, Patchifier, collate_frames, collate_frames_and_audio, pack_frame_and_audio
+
+if TYPE_CHECKING:
+    from torch import nn
+
+    from .._text.text_tower import TextTower
+
+PAPER = Paper(
+    key="embeddinggemma2_2026",
+    title="EmbeddingGemma 2: Unified and Efficient Multimodal Representations",
+    authors="Schechter Vera, Henrique and Dua, Sahil and {EmbeddingGemma Team}",
+    year=2026,
+    url="https://arxiv.org/abs/2610.37364",
+)
+MODEL_TYPE = "embedding_gemma2"
+CARD = ModelCard(
+    row="One frame or, with `modality`, a clip's frames, its audio, or both.",
+    papers=(PAPER,),
+    shapes_are_known=False,
+    colours={"tagged": "transformers reads videos with torchcodec"},
+)
+CHECKPOINTS = {"google/embeddinggemma-2": Weights(licence="apache-2.0", paper=PAPER.url)}
+FPS = 1.0  # the model card's
+CLIP_FRAMES = 10
+CONTEXT_TOKENS = 8192
+MAX_AUDIO_SECONDS = 30  # the library's feature extractor truncates longer audio
+FRAMES_PER_AUDIO_TOKEN = 4  # of the spectrogram
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings(FrameSettings, ClipSettings, AudioSettings):
+    model_name: str = setting(
+        next(iter(CHECKPOINTS)),
+        "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",
+        metavar="NAME|DIR",
+    )
+    modality: Literal["frames", "video", "audio", "both"] = setting(
+        "frames", "Embed single frames, or clips: their frames (video), their audio, or both."
+    )
+    extraction_fps: float | None = setting(
+        None,
+        f"Frames sampled per second, as by FFmpeg's fps filter.  [default: {FPS:g}]",
+        metavar="FPS",
+        changes_network=False,
+    )
+    stack_size: int | None = setting(
+        None,
+        f"Frames per clip. With audio alone, a clip lasts as long.  [default: {CLIP_FRAMES}]",
+        metavar="N",
+        is_recorded_by_default=False,  # its absence marks embeddings of single frames
+    )
+    step_size: int | None = setting(
+        None, "Stride between clips, in frames.  [default: stack_size]", metavar="N", changes_network=False
+    )
+    tail: Literal["drop", "pad"] = setting(
+        "pad",
+        "What is left over after the last full clip: drop it, or pad it by repeating the last frame. Audio alone is "
+        "embedded at its own length.",
+        changes_network=False,
+    )
+    image_tokens: Literal[70, 140, 280, 560, 1120] | None = setting(
+        None,
+        "Token budget per frame, which sets its resolution. 70 is about five times as fast as 280.  [default: the "
+        "checkpoint's: 280 for single frames, 140 in clips]",
+    )
+    truncate_dim: Literal[128, 256, 512] | None = setting(
+        None, "Keep only this many leading dimensions (Matryoshka), and normalize them.", changes_network=False
+    )
+    pred_texts: tuple[str, ...] | None = setting(
+        None,
+        'With show_pred: zero-shot prompts, such as "[a dog barks, applause]".',
+        metavar="TEXTS",
+        changes_network=False,
+    )
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.precision == "fp16":
+            raise SettingsError("precision=fp16: the activations of EmbeddingGemma overflow fp16; use bf16 or fp32")
+        unused = {
+            "frames": ("stack_size", "step_size"),
+            "audio": ("extraction_total", *FRAME_SKIPPING_SETTINGS, "image_tokens"),
+        }.get(self.modality, ("extraction_total", *FRAME_SKIPPING_SETTINGS))
+        for name in unused:
+            if (value := getattr(self, name)) is not None and value is not False:
+                other = "video" if self.modality == "frames" else "frames"
+                raise SettingsError(
+                    f"{name} does not apply to modality={self.modality}; remove it, or give --modality {other}"
+                )
+
+
+def list_models() -> list[str]:
+    return list(CHECKPOINTS)
+
+
+def published_weights(model_name: str) -> Weights:
+    return get_catalog_weights("embeddinggemma", model_name, CHECKPOINTS)
+
+
+def build(settings: Settings, *, predict: bool) -> Extractor:
+    checkpoint = open_checkpoint("embeddinggemma", settings, published_weights(settings.model_name))
+    modality = settings.modality
+    has_frames, has_audio = modality != "audio", modality in ("audio", "both")
+    info = checkpoint.inspect(_inspect_checkpoint, modality)
+    settings = replace(_with_defaults(settings, info), model_name=checkpoint.display_name)
+    window = Window() if modality == "frames" else Window(settings.stack_size, settings.step_size, settings.tail)
+    audio = _get_audio_window(settings, window, info) if has_audio else None
+    _check_context(settings, window, audio)
+    texts, labels = checkpoint.resolve_classes(settings.pred_texts, None, has_text_encoder=True, predict=predict)
+    preprocess, collate = _get_input_functions(settings, info, audio)
+    load_text_encoder = partial(checkpoint.wrap_text_tower, _load_text_tower)
+    width = min(settings.truncate_dim or info["width"], info["width"])
+    stream = checkpoint.build_stream(
+        settings,
+        build_model=partial(_load_model, checkpoint, has_frames=has_frames, has_audio=has_audio, predict=predict),
+        embedding_shape=(width,),
+        preprocess=preprocess,
+        window=window if has_frames else Window(),
+        collate=collate,
+        postprocess=partial(_truncate_and_normalize, width),
+        load_text_encoder=load_text_encoder,
+        labels=labels,
+        prompts=ZeroShotPrompts(texts, partial(build_zero_shot_head, load_text_encoder)) if texts else None,
+    )
+    return Extractor(
+        feature="embeddinggemma",
+        settings=settings,
+        streams=[stream],
+        audio=None if has_frames else audio,
+        audio_rate=audio.rate if has_frames and audio else None,
+    )
+
+
+def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:
+    """Fill in the defaults and reset what has no effect, so that equal embeddings have equal metadata."""
+    values: dict[str, Any] = {}
+    if settings.modality != "audio":
+        values["image_tokens"] = settings.image_tokens or info["image_tokens"]
+    if settings.modality in ("frames", "video"):
+        values["channels"] = "mean"
+    if not settings.keyframes and settings.extraction_total is None:
+        values["extraction_fps"] = settings.extraction_fps or FPS
+    if settings.modality == "frames":
+        return replace(settings, **values, tail="pad")
+    size = settings.stack_size or CLIP_FRAMES
+    return replace(settings, **values, stack_size=size, step_size=settings.step_size or size)
+
+
+def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) -> AudioWindow:
+    """Return the window of audio that lasts as long as a clip, counted in tokens."""
+    fps, rate = as_fraction(settings.extraction_fps or FPS), info["rate"]
+    if settings.modality == "both" and (rate / fps).denominator != 1:
+        raise SettingsError(
+            f"extraction_fps={float(fps):g} does not divide the audio sample rate, {rate} Hz; give a rate such as "
+            "0.5, 1, 2 or 5"
+        )
+    seconds, token = window.size / fps, FRAMES_PER_AUDIO_TOKEN * info["spectrogram"]["hop_length"]
+    if not token <= seconds * rate <= MAX_AUDIO_SECONDS * rate:
+        raise SettingsError(
+            f"a clip of {window.size} frames at {float(fps):g} fps lasts {float(seconds):g} s, but the model takes "
+            f"{token / rate:g} to {MAX_AUDIO_SECONDS} s of audio; change stack_size or extraction_fps"
+        )
+    tokens = round(seconds * rate / token)
+    return AudioWindow(rate, Window(token, token), tokens, window.step / fps, settings.tail, pads_with_silence=False)
+
+
+def _check_context(settings: Settings, window: Window, audio: AudioWindow | None) -> None:
+    spans = [settings.image_tokens] * window.size if settings.image_tokens else []
+    spans += [audio.frames] if audio else []
+    if (tokens := sum(spans) + 2 * len(spans) + 2) > CONTEXT_TOKENS:  # with their start and end markers
+        raise SettingsError(
+            f"a clip of {window.size} frames takes up to {tokens} tokens, but the model's context has "
+            f"{CONTEXT_TOKENS}; lower stack_size or image_tokens"
+        )
+
+
+def _get_input_functions(
+    settings: Settings, info: dict[str, Any], audio: AudioWindow | None
+) -> tuple[Callable[[Any], Array], Callable[..., Any]]:
+    """Return the `preprocess` and `collate` functions of the stream."""
+    if settings.image_tokens is None:
+        assert audio is not None
+        return partial(_build_spectrogram(info).with_mask, audio.size), single_item
+    patchify = Patchifier(settings.image_tokens, **info["patches"])
+    if audio is None:
+        return patchify, collate_frames
+    collate = partial(collate_frames_and_audio, patchify, _build_spectrogram(info))
+    return partial(pack_frame_and_audio, patchify), collate
+
+
+def _build_spectrogram(info: dict[str, Any]) -> LogMelSpectrogram:
+    return LogMelSpectrogram(**info["spectrogram"], filters=np.array(info["filters"]))
+
+
+def _truncate_and_normalize(width: int, embeddings: Array, input_shape: tuple[int, ...]) -> Array:
+    return normalize_embeddings(embeddings[..., :width], input_shape)
+
+
+def _inspect_checkpoint(checkpoint: TransformersCheckpoint, modality: str) -> dict[str, Any]:
+    """Read the options of the processors that the modality needs, and verify that we reproduce them."""
+    config = checkpoint.load_config()
+    if config.model_type != MODEL_TYPE:
+        raise SettingsError(
+            f"embeddinggemma takes EmbeddingGemma 2 checkpoints, but this one has the model type {config.model_type}"
+        )
+    info: dict[str, Any] = {"width": config.text_config.embedding_dim}
+    if modality != "audio":
+        processor = checkpoint.load_processor("AutoImageProcessor" if modality == "frames" else "AutoVideoProcessor")
+        info["image_tokens"] = processor.max_soft_tokens
+        info["patches"] = {"patch_size": processor.patch_size, "kernel": processor.pooling_kernel_size}
+        is_reproduced = Patchifier(processor.max_soft_tokens, **info["patches"]).matches(processor)
+        is_reproduced &= modality == "frames" or not processor.add_timestamps
+        _check_encoder(checkpoint, "vision", config.vision_config, is_reproduced=is_reproduced)
+    if modality in ("audio", "both"):
+        extractor = checkpoint.load_processor("AutoFeatureExtractor")
+        info["rate"], info["filters"] = extractor.sampling_rate, extractor.mel_filters.tolist()
+        lengths = {"frame_length": extractor.frame_length, "hop_length": extractor.hop_length}
+        info["spectrogram"] = {**lengths, "floor": float(extractor.mel_floor)}
+        is_reproduced = _build_spectrogram(info).matches(extractor)
+        _check_encoder(checkpoint, "audio", config.audio_config, is_reproduced=is_reproduced)
+    return info
+
+
+def _check_encoder(checkpoint: TransformersCheckpoint, kind: str, config: Any, *, is_reproduced: bool) -> None:
+    if config is None:
+        raise SettingsError(f"{checkpoint.name} has no {kind} encoder; choose another modality or checkpoint")
+    if not is_reproduced:
+        raise WeightsError(
+            f"{checkpoint.name}: its {kind} preprocessing is not supported; use the processor_config.json of "
+            f"{next(iter(CHECKPOINTS))}"
+        )
+
+
+def _load_model(checkpoint: TransformersCheckpoint, path: Path, **options: bool) -> nn.Module:
+    from .modeling_embeddinggemma import EmbeddingGemma
+
+    return EmbeddingGemma(path, checkpoint.folder, **options)
+
+
+def _load_text_tower(path: Path, folder: Path) -> TextTower:
+    from .modeling_embeddinggemma import EmbeddingGemmaTextTower
+
+    return EmbeddingGemmaTextTower(path, folder, CONTEXT_TOKENS)

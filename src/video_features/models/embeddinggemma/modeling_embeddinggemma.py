@@ -1,0 +1,110 @@
+"""EmbeddingGemma 2's encoders, as implemented by transformers, joined with fixed shapes so that they can be exported.
+
+Frames and audio become soft tokens, which the text backbone reads in place of words. The embedding is the mean of its
+outputs:
+
+    <bos> <image> frame 1 </image> <image> frame 2 </image> … <audio> audio </audio> <eos>
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor, nn
+
+from .._text.portable_tokenizer import PortableTokenizer, Tokens
+from .._transformers.modeling_text import TransformersTextTower
+from .._transformers.modeling_transformers import load
+from .preprocessing import PADDING
+
+QUERY_PROMPT = "task: search result | query: "  # SearchQuery in the model card; frames and audio take no prompt
+
+
+class Span(NamedTuple):
+    """A part of the backbone's input."""
+
+    tokens: Tensor  # (B, n, width)
+    mask: Tensor  # bool (B, n): False for padding
+
+
+class EmbeddingGemma(nn.Module):
+    """[pixels, positions], a spectrogram, or a list of all three → embeddings (B, D), also as logits if `predict`.
+
+    See `preprocessing` for the inputs. Only the encoders that are needed are loaded.
+    """
+
+    def __init__(self, path: Path, folder: Path, *, has_frames: bool, has_audio: bool, predict: bool) -> None:
+        super().__init__()
+        unused = [name for name, used in (("vision_config", has_frames), ("audio_config", has_audio)) if not used]
+        self.model = load(path, folder, without=unused)
+        self._has_frames, self._has_audio, self._predict = has_frames, has_audio, predict
+        config, text = self.model.config, self.model.config.text_config
+        ids = [text.bos_token_id, text.eos_token_id, config.boi_token_id, config.eoi_token_id]
+        ids += [config.boa_token_id, config.eoa_token_index]
+        # The start and end markers of the input, a frame and audio: (3, 2, width). Nothing else needs the vocabulary.
+        self.markers: Tensor
+        self.register_buffer("markers", self.model.language_model.embed_tokens(torch.tensor(ids).view(3, 2)).detach())
+        self.model.language_model.embed_tokens = None
+
+    def forward(self, inputs: Any) -> tuple[Tensor, Tensor | None]:
+        spans = [self._encode_frames(*inputs[:2])] if self._has_frames else []
+        if self._has_audio:
+            spans.append(self._encode_audio(inputs[2] if self._has_frames else inputs))
+        tokens, mask = _enclose(Span(*(torch.cat(parts, dim=1) for parts in zip(*spans, strict=True))), self.markers[0])
+        # Move the padding to the end, as it would count toward positions and the sliding attention window.
+        length = mask.shape[1]
+        order = (torch.arange(length, device=mask.device) + length * (~mask).long()).argsort(dim=1)
+        tokens, mask = tokens.gather(1, order[..., None].expand_as(tokens)), mask.long().gather(1, order)
+        embeddings = _mean_pool(self.model.language_model(inputs_embeds=tokens, attention_mask=mask), mask)
+        return embeddings, embeddings if self._predict else None
+
+    def _encode_frames(self, pixels: Tensor, positions: Tensor) -> Span:
+        """The library's vision tower drops padding, which makes its output shape depend on the data."""
+        tower, clips = self.model.vision_tower, len(pixels)
+        pixels, positions = pixels.flatten(0, 1), positions.flatten(0, 1)
+        is_padding = positions[..., 0] == PADDING
+        patches = tower.patch_embedder(pixels, positions, is_padding)
+        patches = tower.encoder(patches, attention_mask=~is_padding, pixel_position_ids=positions).last_hidden_state
+        per_token = tower.config.pooling_kernel_size**2
+        pooled = patches.float().unflatten(1, (-1, per_token)).mean(2) * tower.config.hidden_size**0.5
+        if tower.config.standardize:
+            pooled = (pooled - tower.std_bias) * tower.std_scale
+        tokens, mask = _enclose(Span(self.model.embed_vision(pooled), ~is_padding[:, ::per_token]), self.markers[1])
+        return Span(tokens.reshape(clips, -1, tokens.shape[-1]), mask.reshape(clips, -1))
+
+    def _encode_audio(self, spectrogram: Tensor) -> Span:
+        output = self.model.get_audio_features(spectrogram[..., :-1], spectrogram[..., -1] > 0)
+        return _enclose(Span(output.pooler_output, output.attention_mask), self.markers[2])
+
+
+def _enclose(span: Span, markers: Tensor) -> Span:
+    """Put a span between two markers (2, width)."""
+    start, end = (marker.expand(len(span.tokens), 1, -1) for marker in markers.unbind())
+    valid = span.mask.new_ones(len(span.mask), 1)
+    return Span(torch.cat([start, span.tokens, end], dim=1), torch.cat([valid, span.mask, valid], dim=1))
+
+
+def _mean_pool(output: Any, mask: Tensor) -> Tensor:
+    weights = mask[..., None].float()
+    return (output.last_hidden_state * weights).sum(1) / weights.sum(1)
+
+
+class EmbeddingGemmaTextTower(TransformersTextTower):
+    """Embeds texts as search queries."""
+
+    def __init__(self, path: Path, folder: Path, max_length: int) -> None:
+        super().__init__(path, folder, without=("vision_config", "audio_config"))
+        self._max_length = min(self._max_length, max_length)
+
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
+        ids, mask = tokens
+        return _mean_pool(self.model.language_model(input_ids=ids, attention_mask=mask), mask), None
+
+    def tokenize(self, text: str) -> Tokens:
+        return super().tokenize(QUERY_PROMPT + text)
+
+    def convert_tokenizer(self) -> PortableTokenizer:
+        return replace(super().convert_tokenizer(), prompt=QUERY_PROMPT)

@@ -1,0 +1,124 @@
+"""EmbeddingGemma's image and audio preprocessing in NumPy.
+
+Frames keep their aspect ratio, so their number of patches varies. Each is padded to the token budget, as is audio to
+the window, so that one converted model serves all videos.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from ...extraction import RGB, ImageTransform
+from .._library_transforms import PROBE_SIZES
+
+Floats = npt.NDArray[np.float32]
+
+PADDING = -1  # the position of a patch that only fills up
+
+
+@dataclass(frozen=True)
+class Patchifier:
+    """Cuts a frame into patches: uint8 (H, W, 3) → float32 (patches, 3 · patch_size² + 2), the pixels and (x, y).
+
+    The patches that are pooled into one token are adjacent. With `kernel=2`, their order is:
+
+        0 1 4 5
+        2 3 6 7
+    """
+
+    max_tokens: int
+    patch_size: int
+    kernel: int  # patches per side of a token
+
+    def __call__(self, rgb: RGB) -> Floats:
+        patch, kernel = self.patch_size, self.kernel
+        rows, columns = self._get_token_grid(*rgb.shape[:2])
+        size = rows * kernel * patch, columns * kernel * patch
+        resized = ImageTransform(resize=size, interpolation="bicubic", backend="pytorch", keeps_levels=True)(rgb)
+        pixels = resized.reshape(3, rows, kernel, patch, columns, kernel, patch).transpose(1, 4, 2, 5, 3, 6, 0)
+        row, column, y, x = np.indices((rows, columns, kernel, kernel)).reshape(4, -1)
+        patches = np.zeros(self.shape, np.float32)
+        patches[: len(x), :-2] = pixels.reshape(len(x), -1) * np.float32(1 / 255)
+        patches[: len(x), -2:] = np.stack([column * kernel + x, row * kernel + y], axis=1)
+        patches[len(x) :, -2:] = PADDING
+        return patches
+
+    @property
+    def shape(self) -> tuple[int, int]:
+        return self.max_tokens * self.kernel**2, 3 * self.patch_size**2 + 2
+
+    def _get_token_grid(self, height: int, width: int) -> tuple[int, int]:
+        """Return the most rows and columns of tokens that have the frame's aspect ratio and fit the budget."""
+        side = self.kernel * self.patch_size
+        scale = math.sqrt(self.max_tokens * side**2 / (height * width))
+        rows, columns = math.floor(scale * height / side), math.floor(scale * width / side)
+        return (1, self.max_tokens) if rows == 0 else (self.max_tokens, 1) if columns == 0 else (rows, columns)
+
+    def matches(self, processor: Any) -> bool:
+        """Whether transformers' image or video processor gives the same patches for random images."""
+        options = {"do_sample_frames": False} if hasattr(processor, "do_sample_frames") else {}
+        for size in PROBE_SIZES:
+            rgb = np.random.default_rng(0).integers(0, 256, (*size, 3), np.uint8)
+            batch = processor(rgb[None], max_soft_tokens=self.max_tokens, return_tensors="np", **options)
+            expected, actual = np.concatenate([values[0] for values in list(batch.values())[:2]], axis=1), self(rgb)
+            by_position = [patches[np.lexsort(patches[:, -2:].T)] for patches in (actual, expected)]
+            if actual.shape != expected.shape or not np.allclose(*by_position, rtol=0, atol=1e-6):
+                return False
+        return True
+
+
+@dataclass(frozen=True)
+class LogMelSpectrogram:
+    """Maps mono audio, float32 (n,), to log-mel frames, float32 (frames, bands)."""
+
+    frame_length: int
+    hop_length: int
+    floor: float
+    filters: npt.NDArray[np.float64]  # (frequencies, bands)
+
+    def __call__(self, samples: Floats) -> Floats:
+        padded = np.pad(samples, (self.frame_length // 2, 0))[:-1]  # the original needs one sample after each frame
+        frames = np.lib.stride_tricks.sliding_window_view(padded, self.frame_length)[:: self.hop_length]
+        taper = np.hanning(self.frame_length + 1)[:-1].astype(np.float32)
+        magnitudes = np.abs(np.fft.rfft(frames * taper, 2 * (len(self.filters) - 1)))
+        return np.log(magnitudes @ self.filters + self.floor).astype(np.float32)
+
+    def with_mask(self, window_size: int, samples: Floats) -> Floats:
+        """Pad to the frames of `window_size` samples, and append a band that is 0 for padding and otherwise 1."""
+        frames = np.pad(self(samples), ((0, 0), (0, 1)), constant_values=1)
+        return np.pad(frames, ((0, window_size // self.hop_length - len(frames)), (0, 0)))
+
+    def matches(self, extractor: Any) -> bool:
+        """Whether transformers' feature extractor gives the same frames for noise."""
+        noise = np.random.default_rng(0).normal(0, 0.1, 17_000).astype(np.float32)
+        batch = extractor([noise], return_tensors="np")
+        expected, actual = batch["input_features"][0][batch["input_features_mask"][0]], self(noise)
+        return actual.shape == expected.shape and np.allclose(actual, expected, rtol=0, atol=1e-4)
+
+
+def collate_frames(frames: Sequence[Floats]) -> list[npt.NDArray[Any]]:
+    """Results of `Patchifier` → pixels (T, patches, 3 · patch_size²) and int64 positions (T, patches, 2)."""
+    clip = np.stack(frames)
+    return [clip[..., :-2], clip[..., -2:].astype(np.int64)]
+
+
+def pack_frame_and_audio(patchify: Patchifier, frame: tuple[RGB, Floats]) -> Floats:
+    """Join a frame's patches and its audio into one flat array."""
+    rgb, samples = frame
+    return np.concatenate([patchify(rgb).ravel(), samples])
+
+
+def collate_frames_and_audio(
+    patchify: Patchifier, spectrogram: LogMelSpectrogram, frames: Sequence[Floats]
+) -> list[npt.NDArray[Any]]:
+    """Results of `pack_frame_and_audio` → those of `collate_frames`, and the spectrogram of the whole clip."""
+    size = math.prod(patchify.shape)
+    samples = np.concatenate([frame[size:] for frame in frames])
+    patches = [frame[:size].reshape(patchify.shape) for frame in frames]
+    return [*collate_frames(patches), spectrogram.with_mask(len(samples), samples)]
