@@ -35,6 +35,21 @@ LIBRARIES = ("torch", "torchvision", "transformers", "timm", "open_clip")
 TRANSFORMERS_MODELS: dict[str, dict[str, Any]] = {
     "hf_image": {
         **test_hf_image.MODELS,
+        "swin": (
+            "SwinModel",
+            lambda: transformers.SwinConfig(image_size=32, embed_dim=8, depths=[2, 1], num_heads=[1, 2], window_size=4),
+            lambda: transformers.ViTImageProcessor(size=test_hf_image.SIZE, resample=3),
+        ),
+        "beit": (
+            "BeitModel",
+            lambda: transformers.BeitConfig(use_relative_position_bias=True, **test_hf_image.VISION),
+            lambda: transformers.BeitImageProcessor(size=test_hf_image.SIZE),
+        ),
+        "convnext": (
+            "ConvNextModel",
+            lambda: transformers.ConvNextConfig(num_stages=2, hidden_sizes=[8, 16], depths=[1, 1]),
+            lambda: transformers.ConvNextImageProcessor(size={"shortest_edge": 32}),
+        ),
         "clip": (
             "CLIPModel",
             lambda: transformers.CLIPConfig(

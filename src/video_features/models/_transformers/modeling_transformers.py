@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from importlib import import_module
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import torch
 import transformers
@@ -233,7 +234,10 @@ def infer_encoder_output_shape(
 ) -> tuple[int, ...]:
     """Run the model on the meta device, and return the shape of one input's embedding (D,) or tokens (n, D)."""
     config = load_component("AutoConfig", folder)
-    with torch.device("meta"), torch.inference_mode():
+    # The library memoizes some tensors, such as BEiT's position indices, unless it is compiling. Meta tensors in that
+    # cache would silently corrupt the real model's output.
+    without_caches = patch("transformers.pytorch_utils.is_torchdynamo_compiling", lambda: True, create=True)
+    with _loading_lock, without_caches, torch.device("meta"), torch.inference_mode():
         model = get_model_class(config)(config).eval()
         pixels = torch.empty(1, *input_shape)
         output = compute_embeddings(model, pixels) if is_embedding else compute_tokens(model, pixels, layer)
