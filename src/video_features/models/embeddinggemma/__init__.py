@@ -133,7 +133,8 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     has_frames, has_audio = modality != "audio", modality in ("audio", "both")
     info = checkpoint.inspect(_inspect_checkpoint, modality)
     settings = replace(_with_defaults(settings, info), model_name=checkpoint.display_name)
-    window = Window() if modality == "frames" else Window(settings.stack_size, settings.step_size, settings.tail)
+    size, step = settings.stack_size, settings.step_size
+    window = Window(size, step, settings.tail) if size and step else Window()
     audio = _get_audio_window(settings, window, info) if has_audio else None
     _check_context(settings, window, audio)
     texts, labels = checkpoint.resolve_classes(settings.pred_texts, None, has_text_encoder=True, predict=predict)
@@ -195,7 +196,7 @@ def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) 
 
 
 def _check_context(settings: Settings, window: Window, audio: AudioWindow | None) -> None:
-    spans = [settings.image_tokens] * window.size if settings.image_tokens else []
+    spans: list[int] = [settings.image_tokens] * window.size if settings.image_tokens else []
     spans += [audio.frames] if audio else []
     if (tokens := sum(spans) + 2 * len(spans) + 2) > CONTEXT_TOKENS:  # with their start and end markers
         raise SettingsError(

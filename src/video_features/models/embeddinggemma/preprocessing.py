@@ -67,8 +67,8 @@ class Patchifier:
             rgb = np.random.default_rng(0).integers(0, 256, (*size, 3), np.uint8)
             batch = processor(rgb[None], max_soft_tokens=self.max_tokens, return_tensors="np", **options)
             expected, actual = np.concatenate([values[0] for values in list(batch.values())[:2]], axis=1), self(rgb)
-            by_position = [patches[np.lexsort(patches[:, -2:].T)] for patches in (actual, expected)]
-            if actual.shape != expected.shape or not np.allclose(*by_position, rtol=0, atol=1e-6):
+            actual, expected = (patches[np.lexsort(patches[:, -2:].T)] for patches in (actual, expected))  # by (y, x)
+            if actual.shape != expected.shape or not np.allclose(actual, expected, rtol=0, atol=1e-6):
                 return False
         return True
 

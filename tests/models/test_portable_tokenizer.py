@@ -1,0 +1,31 @@
+"""Converted open_clip tokenizers give the library's token IDs. Those of transformers are in test_warm_runs.py."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from open_clip.tokenizer import HFTokenizer, SimpleTokenizer
+
+from support.random_checkpoints import save_tokenizer
+from video_features.models._text.portable_tokenizer import convert_open_clip_tokenizer, describe_tokenizer
+
+pytest.importorskip("transformers")
+
+TEXTS = ["A Dog_jumps!!", "they'll   pay 3.50 €", "rain &amp;amp; schÃ¶n", "<end_of_text> dog", "雨", "dog rain " * 60]
+
+
+@pytest.mark.parametrize("clean", ["lower", "whitespace", "canonicalize"])
+@pytest.mark.parametrize("kind", ["clip", "transformers"])
+def test_token_ids_match_open_clip(kind: str, clean: str, tmp_path: Path) -> None:
+    save_tokenizer(tmp_path)
+    original: Any = SimpleTokenizer(clean=clean) if kind == "clip" else HFTokenizer(str(tmp_path), clean=clean)
+    converted = convert_open_clip_tokenizer(original)
+    assert [converted(text)[0] for text in TEXTS] == original(TEXTS).tolist()
+
+
+def test_tokenizer_that_behaves_differently_is_not_used() -> None:
+    original = SimpleTokenizer(context_length=8, reduction_mask="shuffle")
+    reason = describe_tokenizer(lambda: convert_open_clip_tokenizer(original), lambda text: original([text]).tolist())
+    assert reason == "its tokenizer could not be reproduced on test texts"
