@@ -163,8 +163,54 @@ def test_overlapping_labels_are_refused_or_handled(events):
 
 def test_labels_that_cannot_be_used_are_reported(events):
     result = classify("out", table(*events, ("gone.mp4", 0, 1, "A"), ("v0", 0.1, 0.3, "B"), ("v1", 0, 1, "")))
-    missing, empty, short = result.warnings
+    empty, missing, short = result.warnings
     assert "gone.mp4" in missing and "1 row with an empty label" in empty and "'B' (0.1–0.3 s)" in short
+
+
+def test_keyframe_gets_the_label_at_its_own_time():
+    for video in range(2):
+        save(f"v{video}", one_hot("ab"), settings={"keyframes": True})
+    rows = [(f"v{video}", *rest) for video in range(2) for rest in [(0, 0.2, "A"), (0.2, 1.2, "B")]]
+    assert classify("out", table(*rows)).evaluations[0].support == {"A": 2, "B": 2}
+
+
+@pytest.mark.parametrize(
+    ("header", "path", "labels", "expected"),
+    [
+        ("video_id", "v{}", ("0", "1"), [0, 1]),
+        ("path", "C:\\data\\v{}.mp4", ("1.1", "1.10"), ["1.1", "1.10"]),
+        ("path", "v{}.mp4", ("Körper", "Fuß"), ["Körper", "Fuß"]),
+    ],
+)
+def test_labels_as_excel_saves_them_on_another_machine(events, header, path, labels, expected):
+    rows = [
+        f"{path.format(k)};{start};{start + 4};{label}"
+        for k in range(3)
+        for start, label in zip((2, 8), labels, strict=True)
+    ]
+    Path("labels.csv").write_text("\r\n".join([f"{header};start;end;label", *rows]), "cp1252")
+    assert [row.label for row in classify("out", "labels.csv").predictions][-2:] == expected
+
+
+def test_label_files_of_single_videos_are_combined(events):
+    for video in range(3):
+        Path(f"v{video}.txt").write_text("2.000000\t6.000000\tA\n8.000000\t12.000000\tB\n")
+    result = CliRunner().invoke(cli, "classify out --labels v0.txt v1.txt --labels v2.txt --json")
+    assert json.loads(result.stdout)["support"] == {"A": 12, "B": 12}
+
+
+def test_another_existing_file_of_the_same_name_is_not_matched(events):
+    Path("other").mkdir()
+    for path in ("other/v3.mp4", "v3.mp4"):
+        Path(path).touch()
+    result = classify("out", table(*events[:6], ("other/v3.mp4", 0, 12, "B")))
+    assert result.num_predicted == 1 and "other/v3.mp4" in result.warnings[0]
+
+
+def test_likely_slips_in_labels_are_reported(events):
+    result = classify("out", table(*events, ("v0", 0, 2, "a"), ("v1", 11, None, "B"), ("v2", 0, 1, "NA")), background=0)
+    assert set(result.evaluations[0].support) == {"0", "A", "B", "a"}
+    assert all(text in " ".join(result.warnings) for text in ("'A' and 'a'", "from 11 s to the end", "empty label"))
 
 
 @pytest.mark.parametrize("labels", ["videos", "labels.csv"])
@@ -241,8 +287,8 @@ def test_knn_limits_its_references_and_says_so(events, monkeypatch):
         ({"labels": None}, "either --labels"),
         ({"label_column": "behavior"}, "--label-column"),
         ({"labels": table(("v0", 2, 6, "A"))}, "--background"),
-        ({"labels": table(("other", 2, 6, "A"))}, "no saved features for 1 video"),
-        ({"labels": table(("v0", 200, 600, "A"))}, "check the times"),
+        ({"labels": table(("other", 2, 6, "A"))}, "no saved features for 1 labeled video"),
+        ({"labels": table(("v0", 200, 600, "A"))}, "times are seconds"),
         ({"labels": "out"}, "one subfolder of videos per class"),
         ({"per": "video"}, "without times"),
         ({"method": "svm"}, "linear"),

@@ -148,7 +148,6 @@ REFUSED = {
     '{"path": "a.mp4"}\n{"path": "b.mp4"\n': r"line 2: invalid JSON",
     '[{"path": "a.mp4", "start": true}]': r"item 1: a\.mp4: start must be a time, .* got True",
     '{"a": 1}': r"item 1: expected columns such as path,.*; found none .* among 'a'",
-    "[]": r"line 1: expected objects with a path, or a list of paths",
     "[" * 100_000: r"nested too deeply",
 }
 

@@ -89,6 +89,7 @@ def test_parquet_column_takes_its_type_from_all_row_groups(tmp_path, monkeypatch
     [
         ("t.csv", "video;start;duration;label;ID\nv.mp4;1,5;2;run;007\n", {"id": "007", "duration": 2, "label": "run"}),
         ("t.csv", "path,start_seconds,end_seconds,source_path\nv.mp4,1.5,3.5,b.mov\n", {"source_path": "b.mov"}),
+        ("t.csv", "path,start,end,label,label\nv.mp4,1.5,3.5,a,b\n", {"label": "a", "label_2": "b"}),
         ("v.txt", "1.500000\t3.500000\tbird song\n", {"label": "bird song"}),
         ("v.srt", "1\n00:00:01,500 --> 00:00:03,500\n<i>Hello</i>\nthere\n\n", {"text": "Hello there"}),
         ("v.vtt", "WEBVTT\n\n00:01.500 --> 00:03.500\n<v Ann>1 &lt; 2\n\nNOTE no text\n", {"text": "1 < 2"}),
@@ -99,6 +100,12 @@ def test_foreign_tables_keep_their_further_columns(name, content, columns, tmp_p
     (tmp_path / name).write_text(content)
     table = read_segment_table(tmp_path / name, video_root=tmp_path)
     assert list(table) == [SegmentRow(str(tmp_path / "v.mp4"), 1.5, 3.5, columns)]
+
+
+@pytest.mark.parametrize("format", ["csv", "json", "parquet"])
+def test_empty_table_reads_back(format, tmp_path):
+    SegmentTable(columns=["label"]).save(tmp_path / f"table.{format}")
+    assert len(read_segment_table(tmp_path / f"table.{format}")) == 0
 
 
 def test_table_is_saved_to_and_read_from_object_storage():

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -20,21 +20,31 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+Command = TypeVar("Command", bound=Callable[..., Any])
+
 MAX_MATRIX_CLASSES = 12
 MAX_PRINTED_PREDICTIONS = 10
 
 
-def _file_option(name: str, help: str, metavar: str = "FILE") -> Any:
-    return click.option(name, metavar=metavar, shell_complete=completion.complete_file, help=help)
+def _file_option(name: str, help: str) -> Callable[[Command], Command]:
+    return click.option(name, metavar="FILE", shell_complete=completion.complete_file, help=help)
 
 
-def _choice_option(name: str, choices: Sequence[str], help: str) -> Any:
+def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Command], Command]:
     return click.option(name, type=click.Choice(choices), default=choices[0], show_default=True, help=help)
 
 
-@click.command(short_help="Train a classifier on saved features, and label videos.")
+@click.command(
+    short_help="Train a classifier on saved features, and label videos.", context_settings={"allow_extra_args": True}
+)
 @completion.output_path_argument
-@_file_option("--labels", "A table with path, label and optional times, or a folder of class folders.", "TABLE|DIR")
+@click.option(
+    "--labels",
+    metavar="TABLE|DIR",
+    multiple=True,
+    shell_complete=completion.complete_file,
+    help="Tables with path, label and optional times, label files of single videos, or a folder of class folders.",
+)
 @_file_option("--save", "Save the predicted time ranges as .csv, .json or .parquet.")
 @click.option("--background", metavar="NAME", help="Make the unlabeled time in labeled videos a class of this name.")
 @click.option("--group", metavar="COLUMN", help="Cross-validate by this column, such as subject.  [default: by video]")
@@ -77,14 +87,21 @@ def classify(save: str | None, figure: str | None, save_classifier: str | None, 
     from ..analysis.classification.classify import classify as run
     from ..outputs.segments import check_segment_path
 
+    if (extra := click.get_current_context().args) and not options["labels"]:
+        raise click.UsageError(f"unexpected argument {extra[0]}; give labels with --labels")
+    labels = [*options.pop("labels"), *extra]  # a shell expands `--labels DIR/*` into several arguments
     for path in (save, figure, save_classifier):
-        if path is not None and options["labels"] and canonical_location(path) == canonical_location(options["labels"]):
+        if path is not None and canonical_location(path) in map(canonical_location, labels):
             raise click.UsageError(f"{path} has the labels; save under another name")
+    if save_classifier is not None and not save_classifier.endswith(".safetensors"):
+        raise click.UsageError(f"{save_classifier}: a classifier's name ends in .safetensors")
+    if figure is not None and options["classifier"]:
+        raise click.UsageError("--figure shows the cross-validation, which needs --labels in place of --classifier")
     if save is not None:
         check_segment_path(save)
     if figure is not None:
         check_figure_path(figure)
-    result = run(**options, progress=True)
+    result = run(labels=labels or None, **options, progress=True)
     click.echo(
         json.dumps(result.as_json(), indent=2) if as_json else "\n\n".join(_format_result(result, options["group"]))
     )
@@ -93,8 +110,8 @@ def classify(save: str | None, figure: str | None, save_classifier: str | None, 
     if save is not None and not result.num_predicted:
         log.warning("every video has labels, so there are no predictions; --predict all predicts these videos too")
     for path, write in [
-        (save, result.predictions.save),
         (save_classifier, result.save_classifier),
+        (save, result.predictions.save),
         (figure, result.save_figure),
     ]:
         if path is not None:
@@ -105,7 +122,7 @@ def classify(save: str | None, figure: str | None, save_classifier: str | None, 
 def _format_result(result: Classification, group: str | None) -> Iterator[str]:
     """Yield the paragraphs of the report."""
     if result.evaluations:
-        unit = "the mean embedding of each video" if result.classifier.per == "video" else "each time step"
+        unit = "whole videos or their extracted segments" if result.classifier.per == "video" else "each time step"
         groups = pluralize(len(result.folds), "video") if group is None else f"{len(result.folds)} values of {group}"
         yield f"{len(set(result.folds.values()))}-fold cross-validation over {groups}, classifying {unit}:"
         yield _format_ranking(result.evaluations)
@@ -141,7 +158,7 @@ def _format_predictions(result: Classification) -> str:
     rows = []
     for row in result.predictions[:MAX_PRINTED_PREDICTIONS]:
         times = ["" if seconds is None else f"{seconds:.2f}" for seconds in (row.start_seconds, row.end_seconds)]
-        rows.append([row.path, *times, row.label, f"{row.confidence:.2f}"])
+        rows.append([row.path, *times, str(row.label), f"{row.confidence:.2f}"])
     more = "\n… (--save and --json have all)" if len(result.predictions) > len(rows) else ""
     return _format(["video", "start", "end", "label", "confidence"], rows) + more
 

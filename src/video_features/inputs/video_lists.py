@@ -100,13 +100,14 @@ def iter_list(
 
 
 def iter_annotated_videos(
-    file: str | os.PathLike[str], video_root: str | os.PathLike[str] | None, source_fps: float | None
+    file: str | os.PathLike[str], video_root: str | os.PathLike[str] | None, source_fps: float | None, allow_names: bool
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times."""
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
-    for video, row, columns in _read(name, _ListReader(name, video_root, source_fps), display_location(name)):
+    reader = _ListReader(name, video_root, source_fps, allow_names=allow_names)
+    for video, row, columns in _read(name, reader, display_location(name)):
         used = {*SEGMENT_COLUMNS, "", *(columns.get(role) for role in ("path", "start", "end", "id"))}
         cells = {column: cell for column, cell in row.cells.items() if column not in used}
         yield video, row._replace(cells=({"id": video.id} if "id" in columns else {}) | cells)
@@ -167,7 +168,12 @@ def _read_rows(opened: Any, is_name: Callable[[str], bool]) -> Iterable[TableRow
 
 
 class _ListReader:
-    """Converts table rows to videos. With `needs_times`, the rows are only segments of videos given elsewhere."""
+    """Converts table rows to videos.
+
+    Args:
+        needs_times: The rows are only segments of videos given elsewhere.
+        allow_names: A video's name or ID is enough, because its file will not be opened.
+    """
 
     def __init__(
         self,
@@ -176,8 +182,9 @@ class _ListReader:
         source_fps: float | None,
         *,
         needs_times: bool = False,
+        allow_names: bool = False,
     ) -> None:
-        self._file, self._needs_times = file, needs_times
+        self._file, self._needs_times, self._allow_names = file, needs_times, allow_names
         self._seen: set[str] = set()  # time roles that have had a column; JSON objects may differ in their keys
         self._reported: set[str] = set()  # time roles whose absence has been reported
         self._labeled = ""  # the video that a label file belongs to
@@ -233,6 +240,8 @@ class _ListReader:
             folder = str(Path(self._file).expanduser().parent) if self._root is None else self._root.text
             if video := find_video_by_stem(stems, folder):
                 return video
+            if self._allow_names:
+                return stems[-1]
             location = display_location(folder)
             remedy = f", and no video {stems[-1]}.* in {location}; give the video, with this file as --segments"
         listed, expected = short_repr(", ".join(names)), "path,start_seconds,end_seconds,id"
@@ -290,7 +299,8 @@ class _ListReader:
             return self._root.join(path)
         if VIDEO_PAGE_URL.match(path):
             raise SettingsError(f"{path} is a web page, not a file; list the paths of the files instead")
-        if column_role(column) in ("video_id", "id") and not looks_like_path(path) and not path_exists(path):
+        is_name = column_role(column) in ("video_id", "id") and not looks_like_path(path) and not path_exists(path)
+        if is_name and not self._allow_names:
             example = f"video_root=videos, or a pattern such as videos/{{{column}}}.mp4 (--video-root)"
             raise SettingsError(f"{path} is the name of a video, not a file; give the location of the files: {example}")
         return path

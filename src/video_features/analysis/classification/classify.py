@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Literal, get_args
 
 import numpy as np
@@ -30,7 +31,7 @@ MAX_DEFAULT_SMOOTHING = 5.0  # seconds
 
 def classify(
     output_path: str | os.PathLike[str],
-    labels: LabelSource | None = None,
+    labels: LabelSource | Sequence[LabelSource] | None = None,
     *,
     classifier: str | os.PathLike[str] | None = None,
     feature: str | None = None,
@@ -41,7 +42,7 @@ def classify(
     label_column: str = "label",
     group: str | None = None,
     folds: int = 5,
-    background: str | None = None,
+    background: str | int | None = None,
     overlap: Overlap = "refuse",
     per: Per | None = None,
     predict: Literal["unlabeled", "all"] = "unlabeled",
@@ -58,7 +59,7 @@ def classify(
     Args:
         output_path: The output folder or URL of `extract`.
         labels: A segment table with a `label` column, where a row without times labels a whole video. Or a folder with
-            one subfolder of videos per class.
+            one subfolder of videos per class, or a list of these.
         classifier: A file from `Classification.save_classifier`, to use in place of `labels` on all videos.
         feature: Use only this feature, model or well-known name.
         key: Use only this array of a feature that has several, such as "rgb" of I3D.
@@ -99,13 +100,15 @@ def classify(
     feature_sets = find_feature_sets(output_path, feature)
     if labels is None:
         assert classifier is not None
+        if background is not None or group is not None:
+            raise SettingsError("--background and --group are for training; a saved classifier keeps its own classes")
         return _apply_saved(Classifier.load(classifier), feature_sets, smooth_seconds, progress)
 
     outputs = [output for feature_set in feature_sets.values() for output in feature_set.videos]
     known = read_labels(
         labels, outputs, label_column=label_column, group_column=group, video_root=video_root, source_fps=source_fps
     )
-    per, background = _resolve_per(per, known), background or None
+    per, background = _resolve_per(per, known), None if background in (None, "") else str(background)
     all_samples = [
         collect_samples(*array, known, per=per, background=background, overlap=overlap, progress=progress)
         for array in _iter_arrays(feature_sets, key)
@@ -132,7 +135,13 @@ def classify(
     videos = [video for video in best.feature_set.videos if predict == "all" or video.source not in known.ranges]
     predictions = predict_ranges(trained, with_progress_bar(videos, "predicting", progress), trained.smooth_seconds)
     return Classification(
-        best.name, tuple(evaluations), group_folds, predictions, len(videos), tuple(warnings), trained
+        best.name,
+        tuple(evaluations),
+        group_folds,
+        predictions,
+        len({video.source for video in videos}),
+        tuple(warnings),
+        trained,
     )
 
 
@@ -149,7 +158,7 @@ def _apply_saved(
     classifier.check_features(feature_sets[name])
     videos, seconds = feature_sets[name].videos, classifier.smooth_seconds if smooth_seconds is None else smooth_seconds
     predictions = predict_ranges(classifier, with_progress_bar(videos, "predicting", progress), seconds)
-    return Classification(name, (), {}, predictions, len(videos), (), classifier)
+    return Classification(name, (), {}, predictions, len({video.source for video in videos}), (), classifier)
 
 
 def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Iterator[tuple[str, FeatureSet, str]]:
@@ -172,15 +181,20 @@ def _resolve_per(per: Per | None, labels: Labels) -> Per:
 
 
 def _select_usable(all_samples: Sequence[Samples], warnings: list[str]) -> list[Samples]:
-    """Return the features that have samples of two classes. Raises SettingsError if there is none."""
-    if usable := [samples for samples in all_samples if len(np.unique(samples.labels)) > 1]:
-        return usable
-    if classes := [label for samples in all_samples for label in samples.labels[:1].tolist()]:
-        raise SettingsError(
-            f"all labeled time steps have the class {classes[0]!r}; label a second class, "
-            "or make one of the unlabeled time with --background NAME"
-        )
-    raise SettingsError(warnings[-1])
+    """Return the features that have samples of two classes, and warn about the others. Raises SettingsError if none."""
+    usable = [samples for samples in all_samples if len(np.unique(samples.labels)) > 1]
+    if not usable:
+        classes = [label for samples in all_samples for label in samples.labels[:1].tolist()]
+        cause = f"all labeled time steps have the class {classes[0]!r}" if classes else "no time step has a label"
+        hint = "label a second class, or make one of the unlabeled time with --background NAME"
+        raise SettingsError("; ".join([cause, *(warnings or [hint])]))
+    names = {samples.name for samples in usable}
+    warnings += (
+        f"{one.name} is not ranked: it has samples of fewer than two classes"
+        for one in all_samples
+        if one.name not in names
+    )
+    return usable
 
 
 def _rank(
@@ -208,6 +222,9 @@ def _iter_caveats(best: Samples, usable: Sequence[Samples], *, is_evaluated: boo
             f"{pluralize(len(untestable), 'label')}, such as {untestable[0]!r}, can only score 0 in the "
             "cross-validation, which needs each class in at least two videos or groups"
         )
+    for first, second in pairwise(sorted(set(best.labels.tolist()), key=lambda label: (label.casefold(), label))):
+        if first.casefold() == second.casefold():
+            yield f"{first!r} and {second!r} are two classes; if they are one, spell them alike"
     for samples in usable:
         if samples.videos != best.videos:
             counts = f"{len(samples.videos)} and {len(best.videos)}"

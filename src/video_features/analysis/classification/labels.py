@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import math
 import os
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from ...errors import SettingsError, pluralize
 from ...inputs.segment_tables import read_segment_table
-from ...inputs.tables.cells import cell_text
+from ...inputs.tables.cells import cell_text, path_exists
 from ...outputs.readers.base import SavedOutput
 from ...outputs.segments import SegmentTable
 from ...settings import unknown_name_message
-from ...storage.locations import canonical_location, display_location, parse_location, relative_parent
+from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
+from .video_finder import VideoFinder, to_posix
 
 LabelSource = str | os.PathLike[str] | SegmentTable
+MISSING_LABELS = ("", "NA", "NaN", "nan")  # as R and pandas write them
 
 
 @dataclass(frozen=True)
@@ -36,8 +37,9 @@ class LabeledRange:
         return (self.start, self.end) == (-math.inf, math.inf)
 
     def describe(self) -> str:
-        times = "the whole video" if self.is_whole_video else f"{max(0, self.start):g}–{self.end:g} s"
-        return f"{self.label!r} ({times})"
+        start = max(0, self.start)
+        times = f"from {start:g} s to the end" if self.end == math.inf else f"{start:g}–{self.end:g} s"
+        return f"{self.label!r} ({'the whole video' if self.is_whole_video else times})"
 
 
 @dataclass
@@ -65,7 +67,7 @@ class Labels:
 
 
 def read_labels(
-    source: LabelSource,
+    sources: LabelSource | Sequence[LabelSource],
     outputs: Sequence[SavedOutput],
     *,
     label_column: str,
@@ -73,61 +75,81 @@ def read_labels(
     video_root: str | os.PathLike[str] | None,
     source_fps: float | None,
 ) -> Labels:
-    """Read a segment table, or the names of a folder's subfolders. Raises SettingsError if no output gets a label."""
-    if isinstance(source, SegmentTable):
-        return _read_table(source, "labels", outputs, label_column, group_column)
-    name = display_location(os.fspath(source))
-    if not (name.endswith("/") or os.path.isdir(parse_location(source))):  # noqa: PTH112  # it may be a URL
-        table = read_segment_table(source, source_fps, video_root)
-        return _read_table(table, name, outputs, label_column, group_column)
-    if group_column is not None:
-        raise SettingsError(f"--group names a column, and {name} is a folder; use a table with path, label and group")
-    return _read_folder_names(source, outputs)
-
-
-def _read_folder_names(folder: str | os.PathLike[str], outputs: Sequence[SavedOutput]) -> Labels:
-    labels, root = Labels(), parse_location(canonical_location(str(parse_location(folder))))
-    for video in dict.fromkeys(output.source for output in outputs):
-        if (parent := relative_parent(root, video)) not in (None, "."):
-            labels.add(video, LabeledRange(PurePosixPath(str(parent)).parts[0]))
+    """Read segment tables, or the names of a folder's subfolders. Raises SettingsError if no output gets a label."""
+    labels, finder = Labels(), VideoFinder(outputs)
+    for source in sources if isinstance(sources, list | tuple) else [sources]:
+        if isinstance(source, SegmentTable):
+            _add_table(labels, source, "labels", finder, label_column, group_column)
+        elif not isinstance(source, str | os.PathLike):
+            raise SettingsError(f"labels must be a file, a folder or a SegmentTable, got {type(source).__name__}")
+        elif os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
+            if group_column is not None:
+                raise SettingsError("--group names a column, and folders have none; use a table with path and label")
+            _add_folder_names(labels, parse_location(source), outputs)
+        else:
+            table = read_segment_table(source, source_fps, video_root, allow_names=True)
+            _add_table(labels, table, display_location(os.fspath(source)), finder, label_column, group_column)
+    if finder.unmatched:
+        count = pluralize(len(finder.unmatched), "labeled video")
+        missing = f"no saved features for {count}, such as {min(finder.unmatched)}"
+        if not labels.ranges:
+            raise SettingsError(f"{missing}; name the videos that were extracted, such as {outputs[0].source}")
+        labels.warnings.append(missing)
     if not labels.ranges:
-        raise SettingsError(
-            f"{display_location(root)}: none of the extracted videos, such as {outputs[0].source}, is in a subfolder "
-            "of it; pass the folder that has one subfolder of videos per class"
+        raise SettingsError(f"no row has a {label_column}")
+    if finder.moved:
+        video, path = min(finder.moved.items())
+        count = pluralize(len(finder.moved), "labeled video")
+        labels.warnings.append(f"found {count} in another folder, such as {path} at {video}")
+    if open_ended := [labeled for labeled in labels if labeled.start > 0 and labeled.end == math.inf]:
+        count = pluralize(len(open_ended), "label")
+        labels.warnings.append(
+            f"{count} without an end, such as {open_ended[0].describe()}; give point events a duration"
         )
     return labels
 
 
-def _read_table(
-    table: SegmentTable, name: str, outputs: Sequence[SavedOutput], label_column: str, group_column: str | None
-) -> Labels:
+def _add_folder_names(labels: Labels, folder: Location, outputs: Sequence[SavedOutput]) -> None:
+    root = parse_location(canonical_location(str(folder)))
+    found = {output.source: label for output in outputs if (label := _find_class_folder(root, output.source))}
+    if not found:
+        raise SettingsError(
+            f"{display_location(root)}: none of the extracted videos, such as {outputs[0].source}, is in a subfolder "
+            "of it; pass the folder that has one subfolder of videos per class, or label files as --labels DIR/*"
+        )
+    for video, label in found.items():
+        labels.add(video, LabeledRange(label))
+
+
+def _find_class_folder(root: Location, video: str) -> str | None:
+    if (parent := relative_parent(root, video)) is not None:
+        return None if parent == "." else PurePosixPath(parent).parts[0]
+    if not isinstance(root, Path) or path_exists(video):
+        return None
+    parts = to_posix(video).parts  # the folder may have been moved since the extraction
+    return next((parts[k] for k in range(1, len(parts) - 1) if root.joinpath(*parts[k:]).exists()), None)
+
+
+def _add_table(
+    labels: Labels, table: SegmentTable, name: str, finder: VideoFinder, label_column: str, group_column: str | None
+) -> None:
     if not table:
         raise SettingsError(f"{name}: has no rows")
     label_column = _find_column(table, label_column, name, "--label-column")
     group_column = group_column and _find_column(table, group_column, name, "--group")
-    labels, finder, unmatched, empty = Labels(), _VideoFinder(outputs), dict[str, None](), 0
+    empty = 0
     for row in table:
         label, group = (cell_text(row.columns.get(column or "")) for column in (label_column, group_column))
-        if not label:
+        if label in MISSING_LABELS:
             empty += 1
-        elif (video := finder.find(row.path)) is None:
-            unmatched[display_location(row.path)] = None
         elif group_column and not group:
             raise SettingsError(f"{name}: a row of {row.path} has no {group_column}; fill it in, or omit --group")
-        else:
+        elif (video := finder.find(row.path)) is not None:
             start = -math.inf if row.start_seconds is None else row.start_seconds
             end = math.inf if row.end_seconds is None else row.end_seconds
             labels.add(video, LabeledRange(label, start, end), group if group_column else None)
-    if not labels.ranges and not unmatched:
-        raise SettingsError(f"{name}: the column {label_column} is empty")
-    if unmatched:
-        missing = f"{name}: no saved features for {pluralize(len(unmatched), 'video')}, such as {next(iter(unmatched))}"
-        if not labels.ranges:
-            raise SettingsError(f"{missing}; name the videos that were extracted, such as {outputs[0].source}")
-        labels.warnings.append(missing)
     if empty:
         labels.warnings.append(f"{name}: ignored {pluralize(empty, 'row')} with an empty {label_column}")
-    return labels
 
 
 def _find_column(table: SegmentTable, column: str, name: str, option: str) -> str:
@@ -137,33 +159,3 @@ def _find_column(table: SegmentTable, column: str, name: str, option: str) -> st
     if not matches:
         raise SettingsError(f"{name}: {unknown_name_message('column', column, table.columns)} (set with {option})")
     return column if column in matches else matches[0]
-
-
-class _VideoFinder:
-    """Finds a video by its path, or else by the end of its path, so that the files need not be on this machine.
-
-    `/data/day1/a.mp4` is found as `day1/a.mp4`, `a.mp4`, `day1/a` and `a`, and by its output name.
-    """
-
-    def __init__(self, outputs: Iterable[SavedOutput]) -> None:
-        self._videos = defaultdict[str, set[str]](set)
-        for output in outputs:
-            path = _to_posix(output.source)
-            endings = (
-                whole.parts[start:] for whole in (path, path.parent / path.stem) for start in range(len(path.parts))
-            )
-            for name in (output.name, *(str(PurePosixPath(*parts)) for parts in endings)):
-                self._videos[name].add(output.source)
-
-    def find(self, path: str) -> str | None:
-        for name in (canonical_location(path), path):
-            if videos := self._videos.get(str(_to_posix(display_location(name)))):
-                first, *others = sorted(videos)
-                if others:
-                    raise SettingsError(f"{path} may be {first} or {others[0]}; add its folder to the path")
-                return first
-        return None
-
-
-def _to_posix(path: str) -> PurePosixPath:
-    return PurePosixPath(path.replace("\\", "/"))

@@ -7,6 +7,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from ...inputs.segment_tables import parse_column
 from ...outputs.readers.base import SavedOutput
 from ...outputs.segments import SegmentRow, SegmentTable
 from .base import Probabilities
@@ -16,7 +17,7 @@ from .samples import Steps, load_steps
 
 def predict_ranges(classifier: Classifier, outputs: Iterable[SavedOutput], smooth_seconds: float) -> SegmentTable:
     rows = (row for output in outputs for row in _predict_video(classifier, output, smooth_seconds))
-    return SegmentTable((row for row in rows if row.label != classifier.background), ["label", "confidence"])
+    return SegmentTable(rows, ["label", "confidence"])
 
 
 def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: float) -> Iterator[SegmentRow]:
@@ -26,14 +27,15 @@ def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: 
     starts, ends = steps.starts.clip(0), steps.ends.copy()
     # Steps that overlap, or are less than a step apart, meet halfway. A longer gap ends a range.
     is_joined = starts[1:] - ends[:-1] < (ends - starts)[:-1]
-    ends[:-1][is_joined] = starts[1:][is_joined] = ((ends[:-1] + starts[1:]) / 2)[is_joined]
+    joined = np.flatnonzero(is_joined)
+    ends[joined] = starts[joined + 1] = (ends[joined] + starts[joined + 1]) / 2
     changes = np.flatnonzero((best[1:] != best[:-1]) | ~is_joined) + 1
+    labels = parse_column(classifier.classes)  # numbers stay numbers
     for first, stop in pairwise([0, *changes.tolist(), len(best)]):
-        confidence = round(float(probabilities[first:stop, best[first]].mean()), 4)
-        start, end = (None if np.isnan(time) else round(float(time), 9) for time in (starts[first], ends[stop - 1]))
-        yield SegmentRow(
-            output.source, start, end, {"label": classifier.classes[best[first]], "confidence": confidence}
-        )
+        if classifier.classes[target := best[first]] != classifier.background:
+            confidence = round(float(probabilities[first:stop, target].mean()), 4)
+            start, end = (None if np.isnan(t) else round(float(t), 9) for t in (starts[first], ends[stop - 1]))
+            yield SegmentRow(output.source, start, end, {"label": labels[target], "confidence": confidence})
 
 
 def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Probabilities:
@@ -43,5 +45,5 @@ def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Proba
     durations = np.maximum(steps.ends - steps.starts, 1e-3)
     totals = np.cumsum(np.vstack([np.zeros(probabilities.shape[1]), probabilities * durations[:, None]]), axis=0)
     reach = seconds / 2 + 1e-6  # keeps the window symmetric despite rounding errors
-    first, stop = (np.searchsorted(steps.midpoints, steps.midpoints + offset) for offset in (-reach, reach))
+    first, stop = (np.searchsorted(steps.times, steps.times + offset) for offset in (-reach, reach))
     return totals[stop] - totals[first]

@@ -1,4 +1,4 @@
-"""Pairs saved embeddings with their labels. A time step gets the label at its midpoint.
+"""Pairs saved embeddings with their labels. A time step gets the label at its midpoint, and a keyframe at its start.
 
 labels   |--- walk ---|      |-- eat --|
 steps    |  0  |  1  |  2  |  3  |  4  |  5  |
@@ -28,15 +28,12 @@ Per = Literal["step", "video"]
 
 @dataclass(frozen=True)
 class Steps:
-    """The embeddings of one output, in the order of their midpoints."""
+    """The embeddings of one output, ordered by `times`, the moments that they describe."""
 
     vectors: Vectors
     starts: Times
     ends: Times
-
-    @property
-    def midpoints(self) -> Times:
-        return (self.starts + self.ends) / 2
+    times: Times
 
 
 def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
@@ -50,10 +47,11 @@ def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
     if per == "video":
         weights = ends - starts if (ends > starts).all() else None  # legacy outputs have no times
         mean = np.average(vectors, axis=0, weights=weights).astype(np.float32)
-        return Steps(mean[None], starts.min(keepdims=True), ends.max(keepdims=True))
+        return Steps(mean[None], starts.min(keepdims=True), ends.max(keepdims=True), np.zeros(1))
     check_timestamps(starts, ends, output.source)
-    order = np.argsort(starts + ends, kind="stable")
-    return Steps(vectors[order], starts[order], ends[order])
+    times = starts.clip(0) if output.metadata.provenance.settings.get("keyframes") else (starts + ends) / 2
+    order = np.argsort(times, kind="stable")
+    return Steps(vectors[order], starts[order], ends[order], times[order])
 
 
 @dataclass(frozen=True)
@@ -95,17 +93,17 @@ def collect_samples(
     videos, warnings = frozenset(output.source for output in outputs), []
     if unused := [(video, one) for video in sorted(videos) for one in labels.ranges[video] if (video, one) not in used]:
         warnings.append(
-            f"{name}: no time step has its midpoint in {pluralize(len(unused), 'labeled range')}, such as "
-            f"{unused[0][1].describe()} in {unused[0][0]}; check the times, or extract with a higher --fps"
+            f"{name}: no time step falls in {pluralize(len(unused), 'labeled range')}, such as "
+            f"{unused[0][1].describe()} in {unused[0][0]}; "
+            "check that the times are seconds, or extract more frames (--fps)"
         )
     return Samples(name, feature_set, key, np.concatenate(vectors), np.array(names, str), groups, videos, warnings)
 
 
 def _find_covering_ranges(steps: Steps, ranges: Sequence[LabeledRange]) -> list[list[LabeledRange]]:
-    midpoints = np.nan_to_num(steps.midpoints)
-    covering: list[list[LabeledRange]] = [[] for _ in midpoints]
+    covering: list[list[LabeledRange]] = [[] for _ in steps.times]
     for labeled in ranges:
-        for step in range(*np.searchsorted(midpoints, [labeled.start, labeled.end])):
+        for step in range(*np.searchsorted(steps.times, [labeled.start, labeled.end])):
             covering[step].append(labeled)
     return covering
 

@@ -169,7 +169,7 @@ def _read_csv_rows(
     if re.match(r'"\d+"', line) and len(_split_cells(line, separator)) == len(names) + 1:  # R adds row numbers
         names = ["", *names]
     marks = ("# ",) if not names[0] or column_role(names[0]) else ()  # the first cell of `tag,path` may be `# dog`
-    names = [name[1:] if is_escaped(name) else name for name in names]
+    names = _number_repeated([name[1:] if is_escaped(name) else name for name in names])
     number = first
     texts = chain([line], (line for _, line in lines))
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
@@ -188,6 +188,11 @@ def _read_csv_rows(
             yield TableRow(place, dict(zip(names, chain(values, repeat("")), strict=False)), separator)
     except csv.Error as error:
         raise SettingsError(f"line {number}: invalid CSV ({error}); double any quotes inside cells") from None
+
+
+def _number_repeated(names: list[str]) -> list[str]:
+    """Keep all columns of one name, as `label` and `label_2`."""
+    return [f"{name}_{k + 1}" if name and (k := names[:i].count(name)) else name for i, name in enumerate(names)]
 
 
 def _contains_rows(cell: str, separator: str) -> bool:
@@ -215,6 +220,8 @@ def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
             raise SettingsError(f"{place}: invalid JSON ({error.msg}, column {error.colno})") from None
         except RecursionError:
             raise SettingsError(f"line {number}: this JSON is nested too deeply") from None
+        if value == []:  # a table without rows
+            continue
         if isinstance(value, dict) and "OTIO_SCHEMA" in value:
             raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
         items = _find_video_items(value) or (value if isinstance(value, list) else [value])
