@@ -33,7 +33,10 @@ def models(feature: str | None, containing: str) -> None:
     if feature in WELL_KNOWN and feature not in registry.names():
         containing = containing or feature
     feature = lookup.select(feature).feature
-    matching = [model for model in registry.family(feature).list_models() if containing in model]
+    if not (names := registry.family(feature).list_models()):
+        click.echo(f"{feature} has no models and needs no weights", err=True)
+        return
+    matching = [model for model in names if containing in model]
     if not matching:
         raise SettingsError(f"no {feature} model has {containing!r} in its name; see `video-features models {feature}`")
     click.echo("\n".join(matching))
