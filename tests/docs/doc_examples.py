@@ -31,7 +31,7 @@ from video_features.weights import LocalWeights, Weights
 # Skipped commands need clusters, object storage, GPUs, downloads or real weights, and are tested elsewhere.
 # `view --open` ends only when it is interrupted.
 SKIPPED_WORDS = ("://", "cuda", "ray", "/shared", "devices", "demo", "fetch", "hf_", "pe_av", "embed-text", "--open")
-SKIPPED_WORDS += ("doctor", "clear")
+SKIPPED_WORDS += ("embeddinggemma", "doctor", "clear")
 FRAMES = 100
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", flags=re.DOTALL | re.MULTILINE)
 # Placeholders in the docs, and the values to test them with.

@@ -62,6 +62,7 @@ def test_name_selects_feature_and_model(name: str, feature: str, model: str) -> 
         ({"model_type": "videomae", "image_size": 224, "num_frames": 16}, "hf_video"),
         ({"model_type": "audio-spectrogram-transformer", "patch_size": 16}, "hf_audio"),
         ({"model_type": "pe_audio_video"}, "pe_av"),
+        ({"model_type": "embedding_gemma2", "vision_config": {}}, "embeddinggemma"),
     ],
 )
 def test_config_of_a_folder_or_repository_selects_the_feature(

@@ -13,7 +13,7 @@ from video_features.runtimes.model_runner import ModelRunner
 pytestmark = pytest.mark.slow
 
 extractor, hf_video, hf_image = every_family.extractor, every_family.hf_video, every_family.hf_image
-hf_audio, pe_av = every_family.hf_audio, every_family.pe_av
+hf_audio, pe_av, embeddinggemma = every_family.hf_audio, every_family.pe_av, every_family.embeddinggemma
 
 
 def with_synthetic_weights(model):

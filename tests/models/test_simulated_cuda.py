@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 import pytest
+import test_embeddinggemma
 import test_hf_audio
 import test_hf_image
 import test_hf_video
@@ -63,11 +64,12 @@ RANDOM = {
     "hf_audio": [*test_hf_audio.MODELS],
 }
 hf_video, hf_image, hf_audio = test_hf_video.checkpoint, test_hf_image.checkpoint, test_hf_audio.checkpoint
-pe_av = test_pe_av.checkpoint
+pe_av, embeddinggemma = test_pe_av.checkpoint, test_embeddinggemma.checkpoint
 CASES = [
     *PUBLISHED,
     *((feature, {"model_name": name}, {}) for feature, names in RANDOM.items() for name in names),
     *(("pe_av", {"modality": name, "extraction_fps": 5, "stack_size": 5}, {}) for name in ("both", "video", "audio")),
+    *(("embeddinggemma", {"modality": name}, {}) for name in ("frames", "audio")),
 ]
 
 
@@ -95,7 +97,7 @@ def extractor(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         settings = {**settings, "weights": weights.get("", weights)}
     if feature in RANDOM:
         settings = {**settings, "model_name": str(request.getfixturevalue(feature)(settings["model_name"]))}
-    if feature == "pe_av":
+    if feature in ("pe_av", "embeddinggemma"):
         settings = {**settings, "model_name": str(request.getfixturevalue(feature))}
     return load(feature, device="cpu", runtime="torch", **settings)
 

@@ -64,6 +64,7 @@ TASKS = {
         Entry("whisper", "hf_audio", "openai/whisper-base", "512", 290, "mit"),
     ),
     "Joint audio-visual embeddings": (
+        Entry("embeddinggemma", "embeddinggemma", "google/embeddinggemma-2", "768", 1490, "apache-2.0"),
         Entry("pe_av", "pe_av", "facebook/pe-av-base-16-frame", "1024", None, "apache-2.0"),
     ),
     "Optical flow": (

@@ -15,7 +15,7 @@ FOOTER = """
 Run one:          video-features extract NAME PATH…
 More models:      video-features models FEATURE
 NAME can also be any of those models, a Hugging Face repository (facebook/dinov2-small) or a checkpoint folder.
-Sizes are approximate. hf_image, hf_video, hf_audio and pe_av need: pip install "video_features[transformers]"\
+Sizes are approximate. hf_*, embeddinggemma and pe_av need: pip install "video_features[transformers]"\
 """
 
 

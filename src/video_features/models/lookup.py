@@ -30,7 +30,7 @@ from . import registry
 
 CONFIG_FILE = "config.json"
 TIMM_PREFIX = "hf-hub:"
-HUB_FEATURES = ("hf_audio", "hf_image", "hf_video", "pe_av")
+HUB_FEATURES = ("hf_audio", "hf_image", "hf_video", "pe_av", "embeddinggemma")
 IMAGE_CONFIG_KEYS = {"image_size", "num_channels", "patch_size", "vision_config"}
 
 
@@ -276,13 +276,15 @@ def _select_repository(name: str) -> Selection:
 
 def _feature_for_config(name: str, config: Mapping[str, Any]) -> str:
     """Return the feature that runs a transformers checkpoint."""
-    from . import hf_audio, hf_video, pe_av  # keeps --help fast
+    from . import embeddinggemma, hf_audio, hf_video, pe_av  # keeps --help fast
 
     model_type = str(config.get("model_type"))
     if model_type in hf_audio.WINDOW_BUILDERS:
         return "hf_audio"
     if model_type == pe_av.MODEL_TYPE:
         return "pe_av"
+    if model_type == embeddinggemma.MODEL_TYPE:
+        return "embeddinggemma"
     if model_type in hf_video.ENCODER_TRAITS or "num_frames" in config:
         return "hf_video"
     if IMAGE_CONFIG_KEYS & config.keys():
