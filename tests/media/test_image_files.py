@@ -252,3 +252,12 @@ def test_single_image_gives_one_embedding_at_any_rate(
     assert planned.shapes["colour"]["colour"] == (1, 5)
     mean = np.mean(BRIGHTNESS)
     np.testing.assert_allclose(done.features.values["colour"], [[mean, mean, mean, 128, 256]], atol=2)
+
+
+def test_jpeg_of_a_usual_size_gives_one_embedding_at_a_low_rate(tmp_path: Path, installed_families: None) -> None:
+    """FFmpeg opens a JPEG of more than 2 KB with another demuxer than a tiny one."""
+    PIL.Image.fromarray(np.random.default_rng(0).integers(256, size=(128, 128, 3), dtype=np.uint8)).save(
+        tmp_path / "a.jpg"
+    )
+    (done,) = extract(tmp_path / "a.jpg", "colour", extraction_fps=1, device="cpu")
+    assert done.status == "done" and len(done.features) == 1

@@ -62,8 +62,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
 
     @property
     def is_picture(self) -> bool:
-        # FFmpeg's image demuxers are named png_pipe, jpeg_pipe, …
-        is_image_format = self.container.format.endswith(("_pipe", "gif")) or self.container.is_heif
+        # FFmpeg's image demuxers are named png_pipe, jpeg_pipe, …, or image2 if it goes by the suffix.
+        is_image_format = self.container.format.endswith(("_pipe", "image2", "gif")) or self.container.is_heif
         with suppress(MediaError):  # decoding reports the same error
             return is_image_format and self.frame_count() == 1
         return False
