@@ -18,6 +18,7 @@ from ...media import MediaSource
 from ...media.audio.audio_track import AudioFileTrack
 from ...media.container import FFMPEG_ERRORS, ffmpeg_error_text, iter_packets
 from ...media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
+from ...media.parsers.nal_units import NalParser
 from ...media.seeking.keyframes import can_start_at
 from ...media.seeking.seek import DELIVERY_CODECS, is_seekable
 from ...media.video.video_track import VideoFileTrack
@@ -26,6 +27,7 @@ from .clip_encoder import empty_range_error
 
 MARGIN_SECONDS = 2  # a clip's packets may be stored this long before its start
 MIN_SEEK_SECONDS = 30
+H264_IDR_SLICE = 5  # the NAL unit type of a keyframe after which nothing refers to earlier frames
 
 
 @dataclass
@@ -117,11 +119,17 @@ class CopyingPass:
         if packet.stream.type != "video":
             remuxer.add_audio(packet)
             return
-        # A keyframe that an edit list hides yields no frame to test, and is the first of its file.
-        needs_test = packet.pts == span.first_pts and self._video.codec in DELIVERY_CODECS and packet.is_keyframe
-        if needs_test and not can_start_at(self._video, [packet]):
-            raise self._error("the keyframe before this range cannot be decoded on its own")
+        if packet.pts == span.first_pts and packet.is_keyframe:  # not if an edit list hides the file's first keyframe
+            self._check_keyframe(packet)
         remuxer.add_video(packet)
+
+    def _check_keyframe(self, packet: Packet[Any]) -> None:
+        """Raise MediaError if a file cannot start with this packet."""
+        parser = NalParser.from_stream(self._video.stream)
+        if parser is not None and not parser.is_hevc and not parser.find_first(bytes(packet), H264_IDR_SLICE):
+            raise self._error("this range starts in an open GOP, so browsers could not play a copy")
+        if self._video.codec in DELIVERY_CODECS and not can_start_at(self._video, [packet]):
+            raise self._error("the keyframe before this range cannot be decoded on its own")
 
     def _has_all_audio(self, span: CopyRange) -> bool:
         if self._audio is None or self._audio_until >= span.end_seconds:
