@@ -1,0 +1,164 @@
+"""How clips look: orientation, size, pixel aspect ratio and color, compared with what the ffmpeg command displays."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import struct
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from support.cut_files import H264, cut_one, probe
+from support.ffmpeg_cli import ffmpeg
+
+pytestmark = pytest.mark.slow
+
+PATTERN = "-f lavfi -i testsrc=s=96x64:r=25:d=0.4"
+COLOR_TAGS = ("color_range", "color_space", "color_transfer", "color_primaries")
+HDR = "-color_range tv -colorspace bt2020nc -color_trc smpte2084 -color_primaries bt2020"
+CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
+
+
+def displayed(path: Path, filters: str = "null", format: str = "rgb24") -> Any:
+    data = ffmpeg("-i", path, f"-frames:v 1 -vf {filters} -sws_flags accurate_rnd -f rawvideo -pix_fmt {format} -")
+    return np.frombuffer(data, np.uint8 if format == "rgb24" else "<u2").astype(float)
+
+
+def describe(path: Path, *keys: str) -> tuple[Any, ...]:
+    return tuple(map(probe(path)["streams"][0].get, keys))
+
+
+def set_display_matrix(path: Path, a: int, b: int, c: int, d: int) -> None:
+    data = bytearray(path.read_bytes())
+    struct.pack_into(">5i", data, data.index(b"tkhd") + 44, a << 16, b << 16, 0, c << 16, d << 16)
+    path.write_bytes(data)
+
+
+@pytest.mark.parametrize("matrix", [(0, 1, -1, 0), (0, -1, 1, 0), (-1, 0, 0, -1), (-1, 0, 0, 1)])
+def test_rotation_is_applied(matrix: tuple[int, int, int, int], tmp_path: Path) -> None:
+    ffmpeg(PATTERN, H264, source := tmp_path / "a.mp4")
+    set_display_matrix(source, *matrix)
+    clip = cut_one(source, tmp_path / "clips", crf=1)
+    assert describe(clip, "width", "side_data_list") == (64 if matrix[1] else 96, None)
+    assert np.abs(displayed(clip) - displayed(source)).mean() < 1
+    assert np.array_equal(displayed(cut_one(source, tmp_path / "copies", copy=True)), displayed(source))
+
+
+@pytest.mark.parametrize(
+    ("is_rotated", "size", "expected"),
+    [
+        (False, None, (96, 64, "2:1")),
+        (True, None, (64, 96, "1:2")),
+        (False, 32, (96, 32, "1:1")),
+        (True, 32, (32, 96, "1:1")),
+    ],
+)
+def test_non_square_pixels_keep_their_shape(is_rotated: bool, size: int | None, expected: Any, tmp_path: Path) -> None:
+    ffmpeg(PATTERN, f"-vf setsar=2 {H264}", source := tmp_path / "a.mp4")
+    if is_rotated:
+        set_display_matrix(source, 0, 1, -1, 0)
+    assert (
+        describe(cut_one(source, tmp_path / "clips", size=size), "width", "height", "sample_aspect_ratio") == expected
+    )
+
+
+@pytest.mark.parametrize(
+    ("size", "filters"),
+    [(32, "scale=48:32"), ("32x32", "crop=64:64,scale=32:32"), ("192x64", "crop=96:32,scale=192:64")],
+)
+def test_size_scales_without_distortion(size: int | str, filters: str, tmp_path: Path) -> None:
+    ffmpeg(PATTERN, H264, source := tmp_path / "a.mp4")
+    clip = cut_one(source, tmp_path / "clips", size=size, crf=1)
+    assert np.abs(displayed(clip) - displayed(source, f"{filters},format=yuv420p")).mean() < 2
+
+
+def test_an_odd_size_loses_one_pixel(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    ffmpeg("-f lavfi -i testsrc=s=97x65:d=0.2 -c:v ffv1 -pix_fmt yuv420p", source := tmp_path / "a.mkv")
+    clip = cut_one(source, tmp_path / "clips", crf=0)
+    assert np.array_equal(displayed(clip), displayed(source, "crop=96:64:0:0")) and "97×65" in caplog.text
+
+
+def test_a_change_of_size_within_a_clip(tmp_path: Path) -> None:
+    for number, size in enumerate(["96x64", "48x48"]):
+        ffmpeg(f"-f lavfi -i testsrc=s={size}:d=1 {H264} -output_ts_offset {number + 1}", tmp_path / f"{number}.ts")
+    (tmp_path / "a.ts").write_bytes((tmp_path / "0.ts").read_bytes() + (tmp_path / "1.ts").read_bytes())
+    assert describe(cut_one(tmp_path / "a.ts", tmp_path / "clips"), "width", "height", "nb_frames") == (96, 64, "50")
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "-pix_fmt yuv420p",
+        "-pix_fmt yuv420p -color_range tv -colorspace bt709 -color_trc bt709 -color_primaries bt709",
+        "-pix_fmt yuvj420p -color_range pc -colorspace bt470bg",
+        f"-pix_fmt yuv420p10le {HDR}",
+        f"-pix_fmt yuv420p10le {HDR.replace('smpte2084', 'arib-std-b67')}",
+    ],
+)
+def test_pixels_bit_depth_and_color_tags_are_kept(options: str, tmp_path: Path) -> None:
+    ffmpeg(PATTERN, f"-c:v libx264 {options}", source := tmp_path / "a.mp4")
+    for clip in (cut_one(source, tmp_path / "clips", crf=0), cut_one(source, tmp_path / "copies", copy=True)):
+        assert describe(clip, "pix_fmt", *COLOR_TAGS) == describe(source, "pix_fmt", *COLOR_TAGS)
+        assert np.abs(displayed(clip, format="rgb48le") - displayed(source, format="rgb48le")).mean() < 128
+    assert describe(cut_one(source, tmp_path / "small", size=32), *COLOR_TAGS) == describe(source, *COLOR_TAGS)
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        ("a.mov", "-c:v png"),
+        ("a.gif", ""),
+        ("a.mov", "-c:v png -pix_fmt gray"),
+        ("a.avi", "-c:v mjpeg -pix_fmt yuvj422p"),
+        ("a.mov", "-c:v prores_ks -pix_fmt yuva444p10le"),
+    ],
+)
+def test_other_pixel_formats_keep_their_colors(name: str, options: str, tmp_path: Path) -> None:
+    ffmpeg("-f lavfi -i color=0xd04020:s=32x32:d=0.2", options, source := tmp_path / name)
+    clip = cut_one(source, tmp_path / "clips")
+    assert np.abs(displayed(clip, "scale=1:1") - displayed(source, "scale=1:1")).max() <= 3
+
+
+PLAY = """async () => {
+    const video = document.querySelector("video");
+    video.muted = true;
+    await new Promise((resolve, reject) => {
+        video.onended = resolve;
+        video.onerror = () => reject(new Error(video.error.message));
+        setTimeout(() => reject(new Error("playback stalled")), 60_000);
+        video.load();  // again, so that no event is missed
+        video.play().catch(reject);
+    });
+    return [video.videoWidth, video.videoHeight, video.duration, video.webkitAudioDecodedByteCount > 0];
+}"""
+
+
+@pytest.mark.processes
+@pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")
+def test_chromium_plays_the_clips(tmp_path: Path) -> None:
+    playwright = pytest.importorskip("playwright.sync_api")
+    inputs = "-f lavfi -i testsrc=s=96x64:r=25:d=2 -f lavfi -i sine=d=2"
+    ffmpeg(inputs, f"{H264} -g 10 -bf 0 -sc_threshold 0", tmp_path / "plain.mp4")
+    ffmpeg(inputs, "-c:v mpeg2video -vf setsar=2 -c:a ac3 -ac 6", tmp_path / "broadcast.mkv")
+    ffmpeg(inputs, f"-c:v libx264 -pix_fmt yuv420p10le {HDR} -an", tmp_path / "hdr.mp4")
+    cases: list[tuple[str, dict[str, Any], list[Any]]] = [
+        ("plain.mp4", {}, [96, 64, True]),
+        ("plain.mp4", {"copy": True}, [96, 64, True]),
+        ("plain.mp4", {"fps": 10, "size": "32x48"}, [32, 48, True]),
+        ("broadcast.mkv", {}, [192, 64, True]),
+        ("hdr.mp4", {}, [96, 64, False]),
+    ]
+    with playwright.sync_playwright() as started:
+        is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
+        browser = started.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"] if is_root else [])
+        page = browser.new_page()
+        for number, (name, options, expected) in enumerate(cases):
+            clip = cut_one(tmp_path / name, tmp_path / str(number), 0.8, 1.2, **options)
+            (html := clip.with_name("page.html")).write_text(f'<video src="{clip.name}"></video>')
+            page.goto(html.as_uri())
+            width, height, seconds, has_audio = page.evaluate(PLAY)
+            assert [width, height, has_audio] == expected and seconds == pytest.approx(0.4, abs=0.04)
+        browser.close()
