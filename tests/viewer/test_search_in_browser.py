@@ -57,6 +57,16 @@ def test_the_query_survives_opening_a_hit(open_page: Any) -> None:
     playwright.expect(page.locator("#text")).to_have_value("")
 
 
+def test_a_search_is_not_lost_when_the_player_pauses(open_page: Any) -> None:
+    page = open_page("#/videos/a.mp4")
+    page.locator("video[src]").wait_for()
+    page.evaluate("""() => {
+        location.hash = "#/search?feature=clip%20ViT-B_32&text=3";
+        document.querySelector("video").dispatchEvent(new Event("pause"));
+    }""")
+    page.get_by_text("Ranked by cosine similarity").wait_for()
+
+
 @pytest.mark.parametrize("has_embeddings", [True, False])
 def test_spoken_words_are_found_and_escaped(has_embeddings: bool, open_page: Any, run: Path, tmp_path: Path) -> None:
     if has_embeddings:
@@ -64,15 +74,16 @@ def test_spoken_words_are_found_and_escaped(has_embeddings: bool, open_page: Any
     write_transcript(tmp_path, run.parent / "videos" / HOSTILE, ["Hi.", "Take", "3", MARKUP])
     with serving(tmp_path) as other:
         search_for(page := open_page(other), "3")
-        hit = page.locator(".spoken .spans > li")
+        hit = page.locator(".said .spans > li")
         playwright.expect(hit.locator(".sentence")).to_have_text(f"Take 3 {MARKUP}")
         assert page.locator("img[src=x]").count() == 0
         playwright.expect(page.get_by_text("Ranked by cosine similarity")).to_have_count(int(has_embeddings))
-        button = page.locator(".spoken").get_by_role("button", name="JSON")
+        button = page.locator(".said").get_by_role("button", name="JSON")
         (row,) = json.loads(download(page, button, tmp_path / "hits.json").read_text())
         assert (row["start_seconds"], row["end_seconds"], row["sentence"]) == (2, 3, f"Take 3 {MARKUP}")
+        assert "?t=2.00&" in hit.locator("a").get_attribute("href")
         hit.locator("a").click()
-        page.wait_for_url("**/#/videos/*?t=2.00&*")
+        page.locator("video[src]").wait_for()
         search_for(page, "4")
         page.get_by_text("Not said in any transcript.").wait_for()
         page.close()
