@@ -136,8 +136,20 @@ def preprocess(rgb: RGB) -> RGB:
     """uint8 (H, W, 3) → uint8 (27, 48, 3), by FFmpeg's bicubic filter."""
     from av import VideoFrame
 
-    frame = VideoFrame.from_ndarray(np.ascontiguousarray(rgb), "rgb24")
+    rgb = np.ascontiguousarray(rgb)
+    # FFmpeg reads a few bytes past a frame, so only its own padded buffers can be used without a copy.
+    wrap = VideoFrame.from_numpy_buffer if _is_ffmpeg_buffer(rgb) else VideoFrame.from_ndarray
+    frame = wrap(rgb, "rgb24")
     return np.array(frame.reformat(WIDTH, HEIGHT, interpolation="BICUBIC", threads=1).to_ndarray())
+
+
+def _is_ffmpeg_buffer(array: RGB) -> bool:
+    from av.video.plane import VideoPlane
+
+    owner: object = array
+    while isinstance(owner, np.ndarray | memoryview):
+        owner = owner.obj if isinstance(owner, memoryview) else owner.base
+    return isinstance(owner, VideoPlane)
 
 
 class ShotAssembler:
