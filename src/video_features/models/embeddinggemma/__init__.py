@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from .._text.text_tower import TextTower
 
 PAPER = Paper(
-    key="embeddinggemma2_2026",
+    key="schechtervera2026embeddinggemma2",
     title="EmbeddingGemma 2: Unified and Efficient Multimodal Representations",
-    authors="Schechter Vera, Henrique and Dua, Sahil and {EmbeddingGemma Team}",
+    authors="Schechter Vera, Henrique and Dua, Sahil and Team, EmbeddingGemma",
     year=2026,
     url="https://arxiv.org/abs/2610.37364",
 )
