@@ -70,9 +70,9 @@ def test_time_steps_rank_as_in_numpy_for_each_query() -> None:
 
 def test_differences_below_the_precision_of_the_index_decide_the_order() -> None:
     videos = RANDOM[:, :8].copy()
-    videos[:, 0, 0] = 0
-    videos[:, 0] *= 0.6 / np.linalg.norm(videos[:, 0], axis=1, keepdims=True)
-    videos[:, 0, 0] = 0.8 + 1e-5 * np.random.default_rng(1).permutation(20)
+    videos[:, :, 0] = 0
+    videos[:, 0] /= np.linalg.norm(videos[:, 0], axis=1, keepdims=True)
+    videos[:, 0, 0] = 0.1 + 1e-5 * np.random.default_rng(1).permutation(20)
     write_all(videos)
     assert ranges(search("out", "0", top=20, merge=False)) == best_steps(videos, 0, 20)
 
