@@ -28,6 +28,7 @@ from video_features.media import Frame, open_source
 from video_features.media.timeline.keyframe_selection import KeyframeSelector
 from video_features.media.timeline.segments import Segment
 from video_features.media.timeline.windows import Window
+from video_features.media.video.nvdec import log_once
 from video_features.media.video.video_track import VideoFileTrack
 from video_features.runner.request import Request
 from video_features.settings import FrameSettings, setting
@@ -57,6 +58,7 @@ VIDEOS: dict[str, Callable[[Path], Path]] = {
     "plain.avi": functools.partial(written, codec="mpeg4", b_frames=0),
     "h264.flv": written,
     "wmv2.wmv": functools.partial(written, codec="wmv2", b_frames=None),
+    "wmv2.avi": functools.partial(written, codec="wmv2", b_frames=None),
 }
 INDEXED = [
     *("h264.mp4", "open.mp4", "open.mkv", "hevc.mp4", "decodable_leading.mp4", "mpeg4.mp4", "mpeg2.mkv", "vp9.webm"),
@@ -90,6 +92,13 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     return starts
 
 
+@pytest.fixture
+def fallbacks(caplog: pytest.LogCaptureFixture) -> Callable[[], list[str]]:
+    """Returns what has been logged about decoding more than keyframes."""
+    log_once.cache_clear()
+    return lambda: [message for message in caplog.messages if "keyframes: " in message]
+
+
 def read_keyframes(path: Path) -> tuple[list[float], Any]:
     """Return the times and pixels of the frames that the decoder reports as keyframes."""
     with av.open(str(path)) as container:
@@ -105,7 +114,7 @@ def steps(features: Features) -> list[tuple[float, float]]:
 
 @pytest.mark.parametrize("name", INDEXED)
 def test_only_keyframes_are_decoded(
-    video: Callable[[str], Path], folder: Path, decoded: list[float], name: str
+    video: Callable[[str], Path], folder: Path, decoded: list[float], fallbacks: Callable[[], list[str]], name: str
 ) -> None:
     times, pixels = read_keyframes(video(name))
     (found,) = extracted(video(name), None, frames(folder, keyframes=True, min_gap_seconds=0))
@@ -114,6 +123,48 @@ def test_only_keyframes_are_decoded(
     assert decoded == found.start_seconds.tolist()
     (every_frame,) = extracted(video(name), None, frames(folder))
     assert found.end_seconds.tolist() == [*found.start_seconds[1:], every_frame.end_seconds[-1]]
+    assert not fallbacks()
+
+
+@pytest.mark.parametrize(
+    ("name", "settings", "reason"),
+    [
+        ("wmv2.wmv", {}, "container format asf"),
+        ("wmv2.avi", {}, "codec wmv2"),
+        ("regular.mp4", {"deinterlace": True}, "with deinterlace"),
+        ("regular.mp4", {"damaged": "fail"}, "with damaged=fail"),
+    ],
+)
+def test_reason_for_decoding_all_frames_is_logged_once(
+    video: Callable[[str], Path],
+    folder: Path,
+    fallbacks: Callable[[], list[str]],
+    name: str,
+    settings: Any,
+    reason: str,
+) -> None:
+    for _ in range(2):
+        extracted(video(name), None, frames(folder, keyframes=True, **settings))
+    (message,) = fallbacks()
+    assert reason in message
+
+
+def test_unreliable_file_is_named(
+    video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]]
+) -> None:
+    extracted(video("wrong_times.mp4"), None, frames(folder, keyframes=True))
+    (message,) = fallbacks()
+    assert "wrong_times.mp4" in message and "unreliable" in message
+
+
+@pytest.mark.parametrize("other_first", [False, True])
+def test_other_feature_is_logged_as_the_reason(
+    video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]], other_first: bool
+) -> None:
+    extractors = [frames(folder, keyframes=True), frames(folder)]
+    extracted(video("regular.mp4"), None, *(extractors[::-1] if other_first else extractors))
+    (message,) = fallbacks()
+    assert "another feature" in message
 
 
 @pytest.mark.parametrize("name", [*INDEXED, *OTHERS])
@@ -231,10 +282,13 @@ def test_truncated_file_fails(folder: Path) -> None:
         frames(folder, keyframes=True).extract(path)
 
 
-def test_remote_file_gives_the_same_steps(video: Callable[[str], Path], folder: Path) -> None:
+def test_remote_file_gives_the_same_steps(
+    video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]]
+) -> None:
     keyframes, data = frames(folder, keyframes=True), video("regular.mp4").read_bytes()
     with serving(lambda request: request.send_part(data)) as (url, _):
         assert steps(keyframes.extract(f"{url}/a.mp4")) == [(0, 1), (1, 2), (2, 3), (3, 4)]
+        assert ["not local" in message for message in fallbacks()] == [True]
         with open_source(f"{url}/a.mp4") as source:
             assert keyframes.sampler(source).expected_count() == 4
 

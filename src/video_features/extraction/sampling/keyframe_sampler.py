@@ -11,13 +11,15 @@ from typing import NoReturn
 
 from ...errors import MediaError
 from ...media import Frame, FrameTrack
-from ...media.seeking.keyframe_times import estimate_keyframe_times, get_keyframe_times
+from ...media.seeking.keyframe_times import estimate_keyframe_times, get_keyframe_times, report_full_decode
 from ...media.source import KeyframePredicate
 from ...media.timeline.frame_ranges import RangePosition
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.keyframe_selection import KeyframeSelector
 from ...media.timeline.segments import Segment
 from ...media.timestamps import FrameTimes
+from ...media.video.nvdec import log_once
+from ...media.video.video_track import VideoFileTrack
 from ...settings import VisualSettings
 from ...settings.visual_settings import get_keyframe_gaps
 from .base import Sampler
@@ -75,7 +77,7 @@ class KeyframeSampler(FrameSampler):
 
     @property
     def is_count_exact(self) -> bool:
-        is_known = self._plan is not None or not hasattr(self.track, "packet_index")
+        is_known = self._plan is not None or not isinstance(self.track, VideoFileTrack)
         return is_known and self._change_filter is None
 
     @cached_property
@@ -86,7 +88,12 @@ class KeyframeSampler(FrameSampler):
     @cached_property
     def _followed_plan(self) -> _Plan | None:
         """The plan, if the decoder skips frames. Otherwise, it is not worth indexing the file."""
-        return self._plan if getattr(self.track, "skips_frames", False) else None
+        if not isinstance(self.track, VideoFileTrack):
+            return None
+        if self.track.skips_frames:
+            return self._plan
+        report_full_decode(self.track)
+        return None
 
     def _make_plan(self, times: FrameTimes) -> _Plan:
         """Run another sampler over frames without pixels."""
@@ -135,12 +142,13 @@ class KeyframeSampler(FrameSampler):
 
 def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | None:
     """Return a filter of the frames that the samplers will select, or None unless all of them select keyframes."""
-    keyframe_samplers = []
-    for sampler in samplers:
-        if isinstance(sampler, KeyframeSampler):
-            keyframe_samplers.append(sampler)
-        elif isinstance(sampler, FrameSampler):
-            return None
+    frame_samplers = [sampler for sampler in samplers if isinstance(sampler, FrameSampler)]
+    keyframe_samplers = [sampler for sampler in frame_samplers if isinstance(sampler, KeyframeSampler)]
+    if not keyframe_samplers:
+        return None
+    if len(keyframe_samplers) < len(frame_samplers):
+        log_once("keyframes: other frames are decoded too, as another feature of this run needs them")
+        return None
 
     @cache  # the plans are merged, as there is one for each of a video's segments
     def get_starts() -> list[Fraction] | None:
@@ -150,7 +158,7 @@ def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | No
     def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
         return (starts := get_starts()) is None or bisect_left(starts, seconds) < bisect_left(starts, end_seconds)
 
-    return KeyframePredicate(wants) if keyframe_samplers else None
+    return KeyframePredicate(wants)
 
 
 def _fail_without_pixels() -> NoReturn:

@@ -10,6 +10,7 @@ from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..source import FrameTrack
 from ..timestamps import FrameTimes
+from ..video.nvdec import log_once
 from ..video.video_track import VideoFileTrack
 from .packet_index import get_packet_index
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS
@@ -20,9 +21,33 @@ SCANNABLE_FORMATS = {"avi", "flv", "mpegts", "mxf"}
 
 def can_decode_only_keyframes(track: VideoFileTrack) -> bool:
     """Return whether the track's location, format and codec allow it. Its packets may still prove unreliable."""
-    is_known_format = track.container.format in SEEKABLE_FORMATS | SCANNABLE_FORMATS
-    is_known_codec = track.codec in SEEKABLE_CODECS - HIDDEN_FRAME_CODECS
-    return track.container.is_local and is_known_format and is_known_codec and track.time_scale == 1
+    return _find_unsupported_kind(track) is None
+
+
+def report_full_decode(track: VideoFileTrack) -> None:
+    """Log why the decoder skips none of a track's frames: once for a kind of video, and for each faulty file."""
+    if (kind := _find_unsupported_kind(track) or _find_need_for_every_frame(track)) is not None:
+        log_once(f"keyframes: all frames are decoded {kind}")
+    elif track.was_indexed and get_keyframe_times(track) is None:
+        track.container.warnings.add(
+            "keyframes: all frames are decoded, as the file's packets or timestamps are too unreliable to skip any"
+        )
+
+
+def _find_unsupported_kind(track: VideoFileTrack) -> str | None:
+    if not track.container.is_local:
+        return "for videos that are not local files"
+    if track.container.format not in SEEKABLE_FORMATS | SCANNABLE_FORMATS:
+        return f"for videos in the container format {track.container.format}"
+    if track.codec not in SEEKABLE_CODECS - HIDDEN_FRAME_CODECS:
+        return f"for videos in the codec {track.codec}"
+    return None if track.fields is None else "for field-coded H.264"
+
+
+def _find_need_for_every_frame(track: VideoFileTrack) -> str | None:
+    if track.needs_every_frame:
+        return "with deinterlace" if track.options.deinterlace else "for WebM with an alpha channel"
+    return None if track.options.damaged == "keep" else f"with damaged={track.options.damaged}"
 
 
 def get_keyframe_times(track: FrameTrack) -> FrameTimes | None:
