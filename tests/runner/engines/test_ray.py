@@ -30,8 +30,9 @@ from plugins import command, install
 from support.media_files import gray_frames, write_video
 from support.s3_server import s3
 from support.servers import Request, serving
+from support.spoken_audio import Recording, download_whisper_tiny, split_words
 from support.waiting import wait_until
-from video_features import OutputError, SettingsError, Video, VideoFeaturesError, extract, plan, status
+from video_features import OutputError, SettingsError, Video, VideoFeaturesError, extract, load_features, plan, status
 from video_features.inputs.videos import iter_tasks
 from video_features.models import registry
 from video_features.results import Outcome
@@ -456,3 +457,14 @@ def test_worker_resources_and_slots(
     reserved = get_worker_resources(RunSettings(engine="ray", output_path=tmp_path, **settings), nodes)
     assert reserved == resources
     assert count_worker_slots(*reserved, nodes) == slots
+
+
+@pytest.mark.slow
+def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
+    folder = download_whisper_tiny()  # a folder, because the workers' home has no Hub cache
+    recording = Recording().say("conf-getpin")
+    settings = {"model_name": str(folder), "runtime": "torch", "address": cluster.address, "cpus_per_worker": 1}
+    video, out = recording.write(tmp_path / "a.wav"), tmp_path / "out"
+    (outcome,) = extract(video, "speech", output_path=out, engine="ray", device="cpu", **settings)
+    assert outcome.status == "done", outcome.reason
+    assert split_words(" ".join(load_features(out).texts)) == recording.words
