@@ -82,6 +82,7 @@ class FeaturePipeline:
             else MultiSegmentProcessor(streams, segmentation, batcher, settings.batch_size)
         )
         self._first_frame_size: tuple[int, int] | None = None
+        self._is_transposed = False
         self._last_end: Fraction | None = None  # of the latest sample, in seconds
         # Set by `end`, because the source may be closed before the embeddings are complete.
         self._fps = Fraction(0)
@@ -98,7 +99,7 @@ class FeaturePipeline:
                 raise sample
             self._last_end = sample.end_seconds
             if self._first_frame_size is None and isinstance(sample, Frame):
-                self._first_frame_size = sample.size
+                self._first_frame_size, self._is_transposed = sample.size, sample.is_transposed
             if self.on_frame is not None and isinstance(sample, Frame):
                 self.on_frame(sample)
             self._append(self._processor.push(sample))
@@ -189,6 +190,7 @@ class FeaturePipeline:
 
     def _describe_source(self) -> SourceMetadata:
         metadata = SourceMetadata.from_tracks(self._source, self.sampler.tracks, self._first_frame_size)
+        metadata = replace(metadata, transposed=self._is_transposed or None)
         if self.segmentation is not None:
             segments = [
                 [float(segment.start), float(segment.end or self._last_end or segment.start)]

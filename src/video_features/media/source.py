@@ -66,6 +66,7 @@ class LazyFrame:
     to_rgb: Callable[[], RGB]
     planes: Callable[[], YuvPlanes | None]  # returns None if only FFmpeg can convert them to the same RGB
     decoded: Callable[[], DecodedFrame | None] = lambda: None
+    is_transposed: bool = False
 
     def __call__(self) -> RGB:
         return self.to_rgb()
@@ -110,6 +111,11 @@ class Frame:
                 self._rgb = self._to_rgb()
             return self._rgb
 
+    @property
+    def is_transposed(self) -> bool:
+        """Whether `rgb` swaps the axes of `size`, as for a video that is displayed rotated by 90°."""
+        return isinstance(self._to_rgb, LazyFrame) and self._to_rgb.is_transposed
+
     def planes(self) -> YuvPlanes | None:
         """Return the YUV planes, or None if only `rgb` is available. This does not depend on who has used `rgb`."""
         with self._lock:
@@ -122,7 +128,7 @@ class Frame:
 
     def retimed(self, seconds: Fraction, end_seconds: Fraction) -> Frame:
         """Return this frame at another time. The RGB conversion is shared."""
-        pixels = LazyFrame(lambda: self.rgb, self.planes, self.decoded)
+        pixels = LazyFrame(lambda: self.rgb, self.planes, self.decoded, self.is_transposed)
         frame = Frame(seconds, end_seconds, pixels, self.size, is_keyframe=self.is_keyframe)
         frame.source_seconds = self.source_seconds
         return frame

@@ -124,6 +124,7 @@ class SourceMetadata:
             legacy metadata.
         range_rule: The RANGE_RULE_VERSION at extraction. None without time ranges, and for the legacy rule.
         languages: For `speech`, the codes of the spoken languages, from the most to the fewest words.
+        transposed: True if width and height are swapped for display, as by a rotation of 90°. Otherwise None.
     """
 
     path: str
@@ -141,6 +142,7 @@ class SourceMetadata:
     height: int | None = None
     range_rule: int | None = None
     languages: list[str] | None = None
+    transposed: bool | None = None
 
     @property
     def length_seconds(self) -> float | None:
@@ -168,7 +170,7 @@ class SourceMetadata:
 
     def as_json(self) -> dict[str, Any]:
         names = ("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule")
-        track = {name: getattr(self, name) for name in (*names, "languages")}
+        track = {name: getattr(self, name) for name in (*names, "languages", "transposed")}
         segment = {} if self.segment is None else {"segment": segment_as_json(self.segment)}
         return {
             "path": self.path,

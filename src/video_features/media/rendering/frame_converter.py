@@ -83,6 +83,7 @@ class FrameConverter:
             lambda: self._render(frame_to_cpu(decoded), tags, orientation),
             lambda: None if needs_cpu else get_yuv_planes(decoded, self._scaler, orientation),
             lambda: DecodedFrame(frame_to_cpu(decoded), *orientation),
+            is_transposed=orientation[0],
         )
 
     def _crop(self, decoded: VideoFrame) -> VideoFrame:
