@@ -157,6 +157,37 @@ def test_unreliable_file_is_named(
     assert "wrong_times.mp4" in message and "unreliable" in message
 
 
+def test_long_gop_is_logged(video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]]) -> None:
+    extracted(video("one_keyframe.mp4"), None, frames(folder, keyframes=True, max_gap_seconds=1))
+    (message,) = fallbacks()
+    assert "further apart than max_gap_seconds" in message
+
+
+def test_short_range_is_logged_or_decoded_sparsely(
+    video: Callable[[str], Path], folder: Path, decoded: list[float], fallbacks: Callable[[], list[str]]
+) -> None:
+    segment = Segment(Fraction(3), Fraction("3.03"))
+    extracted(video("h264.ts"), segment, frames(folder, keyframes=True))  # it cannot seek
+    assert min(decoded) > 2 and not fallbacks()
+    extracted(video("regular.mp4"), segment, frames(folder, keyframes=True))
+    (message,) = fallbacks()
+    assert "short time range" in message
+
+
+def test_damaged_keyframe_is_logged(
+    video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]]
+) -> None:
+    data = bytearray(video("regular.mp4").read_bytes())
+    with av.open(str(video("regular.mp4"))) as container:
+        packet = [packet for packet in container.demux(video=0) if packet.is_keyframe][2]
+        assert packet.pos is not None
+        data[packet.pos + packet.size // 2 : packet.pos + packet.size] = b"\xff" * (packet.size - packet.size // 2)
+    (path := folder / "damaged.mp4").write_bytes(data)
+    assert steps(frames(folder, keyframes=True).extract(path)) == [(0, 1), (1, 2), (2, 3), (3, 4)]
+    (message,) = fallbacks()
+    assert "damaged.mp4: keyframes: all frames from" in message
+
+
 @pytest.mark.parametrize("other_first", [False, True])
 def test_other_feature_is_logged_as_the_reason(
     video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]], other_first: bool

@@ -23,7 +23,8 @@ from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..file_track import decode_track
 from ..source import Frame, FramePredicate, KeyframePredicate
-from ..timeline.segments import Segment
+from ..timeline.segments import Segment, format_seconds
+from ..video.nvdec import log_once
 from ..video.video_track import VideoFileTrack
 from .keyframe_times import can_decode_only_keyframes
 from .packet_index import PacketIndex, get_packet_index
@@ -48,14 +49,17 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
 
     Yields nothing if the result might be inexact. After a late mismatch, all remaining frames are decoded normally.
     """
-    if isinstance(wants, KeyframePredicate):
+    if wants_keyframes := isinstance(wants, KeyframePredicate):
         is_supported, min_share, min_frames = can_decode_only_keyframes(track), MIN_KEYFRAME_SEGMENT_SHARE, 1
     else:
         is_supported = track.container.is_local and is_seekable(track) and track.codec not in HIDDEN_FRAME_CODECS
         min_share, min_frames = MIN_SEGMENT_SHARE, CHECKED_PACKETS + 1
     if not is_supported:
         return
-    if segment and track.end_seconds and segment.coverage(track.start_seconds, track.end_seconds) < min_share:
+    is_short = segment and track.end_seconds and segment.coverage(track.start_seconds, track.end_seconds) < min_share
+    if is_short and is_seekable(track):  # without seeking, all frames before the segment would be decoded too
+        if wants_keyframes:
+            log_once("keyframes: all frames of a very short time range are decoded, as that beats indexing the file")
         return
     try:
         packets = get_packet_index(track)
@@ -75,6 +79,11 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         except MediaError as error:
             yield error
         return
+    if wants_keyframes:
+        track.container.warnings.add(
+            f"keyframes: all frames from {format_seconds(end or track.start_seconds)} on are decoded, "
+            "as a frame is damaged or does not match its packet"
+        )
     if end is None:
         return
     with track.reopen() as reopened:
@@ -122,6 +131,13 @@ class _SparseReader:
         self._is_needed = bytearray(len(packets.pts))
         for index in indices:
             self._is_needed[packets.display_order[index]] = 1
+        self._runs = plan_packet_runs(packets, self._is_needed)
+        unwanted = sum(run.stop - run.first for run in self._runs) - len(indices)
+        if isinstance(wants, KeyframePredicate) and 2 * unwanted > len(packets.pts):
+            log_once(
+                "keyframes: most frames of some videos are decoded, "
+                "as their keyframes are further apart than max_gap_seconds or than their segments are long"
+            )
         self._needed = iter(indices)  # display indices of the needed frames that are still to come
         self._unread: Iterator[Packet[Any]] = self._demux()
         self._packet_index = 0  # index of the next packet
@@ -130,7 +146,7 @@ class _SparseReader:
         """Yield each frame once, decoded or as part of a placeholder. Raises PacketMismatch or an FFmpeg error."""
         count = len(self._packets.display_order)
         index, needed = 0, next(self._needed, count)  # display indices of the next frame, and of the next needed frame
-        for run in plan_packet_runs(self._packets, self._is_needed):
+        for run in self._runs:
             for decoded in self._decode(run):
                 position = self._packets.find_frame(decoded.pts)
                 if position is None or not index <= position <= needed or decoded.is_corrupt:
