@@ -14,6 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from docs.doc_examples import fake_models
+from support.corpus import turned
 from support.ffmpeg_cli import ffmpeg
 from support.synthetic_footage import film, photo
 from video_features import (
@@ -105,6 +106,30 @@ def test_shot_gets_nothing_from_its_neighbors(run: Path) -> None:
     assert column(rows, "object_motion") == [0, 0.02, 0, 0]
 
 
+def test_shot_without_a_measured_frame_has_no_measures(run: Path) -> None:
+    save(run, "b.mp4", "shots", np.zeros((3, 2)), [0, 1, 1.04, 4])
+    assert column(table(run, per="shot", where="path like '%b.mp4'"), "sharpness") == [0.1, None, 0.6]
+
+
+def test_keyframe_counts_only_for_its_own_shot(run: Path) -> None:
+    """The cut at 1 s has no keyframe, and the last shot has none at all."""
+    steps = [(0, 2.5, "cat"), (2.5, 4, "dog")]
+    predictions = {"other": [Prediction(start, end, (ClassScore(name, 0, 0.9),)) for start, end, name in steps]}
+    save(run, "a.mp4", "other", np.ones((2, 3)), [0, 2.5, 4], predictions=predictions, settings={"keyframes": True})
+    rows = table(run, per="shot")[:3]
+    assert [(row.prediction, row.probability) for row in rows] == [("cat", 0.9), ("dog", 0.9), (None, None)]
+    segments = [SegmentRow("a", 1, 2), SegmentRow("a", 0, 2.5004), SegmentRow("a", 2.5004, 3)]
+    assert column(table(run, segments=segments), "probability") == [0.9] * 3
+    assert column(table(run, segments=segments), "prediction") == ["cat", "cat", "dog"]
+
+
+def test_size_is_that_of_the_upright_video(tmp_path: Path) -> None:
+    ffmpeg("-f lavfi -i testsrc=s=96x64:r=5:d=0.4", landscape := tmp_path / "landscape.mp4")
+    (portrait := tmp_path / "portrait.mp4").write_bytes(turned(landscape.read_bytes()))
+    list(extract([landscape, portrait], "quality", output_path=tmp_path / "run"))
+    assert [(row.width, row.height) for row in table(tmp_path / "run")] == [(96, 64), (64, 96)]
+
+
 def test_row_per_step(run: Path) -> None:
     rows = table(run, per="step", where="path like '%b.mp4'")
     assert column(rows, "sharpness") == pytest.approx(np.arange(20) / 20)
@@ -185,6 +210,10 @@ def test_similarity_is_the_mean_cosine(run: Path, fake_models: None) -> None:
         ("loudness is null -- no audio", 1),
         ("SHARPNESS > (select avg(sharpness) from segments)", 2),
         ("path = 'it\"s' or 0", 0),
+        ("width / height > 1.7", 4),
+        ("sharpness > '0.3' and start_seconds < '2'", 2),
+        ("(seconds > 2) & (sharpness between 0.48 and 0.6) and path != '1 < 2 < ~3' -- a < b < c", 1),
+        ("case when seconds > 2 then sharpness > 0.48 else sharpness < 0.3 end = 1", 2),
     ],
 )
 def test_conditions(run: Path, where: str, count: int) -> None:
@@ -199,6 +228,12 @@ def test_conditions(run: Path, where: str, count: int) -> None:
         ({"where": "transcript like '%a%'"}, "extract speech"),
         ({"where": "seconds >"}, "syntax error"),
         ({"where": "1); DELETE FROM segments; --"}, "one SQL condition"),
+        ({"where": "0.1 < brightness < 0.9"}, "between"),
+        ({"where": "seconds > 2 & abs(fps) == 25"}, "use and"),
+        ({"where": "~(seconds > 2)"}, "use and, or, not"),
+        ({"where": "prediction = 'cat'"}, "--show-pred"),
+        ({"where": "duration > 2"}, "use seconds"),
+        ({"where": "is_duplicate"}, "duplicates .*run.? --threshold"),
         ({"where": " "}, "needs a condition"),
         ({"per": "shots"}, "did you mean shot"),
         ({"per": "segment"}, "--segments FILE"),

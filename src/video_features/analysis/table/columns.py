@@ -33,7 +33,7 @@ def to_cells(values: npt.NDArray[np.float64], decimals: int = DECIMALS) -> list[
 
 
 class SourceColumns:
-    """The duration of the row, and the size, rate and duration of its video."""
+    """The duration of the row, and the upright size, rate and duration of its video."""
 
     @property
     def types(self) -> Mapping[str, type]:
@@ -44,7 +44,8 @@ class SourceColumns:
         # Without a declared end, the time steps of a time range do not reveal that of the video.
         duration = source.duration_seconds if video.saved.segment else video.end_seconds
         fps, duration = to_cells(np.array([source.fps, duration], float), 6)
-        constants = {"width": source.width, "height": source.height, "fps": fps, "source_seconds": duration}
+        width, height = (source.height, source.width) if source.transposed else (source.width, source.height)
+        constants = {"width": width, "height": height, "fps": fps, "source_seconds": duration}
         seconds = to_cells(ranges.ends - ranges.starts, 6)
         return {"seconds": seconds, **{name: [value] * count for name, value in constants.items()}}
 

@@ -19,7 +19,12 @@ from ...storage.locations import NOT_UTF8
 BATCH_ROWS = 1024
 PERCENTILES = {"min": 0, "p5": 5, "p25": 25, "p50": 50, "p75": 75, "p95": 95, "max": 100}
 READ_ONLY_ACTIONS = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION)
+NUMBER_TYPES = (int, float, bool)
 QUOTED = re.compile(r"""'[^']*'|`[^`]*`|"((?:[^"]|"")*)\"""")
+
+TOKEN = re.compile(rf"{QUOTED.pattern}|\[.*?]|--[^\n]*|/\*.*?\*/|\w+|->>?|[<>=!]+|\S", re.DOTALL)
+COMPARISONS = {"<", "<=", ">", ">=", "=", "==", "!=", "<>"}
+SEPARATORS = {"and", "or", ",", "case", "when", "then", "else", "end", "from", "where", "having", "by", "select"}
 
 
 class RowStore:
@@ -37,9 +42,12 @@ class RowStore:
         self._names = [name for name in self._header.types if name == self._find_column(name)]
         self._spool = tempfile.TemporaryFile()  # noqa: SIM115  # keeps the types that SQLite lacks
         self._database = sqlite3.connect("")  # a temporary file
-        self._database.execute(f"CREATE TABLE segments ({', '.join(map(_quote, self._names))})")
+        # As REAL, `width / height` is not an integer division, and a quoted number still compares as a number.
+        fields = [_quote(name) + " REAL" * (columns.get(name, float) in NUMBER_TYPES) for name in self._names[1:]]
+        self._database.execute(f"CREATE TABLE segments (path, {', '.join(fields)})")
         try:
             list(self._select_matches())
+            _reject_python_syntax(where or "")
         except BaseException:
             self.close()
             raise
@@ -91,7 +99,7 @@ class RowStore:
         elif close := find_close_names(name, self._names):
             advice = f"did you mean {' or '.join(close)}?"
         else:
-            advice = f"a text goes in single quotes, '{name}'."
+            advice = f"if it is a text, write '{name}'."
         return escape_unprintable(f"no column {name}; {advice} The columns are {', '.join(self._names)}")
 
     def __iter__(self) -> Iterator[SegmentRow]:
@@ -135,6 +143,27 @@ class RowStore:
         """Return the most common texts of a column in the matching rows, with their counts."""
         rest = f"AND typeof({_quote(name)}) = 'text' GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}"
         return dict(self._query(f"{_quote(name)}, count(*)", rest)) if name in self._names else {}
+
+
+def _reject_python_syntax(where: str) -> None:
+    """Raise SettingsError for idioms of Python and pandas that are valid SQL, but select other rows.
+
+    SQL reads `0.1 < x < 0.9` as `(0.1 < x) < 0.9`, and `x > 1 & y > 2` as `(x > (1 & y)) > 2`.
+    `~(x > 1)` is always true.
+    """
+    has_comparison = [False]  # for each open parenthesis
+    for token in (match[0].lower() for match in TOKEN.finditer(where)):
+        if token == "~" or (token in COMPARISONS and has_comparison[-1]):
+            raise SettingsError(
+                f"--where {short_repr(where)}: chained comparisons, &, | and ~ mean something else in SQL than in "
+                'Python; use and, or, not and between, as in "brightness between 0.1 and 0.9 and seconds > 2"'
+            )
+        if token == "(":
+            has_comparison.append(False)
+        elif token == ")" and len(has_comparison) > 1:
+            has_comparison.pop()
+        elif token in COMPARISONS | SEPARATORS:
+            has_comparison[-1] = token in COMPARISONS
 
 
 def _allow_reading(action: int, *details: str | None) -> int:

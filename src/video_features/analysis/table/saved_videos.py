@@ -37,7 +37,8 @@ class SavedVideo:
     def source(self) -> SourceMetadata:
         """The properties of the video track or, if only audio was read, of the audio track."""
         sources = (output.metadata.source for output in self.outputs.values())
-        return max(sources, key=lambda source: (source.width is not None, source.fps is not None))
+        # Legacy outputs lack `transposed`.
+        return max(sources, key=lambda one: (bool(one.transposed), one.width is not None, one.fps is not None))
 
 
 class LoadedVideo:

@@ -5,6 +5,8 @@ shots, and a shot gets no frame of its neighbor:
 
     steps     | 0 | 1 | 2 | 3 | 4 | 5 |
     shots     |    first   |  second  |        steps 0 to 2, and 3 to 5
+
+With `--keyframes`, the frame is at the start of its step, so the start decides instead.
 """
 
 from __future__ import annotations
@@ -16,9 +18,12 @@ import numpy as np
 import numpy.typing as npt
 
 from ...results import Features
+from ...results.quality_measures import QUALITY
 from ...results.time_ranges import NANOSECONDS, Times, check_timestamps, to_nanosecond_ranges
 
 Indices = npt.NDArray[np.intp]
+
+KEYFRAME_MARGIN = NANOSECONDS // 1000  # a keyframe at a cut stays after it if a table rounds the time to milliseconds
 
 
 @dataclass(frozen=True)
@@ -32,6 +37,7 @@ class TimeRanges:
     starts: Times
     ends: Times
     steps_of: Features | None = None
+    are_shots: bool = False
 
 
 @dataclass(frozen=True)
@@ -66,21 +72,30 @@ def find_words(features: Features, ranges: TimeRanges) -> StepLookup:
     """Assign each step to the ranges that contain its midpoint."""
     if ranges.steps_of is features:
         return _match_steps(len(features))
-    return _find_by_midpoint(np.arange(len(features)), *_get_times(features), ranges)
+    starts, ends = _get_times(features)
+    return _find_by_time(np.arange(len(features)), (starts + ends) / 2, ends - starts, ranges)
 
 
 def find_steps(features: Features, ranges: TimeRanges) -> StepLookup:
     """Like `find_words`, for values that hold throughout a step.
 
     A long step is divided among the ranges that it covers, and a range without a midpoint gets the step around it.
+    The exception is a shot without a keyframe or a frame of `quality`: that step would describe another shot.
     """
     if ranges.steps_of is features:
         return _match_steps(len(features))
-    steps, starts, ends = _divide_into_seconds(*_get_times(features))
-    lookup = _find_by_midpoint(steps, starts, ends, ranges)
+    settings = features.record.get("settings", {})
+    are_keyframes = bool(settings.get("keyframes")) and not settings.get("per")
+    steps, (starts, ends) = np.arange(len(features)), _get_times(features)
+    if not are_keyframes:
+        steps, starts, ends = _divide_into_seconds(starts, ends)
+    times = starts + KEYFRAME_MARGIN if are_keyframes else (starts + ends) / 2
+    lookup = _find_by_time(steps, times, ends - starts, ranges)
+    if ranges.are_shots and (are_keyframes or features.feature == QUALITY):
+        return lookup
     range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
     firsts, stops = lookup.firsts.copy(), lookup.stops.copy()
-    order = np.argsort(starts + ends, kind="stable")
+    order = np.argsort(times, kind="stable")
     for row in np.flatnonzero(firsts == stops):
         neighbors = order[max(0, firsts[row] - 1) : firsts[row] + 1]
         overlaps = np.minimum(ends[neighbors], range_ends[row]) - np.maximum(starts[neighbors], range_starts[row])
@@ -108,11 +123,11 @@ def _divide_into_seconds(starts: Times, ends: Times) -> tuple[Indices, Times, Ti
     return steps, starts[steps] + positions * lengths, starts[steps] + (positions + 1) * lengths
 
 
-def _find_by_midpoint(steps: Indices, starts: Times, ends: Times, ranges: TimeRanges) -> StepLookup:
-    order = np.argsort(starts + ends, kind="stable")  # the steps of overlapping segments are not in order
-    midpoints = (starts + ends)[order] / 2
+def _find_by_time(steps: Indices, times: Times, lengths: Times, ranges: TimeRanges) -> StepLookup:
+    """Assign each step to the ranges that contain its time. Times and lengths are in nanoseconds."""
+    order = np.argsort(times, kind="stable")  # the steps of overlapping segments are not in order
     # A cut exactly at a midpoint comes after the step's frame.
     firsts, stops = (
-        midpoints.searchsorted(times, "right") for times in to_nanosecond_ranges(ranges.starts, ranges.ends)
+        times[order].searchsorted(edges, "right") for edges in to_nanosecond_ranges(ranges.starts, ranges.ends)
     )
-    return StepLookup(steps[order], (ends - starts)[order] / NANOSECONDS, firsts, stops)
+    return StepLookup(steps[order], lengths[order] / NANOSECONDS, firsts, stops)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
@@ -16,6 +17,7 @@ from ...results.vectors import SHOTS, SPEECH
 from ..progress import with_progress_bar
 from .columns import (
     ColumnGroup,
+    PredictionColumns,
     QualityColumns,
     SimilarityColumns,
     SourceColumns,
@@ -95,13 +97,19 @@ class TableBuilder:
             yield similarity
 
     def explain_optional_columns(self) -> dict[str, str]:
-        """Return how to get each column that a table has only sometimes."""
+        """Return how to get each column that a table has only sometimes, or under another name."""
         run = self._run
+        duplicates = f"video-features duplicates {shlex.quote(run.name)} --threshold COSINE"
+        has_predictions = any(isinstance(group, PredictionColumns) for group in self._groups)
+        predictions = "prefix it with the feature" if has_predictions else "it needs `extract --show-pred`"
         return {
             **dict.fromkeys(MEASURE_UNITS, run.suggest(QUALITY)),
-            **dict.fromkeys(("duplicate_group", "is_duplicate"), "first run `video-features duplicates --threshold`"),
+            **dict.fromkeys(("duplicate_group", "is_duplicate"), f"first run `{duplicates}`"),
+            **dict.fromkeys(("prediction", "probability"), predictions),
             "transcript": run.suggest(SPEECH),
             "similarity": "it needs --text",
+            "similarity_2": "it needs a second --text",
+            "duration": "use seconds for the row, or source_seconds for its video",
         }
 
     def iter_rows(self, progress: bool) -> Iterator[SegmentRow]:
@@ -123,7 +131,8 @@ class TableBuilder:
         if (features := video.get(self._rows_label)) is None:
             return
         are_shots = self._rows_label == SHOTS
-        ranges = TimeRanges(features.start_seconds.clip(0), features.end_seconds, None if are_shots else features)
+        steps_of = None if are_shots else features
+        ranges = TimeRanges(features.start_seconds.clip(0), features.end_seconds, steps_of, are_shots)
         times = zip(ranges.starts.tolist(), ranges.ends.tolist(), strict=True)
         for (start, end), cells in zip(times, self._compute_cells(video, ranges), strict=True):
             if are_shots:
