@@ -127,7 +127,7 @@ FAULTS = [
     ),
     Fault(
         "the device resizes to one pixel less",
-        "extraction/preprocessing/resizing.py",
+        "extraction/preprocessing/filter_taps.py",
         "used = weights.any(axis=1)",
         "used = weights.any(axis=1) & (np.arange(taps) != taps // 2 + 1)",
         "extraction/preprocessing/test_device_transform.py",
@@ -509,6 +509,21 @@ FAULTS = [
         "return self._app if is_local else",
         "return self._app if host else",
         "viewer/test_viewer_app.py",
+    ),
+    # Labels and tables
+    Fault(
+        "the classifier is tested on its training data",
+        "analysis/classification/evaluation.py",
+        "samples.vectors[~is_test], targets[~is_test]",
+        "samples.vectors, targets",
+        "analysis/test_classify.py -k chance",
+    ),
+    Fault(
+        "a formula in a CSV cell is not escaped",
+        "outputs/segments/csv.py",
+        "if needs_escape else value",
+        "if False else value",
+        "outputs/test_segment_table.py",
     ),
 ]
 
