@@ -24,6 +24,10 @@ MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 DATE = rf"(?=.*\d)[\d\s./-]*{MONTH}[\d\s.,/-]*"
 ERROR = r"#(n/a|name\?|div/0!|null!|num!|ref!|value!)"
 VALUE = re.compile(rf"'*({NUMERIC}|{DATE}|{ERROR}|true|false)", re.IGNORECASE)
+# A sign also starts dialogue and list items, such as `- Hello`. It only computes something if one of these follows.
+CALL_OR_LINK = r".*([=+*^&|]|\w\s*[(\uff08]|![\w$]).*"
+ARITHMETIC = r"(?![\d\s.]*$)(?=.*\d)(\$?[a-z]{1,3}\$?(?=\d)|[\d\s.()/:%-])+"  # of numbers and cells
+ACTIVE_FORMULA = re.compile(rf"\s*([=@].*|[+-]({CALL_OR_LINK}|{ARITHMETIC}))", re.DOTALL | re.IGNORECASE)
 
 
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
@@ -41,6 +45,11 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
 def is_escaped(cell: str) -> bool:
     """Return whether a cell starts with the apostrophe that marks it as text."""
     return cell.startswith("'") and bool(FORMULA.fullmatch(cell) or VALUE.fullmatch(cell))
+
+
+def escape_formula(text: str) -> str:
+    """Escape only text that a spreadsheet would run, for files whose other readers would keep the apostrophe."""
+    return f"'{text}" if ACTIVE_FORMULA.fullmatch(text) or is_escaped(text) else text
 
 
 def _format_cell(value: Any, *, is_name: bool) -> Any:
