@@ -160,7 +160,7 @@ def test_segments_may_name_a_video_by_its_stem(run: Path) -> None:
         table(run, segments=[SegmentRow("z.mp4", 0, 1)])
 
 
-def test_top_prediction_has_the_highest_mean_probability(run: Path) -> None:
+def test_top_prediction_has_the_highest_mean_probability(run: Path, caplog: pytest.LogCaptureFixture) -> None:
     steps = [{"cat": 0.9, "dog": 0.1}, {"cat": 0.4, "dog": 0.3}, {"dog": 0.9}, {"owl": 0.6, "dog": 0.2}]
     classes = [tuple(ClassScore(label, 0, value) for label, value in step.items()) for step in steps]
     predictions = [Prediction(second, second + 1, scores) for second, scores in enumerate(classes)]
@@ -168,11 +168,13 @@ def test_top_prediction_has_the_highest_mean_probability(run: Path) -> None:
     rows = table(run, per="shot")
     assert column(rows, "prediction") == ["cat", "dog", "owl", None]
     assert column(rows, "probability") == [0.9, 0.6, 0.6, None]
+    assert "1 of 2 videos: their predictions are empty" in caplog.text
 
 
-def test_each_word_is_in_one_row(run: Path) -> None:
+def test_each_word_is_in_one_row(run: Path, caplog: pytest.LogCaptureFixture) -> None:
     save(run, "a.mp4", "speech", np.ones((3, 1)), [0.2, 0.8, 1.4, 2], texts=["Hello,", "big", "world."])
     assert column(table(run, per="shot"), "transcript") == ["Hello,", "big world.", "", None]
+    assert "1 of 2 videos: their transcripts are empty" in caplog.text
 
 
 @pytest.mark.parametrize("format", ["csv", "parquet"])

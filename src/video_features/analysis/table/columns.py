@@ -101,6 +101,7 @@ def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[Pred
     features = [run.by_label[label][0].feature for label in labels]
     for label, name in zip(labels, features, strict=True):
         run.choose_label((other for other in labels if run.by_label[other][0].feature == name), "predictions")
+        run.warn_if_incomplete(label, "their predictions are empty")
         yield PredictionColumns(label, f"{name}_" if labels[1:] else "")
 
 

@@ -87,7 +87,10 @@ class TableBuilder:
         yield from find_prediction_columns(run, feature)
         if labels := run.find_labels(SPEECH):
             chosen = [label for label in labels if label in run.find_labels(feature)]
-            yield TranscriptColumn(run.choose_label(chosen or labels, "transcripts"))
+            label = run.choose_label(chosen or labels, "transcripts")
+            if self._rows_label != label:
+                run.warn_if_incomplete(label, "their transcripts are empty")
+            yield TranscriptColumn(label)
         if pairs_file is not None:
             yield DuplicateColumns(pairs_file)
         if texts:
