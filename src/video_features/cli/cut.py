@@ -43,7 +43,7 @@ from . import completion
     "--video-root",
     metavar="DIR",
     shell_complete=completion.complete_folder,
-    help="Folder or URL that the table's paths are relative to.",
+    help="Folder or URL that the table's paths are relative to, or the folder that the videos were moved to.",
 )
 @click.option("--source-fps", type=float, metavar="FPS", help="Frame rate of image folders and of frame numbers.")
 @click.option("-q", "--quiet", is_flag=True, help="Print only warnings and failures.")

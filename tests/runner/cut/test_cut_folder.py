@@ -104,7 +104,7 @@ def test_metadata_lists_all_clips_of_the_folder() -> None:
 @pytest.mark.parametrize(("name", "where"), [("dog", {"data_dir": "clips"}), ("test_1", {"data_files": "clips/*"})])
 def test_videofolder_loads_the_folder(name: str, where: dict[str, str], tmp_path: Path) -> None:
     datasets = pytest.importorskip("datasets")
-    captions = ['- "Run," she said,\nand ran', "=über"]
+    captions = ['- "Run," she said,\nand ran', "über", "007", "- Hello"]
     rows = [row(k, k + 0.2, id=f"{name}{k}", caption=text, video="x", file_name="y") for k, text in enumerate(captions)]
     clips = cut(rows, into="clips")
     dataset = datasets.load_dataset("videofolder", **where, split="train", cache_dir=str(tmp_path / "cache"))
@@ -113,6 +113,54 @@ def test_videofolder_loads_the_folder(name: str, where: dict[str, str], tmp_path
     assert all(
         Path(record["video"]["path"]).samefile(str(clip.file)) for record, clip in zip(records, clips, strict=True)
     )
+
+
+def test_only_formulas_are_escaped_in_metadata() -> None:
+    formulas = ["=1+1", "@SUM(A1)", "+1+1", "-2-3", "-A1", "- SUM (A1)", "\t=A1", "-cmd|' /C x'!A0", "-Sheet1!A1"]
+    captions = ["007", "- Hello", "- Hi!\n- It's 24/7.", "- (laughs) No", "-5", "+ more", "1-2", "a=b", "'tis"]
+    texts = [*formulas, "'=1", *captions]
+    statuses(*(row(id="=2+2", caption=text, **{"=A1": -1}) for text in texts))
+    lines = read_metadata()
+    assert [line["caption"] for line in lines] == [*(f"'{text}" for text in formulas), "''=1", *captions]
+    assert (lines[0]["id"], lines[0]["'=A1"], lines[0]["file_name"]) == ("'=2+2", "-1", "_=2+2.mp4")
+    assert list_files() == ["_=2+2.mp4"]
+    assert [line.caption for line in read_segment_table("clips/metadata.csv")] == texts
+
+
+@pytest.mark.parametrize("path", ["a.mp4", "old/a.mp4", "/old/disk/a.mp4", "C:\\old\\a.mp4"])
+def test_the_suggested_video_root_finds_the_videos(path: str) -> None:
+    Path("new").mkdir()
+    Path("a.mp4").rename("new/a.mp4")
+    for table, root in [("table.csv", "DIR"), ("new/table.csv", "new")]:
+        SegmentTable([row(path=path)]).save(table)
+        assert f"--video-root {root}" in run(table, "--into", "clips").stderr
+    assert run("table.csv", "--into", "clips", "--video-root", "new").exit_code == 0
+    assert read_numbers(Path("clips/a_1_1.2.mp4")) == list(range(25, 30))
+    assert statuses(row(path=path), video_root="new") == ["skipped"]
+
+
+def test_video_root_never_substitutes_another_video() -> None:
+    Path("new/cam1").mkdir(parents=True)
+    for copy in ("new/a.mp4", "new/cam1/a.mp4"):
+        shutil.copy("a.mp4", copy)
+    clips = cut([row(path=f"/old/cam{k}/a.mp4") for k in (1, 2, 3)], into="clips", video_root="new")
+    assert [clip.status for clip in clips] == ["done", "failed", "failed"]
+    assert Path(clips[0].row.path) == Path("new/cam1/a.mp4")
+    assert statuses(row(path="cam1/a.mp4"), row(path="cam2/a.mp4"), video_root="new") == ["skipped", "failed"]
+
+
+def test_resuming_survives_moved_sources() -> None:
+    statuses(row(), row(id="dog"))
+    Path("new").mkdir()
+    moved = Path("a.mp4").rename("new/a.mp4")
+    assert statuses(row(), row(id="dog"), video_root="new") == ["skipped", "skipped"]
+    assert [line["path"] for line in read_metadata()] == [str(moved.resolve())] * 2
+
+
+@pytest.mark.parametrize(("table", "advice"), [(".", "--to csv"), ("a.mp4", "start_seconds")])
+def test_a_folder_or_video_is_not_a_table(table: str, advice: str) -> None:
+    result = run(table, "--into", "clips")
+    assert result.exit_code == 2 and advice in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -161,7 +209,8 @@ def test_foreign_and_edited_files_are_never_overwritten() -> None:
 
 
 def test_a_source_is_never_overwritten(original: Path) -> None:
-    assert statuses(row(None, None), row(id="a"), into=".", overwrite=True)[0] == "failed"
+    clips = cut([row(None, None), row(id="a")], into=".", overwrite=True)
+    assert clips[0].status == "failed" and "a.mp4: the output a.mp4" in clips[0].reason
     assert Path("a.mp4").read_bytes() == original.read_bytes()
     before = cut_one("a.mp4", Path("clips")).read_bytes()
     assert statuses(row(path="clips/a.mp4", id="a"), overwrite=True) == ["failed"]

@@ -19,6 +19,7 @@ from typing import Any
 
 from ..._utils.signals import signals_blocked
 from ...errors import OutputError
+from ...media import Identity
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...storage.atomic_write import (
     atomic_replace,
@@ -30,6 +31,7 @@ from ...storage.atomic_write import (
     write_file_atomically,
 )
 from ...storage.file_lock import file_lock
+from ...storage.locations import is_remote
 from .metadata_file import METADATA_NAME, render_metadata
 from .naming import fold_name
 
@@ -37,6 +39,7 @@ log = logging.getLogger(__name__)
 
 JOURNAL_NAME, LOCK_NAME = ".cut.jsonl", ".cut.lock"
 BLOCK_BYTES = 1 << 20
+SOURCE_VERSION = "version of the source"  # the key of [size, modification time] in `FileEntry.inputs`
 
 
 @dataclass(frozen=True)
@@ -105,11 +108,12 @@ class ClipFolder:
         if not os.path.lexists(path := self.path / name):
             return
         if fold_name(str(path.resolve())) in self._sources:
-            raise OutputError(f"{path} is a source in the table, and is never overwritten; cut into another folder")
+            raise OutputError(f"the output {path} is a source, and is never overwritten; cut into another folder")
         entry = self._metadata if name == METADATA_NAME else self.clips.get(FileEntry(name).key)
         if entry is None or not entry.matches(path):
             raise OutputError(
-                f"{path} was not written by `cut`, or has changed since; move or delete it, or cut into another folder"
+                f"the output {path} was not written by `cut`, or has changed since; "
+                "move or delete it, or cut into another folder"
             )
 
     def add(self, temporary: Path, entry: FileEntry) -> FileEntry:
@@ -126,6 +130,17 @@ class ClipFolder:
         with translate_write_errors(self.path / entry.file):
             remove_file(self.path / entry.file)
         del self.clips[entry.key]
+
+    def follow_moved_sources(self, sources: Iterable[Identity]) -> None:
+        """Assign clips whose source is gone to the only source with its name and size, or they would be cut twice."""
+        addresses = defaultdict(set)
+        for source in sources:
+            addresses[Path(source.address).name, source.size_bytes].add(source.address)
+        for key, entry in self.clips.items():
+            old, *times = entry.origin
+            matches = addresses[Path(old).name, entry.inputs[SOURCE_VERSION][0]]
+            if len(matches) == 1 and not is_remote(old) and not os.path.lexists(old):
+                self.clips[key] = replace(entry, origin=[*matches, *times])
 
     def move_to_end(self, name: str) -> None:
         if (entry := self.clips.pop(fold_name(name), None)) is not None:

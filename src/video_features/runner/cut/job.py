@@ -6,10 +6,10 @@ import errno
 import logging
 import os
 from collections import defaultdict
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from dataclasses import asdict, replace
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -23,9 +23,7 @@ from ...errors import (
     WriteError,
     failure_reason,
     pluralize,
-    short_repr,
 )
-from ...inputs.segment_tables import read_segment_table
 from ...inputs.videos import Task
 from ...media import identify
 from ...media.container import ffmpeg_error_text
@@ -37,14 +35,14 @@ from ...storage.locations import display_location, parse_location
 from ..engines.base import Observer
 from ..progress import ProgressObserver
 from .clip import Clip, ClipStatus, ClipTask, TooShort, WrittenClip
-from .clip_folder import ClipFolder, FileEntry, open_clip_folder
+from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, open_clip_folder
 from .naming import assign_names, fold_name
 from .settings import DEFAULT_CRF, DEFAULT_PRESET, CutSettings
 from .source_cutter import SourceCutter
+from .table_input import TableInput, read_rows, suggest_video_root
 
 log = logging.getLogger(__name__)
 
-TableInput = str | os.PathLike[str] | SegmentRow | Iterable[SegmentRow]
 IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the table
 
 WORKER = "cut"
@@ -86,7 +84,7 @@ def cut(
         overwrite: Replace clips that were cut from another source or range, or with other settings. Files that `cut`
             did not write are never replaced.
         source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
-        video_root: The folder or URL that the paths in a table file are relative to.
+        video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
         progress: Show a progress bar on standard error.
 
     Returns:
@@ -122,10 +120,11 @@ class CutJob:
         if not isinstance(folder := parse_location(into), Path):
             raise SettingsError(f"{display_location(folder)}: into must be a local folder; upload the clips afterward")
         self.folder = folder
-        self.rows = _read_rows(table, settings.source_fps, video_root)
+        self.rows = read_rows(table, settings.source_fps, video_root)
         self._settings = settings
         self._overwrite = overwrite
-        self._tasks, self._unreadable = _create_tasks(self.rows)
+        suggest = partial(suggest_video_root, table=table, video_root=video_root)
+        self._tasks, self._unreadable = _create_tasks(self.rows, suggest)
         self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
         for task in self._tasks:
             self._by_source[task.source_key].append(task)
@@ -138,6 +137,7 @@ class CutJob:
         """Yield each row's position and outcome as it ends. However the run ends, metadata.csv lists the clips."""
         raise_on_interrupt()  # nothing has been written up to this point
         with closing(observer), open_clip_folder(self.folder, self._by_source) as folder:
+            folder.follow_moved_sources({task.identity for task in self._tasks})
             assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
             observer.ready(WORKER, "Cutting")
             try:
@@ -193,13 +193,13 @@ class CutJob:
         folder.check_writable(entry.file)
         if not self._overwrite:
             raise OutputError(
-                f"{folder.path / entry.file} was cut with a different {' and '.join(changes)}; "
+                f"the clip {folder.path / entry.file} was cut with a different {' and '.join(changes)}; "
                 "replace it with --overwrite (overwrite=True), or cut into another folder"
             )
         return None
 
     def _describe_inputs(self, task: ClipTask) -> dict[str, Any]:
-        version = {"version of the source": [task.identity.size_bytes, task.identity.modified_ns]}
+        version = {SOURCE_VERSION: [task.identity.size_bytes, task.identity.modified_ns]}
         settings = self._settings if task.identity.is_stills else replace(self._settings, source_fps=None)
         return {**{f"{name} setting": value for name, value in asdict(settings).items()}, **version}
 
@@ -233,23 +233,7 @@ class CutJob:
             return _report_problem(task, "failed", error)
 
 
-def _read_rows(
-    table: TableInput, source_fps: float | None, video_root: str | os.PathLike[str] | None
-) -> Sequence[SegmentRow]:
-    if isinstance(table, str | os.PathLike):
-        return read_segment_table(table, source_fps, video_root)
-    if video_root is not None:
-        raise SettingsError("video_root applies only to a table in a file; remove it, and put full paths in the rows")
-    rows: list[Any] = list(table) if isinstance(table, Iterable) else [table]
-    for row in rows:
-        if not isinstance(row, SegmentRow):
-            raise SettingsError(
-                f"expected the path of a table, or rows such as SegmentRow('a.mp4', 1.5, 4), found {short_repr(row)}"
-            )
-    return rows
-
-
-def _create_tasks(rows: Sequence[SegmentRow]) -> tuple[list[ClipTask], dict[int, Clip]]:
+def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> tuple[list[ClipTask], dict[int, Clip]]:
     """Return the files to write, and the outcomes of the rows that have invalid times or no source."""
 
     @cache
@@ -257,7 +241,7 @@ def _create_tasks(rows: Sequence[SegmentRow]) -> tuple[list[ClipTask], dict[int,
         try:
             return identify(path)
         except Exception as error:  # any error fails this source only
-            return error
+            return MediaError(f"{error}; {suggest(path)}") if str(error).endswith(": no such file") else error
 
     tasks: dict[tuple[object, ...], ClipTask] = {}
     failed = {}

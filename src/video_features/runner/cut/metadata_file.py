@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ...outputs.segments import SEGMENT_COLUMNS
+from ...outputs.segments.csv import escape_formula
 
 METADATA_NAME = "metadata.csv"
 CLIP_COLUMNS = ("file_name", "actual_start_seconds", "actual_end_seconds", "actual_frames")
@@ -20,8 +21,8 @@ RESERVED_COLUMN = re.compile(r"(.*_)?file_names?|video|audio")
 def render_metadata(rows: Iterable[tuple[Mapping[str, Any], Mapping[str, Any]]]) -> bytes:
     """Return the file for pairs of (our columns, the table's further columns).
 
-    Unlike in other tables, text is not escaped for spreadsheets: a data loader would take the escape for part of a
-    caption.
+    Unlike in other tables, only formulas are escaped for spreadsheets: a data loader takes the apostrophe for part of
+    a caption.
     """
     records = [{**{_rename(name): _format(value) for name, value in cells.items()}, **own} for own, cells in rows]
     names = dict.fromkeys([*SEGMENT_COLUMNS, *CLIP_COLUMNS, *(name for record in records for name in record)])
@@ -32,8 +33,10 @@ def render_metadata(rows: Iterable[tuple[Mapping[str, Any], Mapping[str, Any]]])
 
 
 def _rename(column: str) -> str:
-    return f"{column}_in_table" if RESERVED_COLUMN.fullmatch(column) else column
+    return escape_formula(f"{column}_in_table" if RESERVED_COLUMN.fullmatch(column) else column)
 
 
 def _format(value: Any) -> Any:
+    if isinstance(value, str):
+        return escape_formula(value)
     return json.dumps(value, ensure_ascii=False) if isinstance(value, list | dict) else value

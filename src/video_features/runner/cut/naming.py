@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ...errors import pluralize
+from ...outputs.segments.csv import escape_formula
 from ...storage.atomic_write import short_hash
 from .clip import ClipTask
 
@@ -55,5 +56,7 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
 def _list_choices(task: ClipTask) -> tuple[str, str]:
     wanted = task.id or task.video.named(task.identity.name)
     plain = WINDOWS_DEVICE.sub(r"\1_", FORBIDDEN.sub("_", wanted)).encode()[:MAX_NAME_BYTES].decode(errors="ignore")
+    if escape_formula(plain) != plain:  # metadata.csv cannot escape it, since `videofolder` opens the file by it
+        plain = f"_{plain}"
     key = repr((wanted, task.source_key, task.video.start_seconds, task.video.end_seconds))
     return plain, f"{plain}-{short_hash(key, HASH_DIGITS)}"
