@@ -29,6 +29,7 @@ from .tables.cells import (
     TableRow,
     cell_text,
     cell_value,
+    has_media_suffix,
     looks_like_path,
     parse_cell_fps,
     parse_cell_seconds,
@@ -237,13 +238,15 @@ class _ListReader:
         if is_label_table(names):
             if self._needs_times or (self._root is not None and self._root.fields):
                 return stems[-1]
+            if self._root is not None and has_media_suffix(self._root.text) and not Path(self._root.text).is_dir():
+                return self._root.text
             folder = str(Path(self._file).expanduser().parent) if self._root is None else self._root.text
             if video := find_video_by_stem(stems, folder):
                 return video
             if self._allow_names:
                 return stems[-1]
             location = display_location(folder)
-            remedy = f", and no video {stems[-1]}.* in {location}; give the video, with this file as --segments"
+            remedy = f", and no video {stems[-1]}.* in {location}; give the video as --video-root"
         listed, expected = short_repr(", ".join(names)), "path,start_seconds,end_seconds,id"
         raise SettingsError(f"expected columns such as {expected}; found none that names videos among {listed}{remedy}")
 

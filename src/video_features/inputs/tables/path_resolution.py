@@ -89,7 +89,7 @@ def find_video_by_stem(stems: Sequence[str], folder: str) -> str | None:
         if matches := [path for path in files if stem in (path.stem, path.name) and path.suffix.lower() in suffixes]:
             first, *others = matches
             if others:
-                raise SettingsError(f"its video may be {first} or {others[0]}; give one, with this file as --segments")
+                raise SettingsError(f"its video may be {first} or {others[0]}; give one as --video-root")
             return str(first)
     return None
 
