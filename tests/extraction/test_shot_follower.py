@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import random
 from collections.abc import Iterator
 from fractions import Fraction
@@ -113,14 +114,15 @@ def test_loaded_clip_model_decodes_once(
 
 @pytest.mark.parametrize("max_held", [10, 140, 200])
 def test_overflow_resumes_in_a_second_pass(
-    max_held: int, film: Path, passes: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    max_held: int, passes: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A transition of 300 frames keeps the detector undecided, after some shots have been processed."""
     monkeypatch.setattr(shot_follower, "MAX_HELD_FRAMES", max_held)
+    caplog.set_level(logging.INFO, "video_features")
     colors = [(250 * (k in (40, 450)), 250 * (300 <= k < 600), 70 + 7 * k % 180) for k in range(FRAMES)]
     video = write_video(tmp_path / "fade.mp4", [np.full((16, 16, 3), color, np.uint8) for color in colors])
     _, fused = extract(video, "colour", segments="shots", output_path=tmp_path / "fused")
-    assert passes == [FRAMES, FRAMES]
+    assert passes == [FRAMES, FRAMES] and caplog.text.count("Decoding a video twice") == 1
     assert_same(fused.features, extract_with_saved_shots(video, tmp_path / "saved"))
 
 
@@ -141,6 +143,18 @@ def test_other_settings_take_a_sparse_second_pass(
     _, outcome = extract(film, "shots,colour", segments="shots", **settings)
     assert outcome.status == "done", outcome.reason
     assert len(passes) == 2 and passes[1] < passes[0] == FRAMES
+
+
+def test_suggested_memory_limit_allows_one_pass(
+    film: Path, passes: list[int], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(get_memory_budget(), "limit", get_memory_budget().limit)  # restores it afterward
+    caplog.set_level(logging.INFO, "video_features")
+    list(extract(film, "colour", segments="shots", extraction_fps=1, memory_limit="4MB"))
+    (message,) = (message for message in caplog.messages if "Decoding twice" in message)
+    passes.clear()
+    list(extract(film, "colour", segments="shots", extraction_fps=1, memory_limit=message.split()[-1]))
+    assert passes == [FRAMES]
 
 
 def test_failed_detection_fails_the_feature(film: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,9 +10,11 @@ The detector confirms a cut only some frames after it. Decoded frames are held u
 from __future__ import annotations
 
 import copy
+import logging
 from collections import deque
 from collections.abc import Callable
 from fractions import Fraction
+from functools import cached_property
 
 from ..errors import MediaError
 from ..media import AudioChunk, Frame, MediaSource
@@ -22,9 +24,11 @@ from ..media.timeline.shot_boundaries import ShotTracker
 from ..media.video.video_track import VideoFileTrack
 from ..results import Features
 from ..results.vectors import SHOTS
-from ..runtimes.memory_budget import MemoryReservation, get_memory_budget
+from ..runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
 from .pipeline import FeaturePipeline
 from .segmentation import to_segment
+
+log = logging.getLogger(__name__)
 
 # Usually, 200 to 400 frames are held: the detector's windows in flight, and 2 s in which two cuts may still merge.
 MAX_HELD_FRAMES = 512
@@ -37,7 +41,6 @@ class ShotFollower:
     If a transition stays undecided for too long, the follower lets go of its frames, and `finish` decodes them again.
 
     Attributes:
-        track: The track whose frames can be followed, or None if the features need a pass of their own.
         segments: The shots so far, for the pipelines' `Segmentation`.
     """
 
@@ -46,11 +49,15 @@ class ShotFollower:
         self.pipelines: list[FeaturePipeline] = []
         self._source, self._detector = source, detector
         self._tracker: ShotTracker | None = getattr(detector and detector.get_joiner(SHOTS), "tracker", None)
-        self.track = _get_holdable_track(detector) if detector and self._tracker else None
         self._held: deque[tuple[Frame, MemoryReservation]] = deque()
         self._num_final = 0  # segments
         self._released_until = Fraction(0)  # frames that end before this time have been pushed
         self._has_overflowed = False
+
+    @cached_property
+    def track(self) -> VideoFileTrack | None:
+        """The track whose frames can be followed, or None if the features need a pass of their own."""
+        return _get_holdable_track(self._detector) if self._detector and self._tracker else None
 
     def add(self, *pipelines: FeaturePipeline) -> None:
         """Add pipelines that were created with this follower as their shots."""
@@ -80,6 +87,7 @@ class ShotFollower:
             # A copy, because the detector's frame is about to cache its much larger RGB conversion.
             self._held.append((copy.copy(frame), budget.reserve(size)))
         else:
+            log.info("Decoding a video twice: shot detection fell too far behind, as in a very long dissolve")
             self._has_overflowed = True
             self._held.clear()
 
@@ -125,4 +133,10 @@ def _get_holdable_track(detector: FeaturePipeline) -> VideoFileTrack | None:
     if not isinstance(track, VideoFileTrack) or track.options.gpu is not None or track.options.bit_depth is not None:
         return None
     pixels = track.stream.codec_context.width * track.stream.codec_context.height
-    return track if MAX_HELD_FRAMES * pixels * BYTES_PER_PIXEL <= get_memory_budget().limit else None
+    if (needed := MAX_HELD_FRAMES * pixels * BYTES_PER_PIXEL) > get_memory_budget().limit:
+        log.info(
+            "Decoding twice, for shots and for features: one pass needs a memory_limit (--memory-limit) of %s",
+            format_gigabytes(needed * 1.01),  # so that rounding cannot suggest too little
+        )
+        return None
+    return track
