@@ -17,6 +17,7 @@ from typing import Any
 import av
 import numpy as np
 import pytest
+from PIL import Image
 from test_segments import OPEN_GOP, WRITE, extracted, extractor, frames, moving, samples, written
 
 import video_features
@@ -25,6 +26,7 @@ from support.media_files import write_video
 from support.servers import serving
 from video_features import Features, MediaError, SettingsError
 from video_features.media import Frame, open_source
+from video_features.media.seeking.packet_index import PacketIndex
 from video_features.media.timeline.keyframe_selection import KeyframeSelector
 from video_features.media.timeline.segments import Segment
 from video_features.media.timeline.windows import Window
@@ -157,6 +159,12 @@ def test_unreliable_file_is_named(
     assert "wrong_times.mp4" in message and "unreliable" in message
 
 
+def test_image_is_no_fallback(folder: Path, fallbacks: Callable[[], list[str]]) -> None:
+    Image.fromarray(next(iter(moving(1)))).save(folder / "image.png")
+    assert len(frames(folder, keyframes=True).extract(folder / "image.png")) == 1
+    assert not fallbacks()
+
+
 def test_long_gop_is_logged(video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]]) -> None:
     extracted(video("one_keyframe.mp4"), None, frames(folder, keyframes=True, max_gap_seconds=1))
     (message,) = fallbacks()
@@ -174,18 +182,15 @@ def test_short_range_is_logged_or_decoded_sparsely(
     assert "short time range" in message
 
 
-def test_damaged_keyframe_is_logged(
-    video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]]
+def test_late_mismatch_is_logged(
+    video: Callable[[str], Path], folder: Path, fallbacks: Callable[[], list[str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    data = bytearray(video("regular.mp4").read_bytes())
-    with av.open(str(video("regular.mp4"))) as container:
-        packet = [packet for packet in container.demux(video=0) if packet.is_keyframe][2]
-        assert packet.pos is not None
-        data[packet.pos + packet.size // 2 : packet.pos + packet.size] = b"\xff" * (packet.size - packet.size // 2)
-    (path := folder / "damaged.mp4").write_bytes(data)
-    assert steps(frames(folder, keyframes=True).extract(path)) == [(0, 1), (1, 2), (2, 3), (3, 4)]
+    """The mismatch is simulated, because FFmpeg does not report real damage on every run."""
+    find_frame = PacketIndex.find_frame
+    monkeypatch.setattr(PacketIndex, "find_frame", lambda *args: None if (k := find_frame(*args)) == 50 else k)
+    assert steps(frames(folder, keyframes=True).extract(video("regular.mp4"))) == [(0, 1), (1, 2), (2, 3), (3, 4)]
     (message,) = fallbacks()
-    assert "damaged.mp4: keyframes: all frames from" in message
+    assert "regular.mp4: keyframes: all frames from 1.04 s on" in message
 
 
 @pytest.mark.parametrize("other_first", [False, True])

@@ -26,6 +26,8 @@ def can_decode_only_keyframes(track: VideoFileTrack) -> bool:
 
 def report_full_decode(track: VideoFileTrack) -> None:
     """Log why the decoder skips none of a track's frames: once for a kind of video, and for each faulty file."""
+    if track.is_picture:
+        return
     if (kind := _find_unsupported_kind(track) or _find_need_for_every_frame(track)) is not None:
         log_once(f"keyframes: all frames are decoded {kind}")
     elif track.was_indexed and get_keyframe_times(track) is None:
