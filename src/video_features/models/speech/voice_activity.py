@@ -94,8 +94,9 @@ class VoiceActivityDetector:
         """(n, HIDDEN) → (n, HIDDEN)"""
         weights, states = self._weights, np.empty_like(inputs)
         bias = weights["lstm_cell.bias_ih"] + weights["lstm_cell.bias_hh"]
-        for index, projected in enumerate(inputs @ weights["lstm_cell.weight_ih"].T + bias):
-            gates = (projected + weights["lstm_cell.weight_hh"] @ self._hidden).reshape(4, HIDDEN)
+        for index, encoding in enumerate(inputs):
+            gates = weights["lstm_cell.weight_ih"] @ encoding + weights["lstm_cell.weight_hh"] @ self._hidden + bias
+            gates = gates.reshape(4, HIDDEN)
             input_gate, forget_gate, _, output_gate = _sigmoid(gates)
             self._cell = forget_gate * self._cell + input_gate * np.tanh(gates[2])
             self._hidden = states[index] = output_gate * np.tanh(self._cell)
@@ -105,8 +106,9 @@ class VoiceActivityDetector:
 def _convolve(inputs: Floats, kernel: Floats, stride: int) -> Floats:
     """Inputs (n, T, in) and a kernel (out, in, size) → (n, T', out)"""
     patches = sliding_window_view(inputs, kernel.shape[-1], axis=1)[:, ::stride]
-    outputs = patches.reshape(-1, kernel[0].size) @ kernel.reshape(len(kernel), -1).T
-    return outputs.reshape(len(inputs), -1, len(kernel))
+    # One small product per frame: for a large one, BLAS would start threads, which then spin on Whisper's cores.
+    matrix = np.ascontiguousarray(kernel.reshape(len(kernel), -1).T)
+    return np.ascontiguousarray(patches).reshape(*patches.shape[:2], -1) @ matrix
 
 
 def _sigmoid(values: Floats) -> Floats:
