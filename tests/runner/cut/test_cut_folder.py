@@ -119,7 +119,7 @@ def test_only_formulas_are_escaped_in_metadata() -> None:
     formulas = ["=1+1", "@SUM(A1)", "+1+1", "-2-3", "-A1", "- SUM (A1)", "\t=A1", "-cmd|' /C x'!A0", "-Sheet1!A1"]
     captions = ["007", "- Hello", "- Hi!\n- It's 24/7.", "- (laughs) No", "-5", "+ more", "1-2", "a=b", "'tis"]
     texts = [*formulas, "'=1", *captions]
-    statuses(*(row(id="=2+2", caption=text, **{"=A1": -1}) for text in texts))
+    statuses(*(SegmentRow("a.mp4", 1, 1.2, {"id": "=2+2", "caption": text, "=A1": -1}) for text in texts))
     lines = read_metadata()
     assert [line["caption"] for line in lines] == [*(f"'{text}" for text in formulas), "''=1", *captions]
     assert (lines[0]["id"], lines[0]["'=A1"], lines[0]["file_name"]) == ("'=2+2", "-1", "_=2+2.mp4")
