@@ -37,12 +37,7 @@ if TYPE_CHECKING:
 @click.option("--pad", "pad_seconds", default=0.0, metavar="SECONDS", help="Widen each hit on both sides.")
 @click.option("--feature", metavar="NAME", help="The feature or model to use, if several fit the query.")
 @click.option("--min-score", type=float, metavar="COSINE", help="Omit hits with a lower score.")
-@click.option(
-    "--min-probability",
-    type=float,
-    metavar="P",
-    help="With SigLIP: omit less probable hits. 0 lists the closest moments even if nothing matches.",
-)
+@click.option("--min-probability", type=float, metavar="P", help="With SigLIP: omit less probable hits, e.g. 0.01.")
 @click.option("--merge/--no-merge", default=True, help="Merge neighboring time steps into one hit.  [default: merge]")
 def search(output_path: str, as_json: bool, **options: Any) -> None:
     """Find the moments that match each TEXT, using the features in OUTPUT_PATH.

@@ -91,8 +91,10 @@ def test_nothing_matches_an_improbable_text(model: tuple[Path, Any], caplog: pyt
     save_siglip(model[0] / "doubtful", bias=-30)
     index(model[0], "doubtful", "doubtful_out")
     folder = model[0] / "doubtful_out"
-    assert not search(folder, "rain") and 'nothing matches "rain"' in caplog.text
-    assert search(folder, "rain", min_probability=0) and search(folder, image="cyan.png")
+    closest = search(folder, "rain", min_probability=0)
+    assert closest and search(folder, image="cyan.png") and not caplog.text
+    assert list(search(folder, "rain")) == list(closest) and 'nothing matches "rain"' in caplog.text
+    assert not search(folder, "rain", min_probability=0.01) and "lower --min-probability" in caplog.text
     with serving(folder) as address:
         assert fetch_when_indexed(address, "api/features/0/search?text=rain")["nothing_matches"]
     with serving(Path("out")) as address:

@@ -89,5 +89,11 @@ def test_other_weights_than_during_extraction_are_reported(
     assert search(tmp_path / "old", "a taxi") and "other weights than during extraction" in caplog.text
 
 
-def test_absent_things_match_nothing(index: Path) -> None:
-    assert not search(index, ["a submarine under the ice", "a chef slices onions", "an elephant at a waterhole"])
+def test_absent_things_match_nothing(index: Path, caplog: pytest.LogCaptureFixture) -> None:
+    search(index, ["a submarine under the ice", "a chef slices onions", "an elephant at a waterhole"])
+    assert caplog.text.count("nothing matches") == 3
+
+
+def test_single_words_find_what_is_visible(index: Path) -> None:
+    hits = search(index, ["face", "cartoon", "helmet"], top=1)
+    assert [Path(hit.path).stem for hit in hits] == ["car", "bunny", "cyclist"]

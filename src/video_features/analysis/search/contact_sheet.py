@@ -16,6 +16,7 @@ from ...media.single_frame import read_frame_at
 from ...outputs.segments import SegmentRow
 from ...storage import open_storage
 from ...storage.locations import display_location, parse_location, split_location
+from .queries import MATCH_PROBABILITY
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +41,7 @@ def write_contact_sheet(hits: Sequence[tuple[str, Sequence[SegmentRow]]], locati
     size = MARGIN + columns * CELL_WIDTH, MARGIN + len(hits) * HEADING_HEIGHT + sum(row_counts) * CELL_HEIGHT
     sheet, top = Image.new("RGB", size, "white"), MARGIN
     for (query, rows), count in zip(hits, row_counts, strict=True):
-        _draw_text(sheet, query if rows else f"{query}: nothing matches", (MARGIN, top), sheet.width - 2 * MARGIN)
+        _draw_text(sheet, _format_heading(query, rows), (MARGIN, top), sheet.width - 2 * MARGIN)
         top += HEADING_HEIGHT
         for index, hit in enumerate(rows):
             _draw_hit(sheet, hit, MARGIN + index % columns * CELL_WIDTH, top + index // columns * CELL_HEIGHT)
@@ -48,6 +49,12 @@ def write_contact_sheet(hits: Sequence[tuple[str, Sequence[SegmentRow]]], locati
     folder, name = split_location(parse_location(location))
     with open_storage(folder).atomic_write(name) as path:
         sheet.save(path, _get_image_format(location), quality=90)
+
+
+def _format_heading(query: str, rows: Sequence[SegmentRow]) -> str:
+    if not rows:
+        return f"{query}: nothing matches"
+    return f"{query}: no confident match" if rows[0].columns.get("probability", 1) < MATCH_PROBABILITY else query
 
 
 def _draw_hit(sheet: Image.Image, hit: SegmentRow, left: int, top: int) -> None:

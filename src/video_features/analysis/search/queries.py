@@ -40,7 +40,7 @@ from .text_embeddings import TEXT_BATCH_SIZE, load_calibration, load_text_encode
 log = logging.getLogger(__name__)
 
 MAX_QUERY_PIXELS = 50_000_000
-MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, nothing matches
+MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, users are warned
 FRAME_SELECTION = ("extraction_fps", "extraction_total", *FRAME_SKIPPING_SETTINGS)  # which an image ignores
 
 

@@ -88,7 +88,7 @@ def search(
         feature: A feature, a model or a well-known name, if several in the folder fit the queries.
         min_score: Omit hits with a lower score.
         min_probability: Omit hits of texts with a lower probability, for calibrated models such as SigLIP. By
-            default, a text gets no hits and a warning if even its best one is improbable. 0 keeps all hits.
+            default all hits are kept, with a warning if even the best one is below 0.1%. 0 silences the warning.
         merge: Merge neighboring time steps into one hit. Otherwise each time step is a hit.
         pad_seconds: Widen each hit by this much on both sides, within its video.
         contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit.
@@ -220,14 +220,14 @@ def _to_probable_rows(
         _to_row(query, rank, hit, options, probability=float(f"{to_probability(hit.score):.4g}"))
         for rank, hit in enumerate(hits, 1)
     ]
-    if options.min_probability is not None:
-        return [row for row in rows if row.probability >= options.min_probability]
-    if rows and rows[0].probability < MATCH_PROBABILITY:
-        advice = "describe the whole scene, or list the closest moments with --min-probability 0"
+    threshold = options.min_probability
+    if rows and rows[0].probability < (MATCH_PROBABILITY if threshold is None else threshold):
         label, best = escape_unprintable(query.label), rows[0].probability
-        log.warning('nothing matches "%s" (the best probability is %.2g); %s', label, best, advice)
-        return []
-    return rows
+        # The hits are kept by default: a single word, such as "woman", is improbable even if it ranks correctly.
+        advice = "lower --min-probability" if threshold else "the hits are only the closest moments"
+        message = 'nothing matches "%s" with confidence (best probability %.2g); %s. Full descriptions score higher'
+        log.warning(message, label, best, advice)
+    return [row for row in rows if row.probability >= (threshold or 0)]
 
 
 def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **more: object) -> SegmentRow:
