@@ -148,6 +148,19 @@ def test_contact_sheet_survives_a_missing_video(caplog: pytest.LogCaptureFixture
     assert Image.open("hits.jpg").format == "JPEG" and "gone.mp4" in caplog.text
 
 
+def test_hits_in_changed_or_missing_videos_are_reported(caplog: pytest.LogCaptureFixture) -> None:
+    videos = [Path(f"{name}.mp4").resolve() for name in ("same", "edited", "gone")]
+    for video, values in zip(videos, np.split(np.eye(6), 3), strict=True):
+        video.write_bytes(b"video")
+        write_features(Path("other"), video, "net", values, size_bytes=5, modified_ns=video.stat().st_mtime_ns)
+    videos[1].write_bytes(b"another video")
+    videos[2].unlink()
+    assert search("other", like="same@0", top=1) and not caplog.text
+    search("other", like="same@0")
+    missing, changed = caplog.messages
+    assert missing.startswith(f"{videos[2]}: not found") and changed.startswith(f"{videos[1]}: changed")
+
+
 def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> None:
     video, out = model[0] / "videos" / "a.mp4", Path("out")
     for feature in ("shots", "speech", "quality"):

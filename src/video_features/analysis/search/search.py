@@ -27,6 +27,7 @@ from .queries import MATCH_PROBABILITY, compute_query_vectors, load_probability_
 from .query_parsing import ImageInput, MomentInput, Query, SpokenQuery, TextQuery, parse_queries, read_queries
 from .ranking import SearchHit, rank_hits
 from .spoken_words import compile_phrase, find_phrase, load_folded_text
+from .stale_sources import warn_about_stale_sources
 
 log = logging.getLogger(__name__)
 
@@ -140,17 +141,20 @@ def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: 
 
 
 def _search_folder(root: Location, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
-    rows = dict[Query, list[SegmentRow]]()
+    rows, searched = dict[Query, list[SegmentRow]](), list[CatalogFeatures]()
     spoken = [query for query in wanted if isinstance(query, SpokenQuery)]
     embedded = [query for query in wanted if not isinstance(query, SpokenQuery)]
     with closing(IndexCache(root)) as cache:
         outputs = list_outputs(root, cache)
         cache.keep_only({saved.version for saved in outputs})
         if spoken:
-            rows.update(_search_transcripts(root, select_transcripts(root, outputs), spoken, cache, options))
+            searched += (transcripts := select_transcripts(root, outputs))
+            rows.update(_search_transcripts(root, transcripts, spoken, cache, options))
         if embedded:
-            selected = select_embeddings(root, outputs, embedded, options.feature)
+            searched += (selected := select_embeddings(root, outputs, embedded, options.feature))
             rows.update(_search_embeddings(root, selected, embedded, cache, options))
+    paths = {row.path for hits in rows.values() for row in hits}
+    warn_about_stale_sources(saved for saved in searched if saved.video.location in paths)
     return rows
 
 
