@@ -20,6 +20,8 @@ from .terminal_table import UNLIMITED_WIDTH, format_table
 if TYPE_CHECKING:
     from ..outputs.segments import SegmentRow
 
+CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` reads back
+
 
 @click.command(short_help="Find moments by text, image, example or spoken words.")
 @completion.output_path_argument
@@ -60,7 +62,9 @@ def search(output_path: str, as_json: bool, **options: Any) -> None:
         click.echo(f"{escape_unprintable(display_location(sheet))}: contact sheet", err=True)
     if saved := options["save_to"]:
         name = escape_unprintable(display_location(saved))
-        next_step = f"; `video-features cut {shlex.quote(name)} --into clips` writes them as videos" if hits else ""
+        next_step = f"; `video-features cut {shlex.quote(name)} --into clips` writes them as videos"
+        if not hits or not saved.lower().endswith(CUT_SUFFIXES):
+            next_step = ""
         click.echo(f"{name}: {pluralize(len(hits), 'hit')}{next_step}", err=True)
 
 

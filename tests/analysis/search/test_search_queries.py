@@ -114,7 +114,7 @@ def test_images_and_moments_find_their_color(model: tuple[Path, Any]) -> None:
     [
         ("q.txt", "\ufeffa dog\r\n\r\nrain, applause\r\n", ["a dog", "rain, applause"]),
         ("q.jsonl", '{"qid": 1, "query": "rain"}\n{"image": "cyan.png"}\n{"like": "a@1"}', ["rain", "cyan.png", "a@1"]),
-        ("q.csv", 'query,like\n"rain, applause",\n,b@0-2\n', ["rain, applause", "b@0-2"]),
+        ("q.csv", 'Query,like\n"rain, applause",\n,b@0-2\n,\n', ["rain, applause", "b@0-2"]),
     ],
 )
 def test_queries_from_a_file(name: str, content: str, labels: list[str]) -> None:
@@ -140,6 +140,11 @@ def test_table_json_saved_file_and_contact_sheet() -> None:
     sheet = Image.open("hits.png")
     for height, color in [(0.25, COLORS["b"][1]), (0.75, COLORS["a"][0])]:
         assert sheet.getpixel((sheet.width // 4, int(height * sheet.height))) == pytest.approx(color, abs=8)
+
+
+def test_a_query_without_hits_is_named(caplog: pytest.LogCaptureFixture) -> None:
+    assert [hit.query for hit in search("out", "rain", like="a@1", top=1, min_score=0.999)] == ["a@1"]
+    assert caplog.messages == ['no hits for "rain"']
 
 
 def test_contact_sheet_survives_a_missing_video(caplog: pytest.LogCaptureFixture) -> None:
@@ -200,10 +205,21 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         ({"like": "a@1-2-3"}, "expected a time or a range"),
         ({"said": "rain"}, "has no transcripts; first run `video-features extract speech"),
         ({"queries": "bad.jsonl"}, "bad.jsonl, line 2: expected one of"),
+        ({"queries": "array.json"}, "found an array"),
+        ({"queries": "headless.csv"}, "line 1: expected a header"),
+        ({"queries": "comma.csv"}, "line 2: more cells than columns"),
+        ({"text": "good.csv"}, "pass it as --queries"),
+        ({"queries": "good.csv", "save_to": "./good.csv"}, "is an input of this search"),
+        ({"image": "cyan.png", "contact_sheet": "cyan.png"}, "is an input of this search"),
+        ({"said": "rain", "min_probability": 0.5}, "use --min-score"),
+        ({"like": "a@50"}, "no embeddings at 50.00 s"),
     ],
 )
 def test_mistakes_are_explained(arguments: dict[str, Any], message: str) -> None:
     Path("bad.jsonl").write_text('{"query": "rain"}\n{"sentence": "rain"}\n')
+    Path("array.json").write_text('["rain"]')
+    for name, content in {"headless": "rain\nsun", "comma": "query\nrain, applause", "good": "query\nrain"}.items():
+        Path(f"{name}.csv").write_text(content)
     with pytest.raises(SettingsError, match=message):
         search("out", **arguments)
 

@@ -124,7 +124,8 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
         for steps in np.split(inside, range(CHUNK_ROWS, len(inside), CHUNK_ROWS)):
             sums.append(overlaps[steps] @ l2_normalize(to_vectors(features, key, steps)))
     if not (total := np.sum(sums, axis=0)).any():
-        raise SettingsError(f"there are no embeddings from {start:.2f} s to {end:.2f} s")
+        where = f"at {start:.2f} s" if end - start < 0.01 else f"from {start:.2f} s to {end:.2f} s"
+        raise SettingsError(f"there are no embeddings {where}")
     return l2_normalize(total)
 
 

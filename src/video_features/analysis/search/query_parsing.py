@@ -28,6 +28,8 @@ ImageInput = str | PathLike[str] | Image.Image | npt.NDArray[np.uint8]
 MomentInput = str | PathLike[str] | Video | SegmentRow
 
 IMAGE_SUFFIXES = (".jpg", ".jpeg", ".png", ".webp", ".bmp", ".tif", ".tiff", ".heic")
+JSON_SUFFIXES = (".jsonl", ".json")
+QUERY_FILE_SUFFIXES = (".txt", ".csv", ".tsv", *JSON_SUFFIXES)
 INSTANT_SECONDS = 0.001  # the length of a moment that is given as a single time
 # The keys or columns of a file of queries, and the argument of `search` that each stands for.
 FILE_KEYS = {"query": "text", "text": "text", "image": "image", "like": "like", "said": "said"}
@@ -85,12 +87,24 @@ def read_queries(file: str | PathLike[str]) -> list[Query]:
 def _iter_records(file: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
     content, suffix = read_text_file(file, file), PurePath(file).suffix.lower()
     if suffix in (".csv", ".tsv"):
-        reader = csv.DictReader(io.StringIO(content), delimiter="," if suffix == ".csv" else "\t")
-        yield from ((reader.line_num, record) for record in reader)
+        yield from _iter_csv_records(file, content, "," if suffix == ".csv" else "\t")
         return
+    if suffix in JSON_SUFFIXES and content.lstrip().startswith("["):
+        raise SettingsError(f'{file}: expected JSON Lines, found an array; write one {{"query": "a dog"}} per line')
     for number, line in enumerate(content.split("\n"), start=1):
         if line := line.strip("\ufeff \t"):
-            yield number, _parse_json_object(line) if suffix in (".jsonl", ".json") else {"query": line}
+            yield number, _parse_json_object(line) if suffix in JSON_SUFFIXES else {"query": line}
+
+
+def _iter_csv_records(file: str, content: str, delimiter: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
+    reader = csv.reader(io.StringIO(content), delimiter=delimiter)
+    header = [name.strip().lower() for name in next(reader, [])]
+    if FILE_KEYS.keys().isdisjoint(header):
+        raise SettingsError(f"{file}, line 1: expected a header with the column query, image, like or said")
+    for cells in filter(any, reader):
+        if any(cells[len(header) :]):
+            raise SettingsError(f'{file}, line {reader.line_num}: more cells than columns; put the query in "quotes"')
+        yield reader.line_num, dict(zip(header, cells, strict=False))
 
 
 def _parse_json_object(line: str) -> Mapping[str, Any]:
@@ -109,10 +123,18 @@ def _parse_query(name: str, value: object, number: int) -> Query:
         raise SettingsError(f"{name} must be one or more non-empty strings, got {short_repr(value)}")
     if name == "said":
         return SpokenQuery(value)
-    option = "image" if value.lower().endswith(IMAGE_SUFFIXES) else "like" if has_media_suffix(value) else None
-    if option and os.path.isfile(value):  # noqa: PTH113  # unlike pathlib, it accepts a text of any length
+    # Unlike pathlib, os.path accepts a text of any length.
+    if (option := _get_option_for_file(value)) and os.path.isfile(value):  # noqa: PTH113
         raise SettingsError(f"{value} is a file, not a description; to search with it, pass it as --{option}")
     return TextQuery(value)
+
+
+def _get_option_for_file(name: str) -> str | None:
+    if name.lower().endswith(IMAGE_SUFFIXES):
+        return "image"
+    if name.lower().endswith(QUERY_FILE_SUFFIXES):
+        return "queries"
+    return "like" if has_media_suffix(name) else None
 
 
 def _parse_image(value: object, number: int) -> ImageQuery:

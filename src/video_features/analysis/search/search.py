@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
-from itertools import chain, islice, takewhile
+from itertools import chain, islice, product, takewhile
 from numbers import Integral, Real
 from os import PathLike, fspath
 from typing import Any, TypeVar
@@ -16,7 +16,7 @@ from ...errors import OutputError, SettingsError, escape_unprintable, short_repr
 from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path
 from ...settings.parsing import check_not_empty
 from ...storage import open_storage
-from ...storage.locations import Location, display_location, parse_location
+from ...storage.locations import Location, display_location, parse_location, to_local_path
 from ..progress import with_progress_bar
 from .catalog_items import CatalogFeatures
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
@@ -24,7 +24,16 @@ from .feature_choice import list_outputs, select_embeddings, select_transcripts
 from .index_cache import IndexCache
 from .indexed_output import IndexedOutput
 from .queries import MATCH_PROBABILITY, compute_query_vectors, load_probability_function
-from .query_parsing import ImageInput, MomentInput, Query, SpokenQuery, TextQuery, parse_queries, read_queries
+from .query_parsing import (
+    ImageInput,
+    ImageQuery,
+    MomentInput,
+    Query,
+    SpokenQuery,
+    TextQuery,
+    parse_queries,
+    read_queries,
+)
 from .ranking import SearchHit, rank_hits
 from .spoken_words import compile_phrase, find_phrase, load_folded_text
 from .stale_sources import warn_about_stale_sources
@@ -117,9 +126,15 @@ def search(
     wanted += [] if queries is None else read_queries(queries)
     if not wanted:
         raise SettingsError("nothing to search for: give a text, or --image, --like, --said or --queries")
+    if min_probability and not any(isinstance(query, TextQuery) for query in wanted):
+        raise SettingsError("min_probability applies only to texts; use --min-score")
+    images = [query.image for query in wanted if isinstance(query, ImageQuery)]
+    _check_inputs_are_kept([queries, *images], [save_to, contact_sheet])
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
     rows = _search_folder(parse_location(output_path), wanted, options)
+    if any(rows.values()) and (unmatched := [query.label for query in wanted if not rows[query]]):
+        log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
     table = SegmentTable(chain.from_iterable(rows[query] for query in wanted), COLUMNS)
     if save_to is not None:
         table.save(save_to)
@@ -138,6 +153,17 @@ def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: 
     ]:
         if value is not None and not (isinstance(value, Real) and low <= float(value) <= high):
             raise SettingsError(f"{name} must be a number from {low} to {high}, got {short_repr(value)}")
+
+
+def _check_inputs_are_kept(inputs: Sequence[object], outputs: Sequence[str | PathLike[str] | None]) -> None:
+    for given, output in product(inputs, filter(None, outputs)):
+        with suppress(OSError):  # a new file, or a URL
+            if isinstance(given, str | PathLike) and to_local_path(fspath(given)).samefile(
+                to_local_path(fspath(output))
+            ):
+                raise SettingsError(
+                    f"{display_location(fspath(output))} is an input of this search; choose another name"
+                )
 
 
 def _search_folder(root: Location, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
@@ -177,13 +203,11 @@ def _search_transcripts(
 def _search_embeddings(
     root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], cache: IndexCache, options: _Options
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
-    vectors = compute_query_vectors(
-        outputs, wanted
-    )  # first, so that a faulty query is reported before the index is built
+    vectors = compute_query_vectors(outputs, wanted)  # first, to report a faulty query before indexing
     has_text = any(isinstance(query, TextQuery) for query in wanted)
     to_probability = load_probability_function(outputs[0]) if has_text else None
     if options.min_probability and to_probability is None:
-        raise SettingsError("min_probability needs a text and a calibrated model such as SigLIP; use --min-score")
+        raise SettingsError("min_probability needs a calibrated model such as SigLIP; use --min-score")
     indexed = _index_readable(root, outputs, lambda saved: IndexedOutput(saved, cache), options.progress)
     for first in range(0, len(wanted), QUERIES_PER_SCAN):
         batch = slice(first, first + QUERIES_PER_SCAN)
