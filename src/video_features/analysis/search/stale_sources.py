@@ -22,8 +22,8 @@ def warn_about_stale_sources(outputs: Iterable[CatalogFeatures]) -> None:
     missing = {source.path for source in local if not os.path.exists(source.path)}  # noqa: PTH110  # never raises
     changed = {source.path for source in local if source.path not in missing and _has_changed(source)}
     if missing:
-        advice = "restore it, or extract the current videos into a new folder"
-        log.warning("%s: not found, so its hits cannot be cut; %s", _describe_paths(missing), advice)
+        advice = "if it was moved, use `cut --video-root`; otherwise delete its outputs or extract into a new folder"
+        log.warning("%s: not found; %s", _describe_paths(missing), advice)
     if changed:
         advice = "extract it again with --overwrite"
         log.warning("%s: changed since extraction, so its hits may be wrong; %s", _describe_paths(changed), advice)
