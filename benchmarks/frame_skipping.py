@@ -21,7 +21,13 @@ import video_features
 SIGLIP, RESNET = "google/siglip-base-patch16-224", "resnet18.a1_in1k"
 OPENCV_DOC = Path("/usr/share/doc/opencv-doc")
 BASELINE = "--fps 1"
-QUALITY_OPTIONS = (BASELINE, "--fps 1 --min-change 0.04", "--keyframes", "--keyframes --max-gap-seconds 2")
+QUALITY_OPTIONS = (
+    BASELINE,
+    "--fps 1 --min-change 0.04",
+    "--fps 1 --min-change 0.4",
+    "--keyframes",
+    "--keyframes --max-gap-seconds 2",
+)
 MEMORY_OPTIONS = ("--keyframes", "--fps 1 --min-change 0.04", "--keyframes --min-change 0.04")
 MEMORY_MINUTES = (5, 60)
 

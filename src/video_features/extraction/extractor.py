@@ -12,6 +12,7 @@ from typing import Protocol
 
 import numpy as np
 
+from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
 from ..media.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
@@ -19,7 +20,6 @@ from ..media.timeline.frame_ranges import intersect_segments
 from ..media.timeline.segments import Segment, make_segment
 from ..media.timeline.windows import AudioWindow
 from ..media.timestamps import FrameTimes
-from ..media.video.nvdec import log_once
 from ..media.video_spec import Video
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles

@@ -142,10 +142,10 @@ class OpenVinoRuntime:
 
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
         """Convert, compile, verify and cache the model for this batch."""
-        size = "×".join(map(str, leaves[0].shape)) + (f" and {len(leaves) - 1} more" if len(leaves) > 1 else "")
-        if any_length := self._has_unusual_length(leaves):
-            size = "any length"
-        log.info("Converting %s to OpenVINO for inputs of %s (first run only)", self._spec.model, size)
+        any_length = self._has_unusual_length(leaves)
+        size = "any length" if any_length else "×".join(map(str, max(leaves, key=np.size).shape))
+        name = self._spec.model if method == "forward" else f"{self._spec.model} ({method})"
+        log.info("Converting %s to OpenVINO for inputs of %s (first run only)", name, size)
         if self._model is None:
             self._model = self._spec.build()
         from .openvino_export import export_to_openvino, verify_export

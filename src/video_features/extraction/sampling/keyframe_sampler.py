@@ -9,6 +9,7 @@ from fractions import Fraction
 from functools import cache, cached_property
 from typing import NoReturn
 
+from ..._utils.log_once import log_once
 from ...errors import MediaError
 from ...media import Frame, FrameTrack
 from ...media.seeking.keyframe_times import estimate_keyframe_times, get_keyframe_times, report_full_decode
@@ -18,7 +19,6 @@ from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.keyframe_selection import KeyframeSelector
 from ...media.timeline.segments import Segment
 from ...media.timestamps import FrameTimes
-from ...media.video.nvdec import log_once
 from ...media.video.video_track import VideoFileTrack
 from ...settings import VisualSettings
 from ...settings.visual_settings import get_keyframe_gaps

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from fractions import Fraction
 
+from ..._utils.log_once import log_once
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..source import FrameTrack
 from ..timestamps import FrameTimes
-from ..video.nvdec import log_once
 from ..video.video_track import VideoFileTrack
 from .packet_index import get_packet_index
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS

@@ -19,12 +19,12 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any
 
+from ..._utils.log_once import log_once
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..file_track import decode_track
 from ..source import Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
-from ..video.nvdec import log_once
 from ..video.video_track import VideoFileTrack
 from .keyframe_times import can_decode_only_keyframes
 from .packet_index import PacketIndex, get_packet_index

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import ctypes
-import logging
 import sys
 from collections.abc import Iterable
-from functools import cache
 from itertools import tee
 from typing import TYPE_CHECKING, Any
 
@@ -14,14 +12,13 @@ from av.codec.context import CodecContext
 from av.codec.hwaccel import HWAccel
 from av.video.frame import VideoFrame
 
+from ..._utils.log_once import log_once
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, Container, ffmpeg_error_text, iter_packets
 from ..rendering.frame_converter import YUV420_FORMATS, frame_signature, get_gpu_planes
 
 if TYPE_CHECKING:
     from av.packet import Packet
-
-log = logging.getLogger(__name__)
 
 # Older codecs, such as MPEG-4, let each decoder round differently, so features would differ from the CPU's.
 EXACT_CODECS = ("h264", "hevc", "av1", "vp8", "vp9")
@@ -129,8 +126,3 @@ def _is_nv12(frame: VideoFrame) -> bool:
     """Return True for an 8-bit GPU frame with even width and height."""
     planes = get_gpu_planes(frame)
     return planes is not None and planes[0].element_size() == 1 and not (frame.width % 2 or frame.height % 2)
-
-
-@cache
-def log_once(text: str) -> None:
-    log.warning(text)
