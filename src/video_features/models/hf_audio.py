@@ -1,7 +1,8 @@
 """Audio encoders from Hugging Face transformers, such as CLAP and WavLM, one embedding per window or per 20 ms.
 
 Any checkpoint of a supported architecture works, from the Hub or a local folder. The sample rate and the spectrogram
-come from the checkpoint's own feature extractor. See https://github.com/huggingface/transformers.
+come from the checkpoint's own feature extractor. See https://github.com/huggingface/transformers. For a transcript
+instead of Whisper's encoder states, use the feature `speech`.
 
     hf_audio   float32 (N, D). CLAP and AST: one embedding per window of about 10 s. Whisper, WavLM, HuBERT and
                wav2vec 2.0: one per 20 ms
