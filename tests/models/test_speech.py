@@ -148,12 +148,18 @@ def test_video_without_speech_is_done(tmp_path: Path) -> None:
     assert speech.texts == [] and speech.values["speech"].shape == (0, 1)
 
 
-def test_repeated_sentences_are_neither_dropped_nor_multiplied(transcribe: Transcribe) -> None:
-    recording = Recording().say(*["conf-getpin"] * 5, pause=0.4)
+@pytest.mark.parametrize("copies", [5, 10])
+def test_repeated_sentences_are_neither_dropped_nor_multiplied(
+    transcribe: Transcribe, copies: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    recording = Recording().say(*["conf-getpin"] * copies, pause=0.4)
     assert_matches(transcribe(recording), recording)
+    assert "may be missing" not in caplog.text
 
 
-def test_model_that_never_ends_its_text_does_not_loop(transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_model_that_never_ends_its_text_does_not_loop(
+    transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     """Tiny rarely loops on clean speech. Here, it starts over whenever it would end."""
     end, please = transformers.AutoTokenizer.from_pretrained(TINY).convert_tokens_to_ids(["<|endoftext|>", "ĠPlease"])
     step = Whisper.step
@@ -166,6 +172,7 @@ def test_model_that_never_ends_its_text_does_not_loop(transcribe: Transcribe, mo
     monkeypatch.setattr(Whisper, "step", step_without_end)
     recording = Recording().say("please-try-call-later")
     assert_matches(transcribe(recording), recording)
+    assert "words may be missing from 'Please try" in caplog.text
 
 
 @pytest.mark.parametrize("pause", [0, 0.5])
@@ -401,6 +408,7 @@ def test_folder_without_alignment_heads(tiny_folder: Path, tmp_path: Path, caplo
     ("config", "settings", "message"),
     [
         ({}, {"language": "frensh"}, "french"),
+        ({}, {"language": "en-US"}, "without a region"),
         ({}, {"prompt": "a name " * 200}, "at most 223"),
         ({"architectures": ["WhisperForAudioClassification"]}, {}, "such as openai/whisper-small"),
         ({"vocab_size": 51864}, {"language": "fr"}, "English-only"),

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
 import numpy as np
 
+from ...errors import short_repr
 from ...extraction.sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...runtimes.session import Session
@@ -17,6 +19,8 @@ from .vocabulary import Vocabulary
 from .voice_activity import SAMPLE_RATE, Floats
 from .windows import SpeechWindow
 from .words import group_tokens, trim_overlap
+
+log = logging.getLogger(__name__)
 
 # Whisper's own rule: a window has no speech if the model says so and is unsure of its text.
 NO_SPEECH_PROBABILITY, MIN_LOG_PROBABILITY = 0.6, -1.0
@@ -74,10 +78,12 @@ class Transcriber:
         retries: dict[int, list[_Task]] = {}  # by the index of the result to replace
         for start in range(0, len(tasks), size):
             for task, hypothesis in self._decode(session, tasks[start : start + size], size):
-                can_retry = depth < MAX_RETRY_DEPTH and len(task.window.samples) >= MIN_RETRY_WINDOW
-                if can_retry and self._has_failed(task.window, hypothesis):
+                result = self._to_words(task, hypothesis)
+                if self._should_retry(task.window, hypothesis, depth):
                     retries[len(results)] = self._halve(task)
-                results.append(self._to_words(task, hypothesis))
+                elif not hypothesis.is_complete:
+                    _warn_incomplete(result)
+                results.append(result)
         if retries:
             parts = self._transcribe(session, [part for pair in retries.values() for part in pair], size, depth + 1)
             for index, first, second in zip(retries, parts[::2], parts[1::2], strict=True):
@@ -126,11 +132,14 @@ class Transcriber:
         task = [] if language is None else [language, vocabulary.translate if self.translate else vocabulary.transcribe]
         return [*prompt, vocabulary.start, *task, vocabulary.no_timestamps]
 
-    def _has_failed(self, window: SpeechWindow, hypothesis: Hypothesis) -> bool:
+    def _should_retry(self, window: SpeechWindow, hypothesis: Hypothesis, depth: int) -> bool:
         """Whether the text loops, is cut off, or skips speech. A translation need not follow the speech closely."""
+        if len(window.samples) < MIN_RETRY_WINDOW:
+            return False
         if not hypothesis.is_complete:
-            return True
-        if self.translate or not hypothesis.tokens:
+            # A sentence that really is repeated looks like a loop, until the pauses have separated its copies.
+            return depth < MAX_RETRY_DEPTH or len(window.regions) > 1
+        if depth >= MAX_RETRY_DEPTH or self.translate or not hypothesis.tokens:
             return False
         unattended = measure_unattended_speech(np.stack(hypothesis.attention), list_speech_frames(window.regions))
         return unattended > MAX_UNATTENDED_SPEECH
@@ -154,6 +163,17 @@ class Transcriber:
             np.array([probabilities[word.tokens].mean() for word in words], np.float32).reshape(-1, 1),
             tuple(task.get_span(span, word.text, language) for span, word in zip(spans, words, strict=True)),
         )
+
+
+def _warn_incomplete(result: TimedEmbedding) -> None:
+    """Quote the text, since a batch spans videos and a window does not know its own."""
+    text = "".join(step.text for step in result.steps).strip()
+    log.warning(
+        "speech: Whisper's text for %.1f-%.1f s loops or does not end, so words may be missing from %s",
+        result.span.seconds,
+        result.span.end_seconds,
+        short_repr(text),
+    )
 
 
 def _is_invented(window: SpeechWindow, hypothesis: Hypothesis, no_speech_probability: float) -> bool:

@@ -58,7 +58,9 @@ class Vocabulary:
             raise SettingsError(f"language={short_repr(language)}: {model} is English-only; use a multilingual model")
         if self.languages and code not in self.languages:
             names = [name for name, code in self.language_names.items() if code in self.languages]
-            raise SettingsError(unknown_name_message("language", language, [*self.languages, *names]))
+            message = unknown_name_message("language", language, [*self.languages, *names])
+            hint = "give a code without a region, such as pt, or an English name, such as Portuguese"
+            raise SettingsError(message if message.endswith("?") else f"{message}; {hint}")
         return code
 
 
