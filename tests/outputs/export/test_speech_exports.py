@@ -115,6 +115,11 @@ def test_impossible_exports_are_refused(tmp_path: Path) -> None:
         convert(tmp_path / "runs", "srt", tmp_path)
 
 
+def test_extract_points_to_convert_for_subtitles(tmp_path: Path) -> None:
+    result = CliRunner().invoke(cli, ["extract", "speech", "talk.mp4", "-o", str(tmp_path), "--format", "srt"])
+    assert result.exit_code == 2 and "convert OUTPUT_PATH --to srt" in result.output
+
+
 def test_labeled_rows_of_one_video_can_be_saved_as_subtitles(tmp_path: Path) -> None:
     rows = [SegmentRow("a.mp4", 3725.5, 3726, {"label": "run"}), SegmentRow("a.mp4", None, 1, {"label": "walk"})]
     SegmentTable(rows).save(tmp_path / "a.srt")

@@ -19,6 +19,7 @@ from ...results.vectors import SHOTS, SPEECH
 from ...settings import unknown_name_message
 from ...storage import Storage, open_storage
 from ...storage.locations import Location, display_location
+from ..formats import SUBTITLE_FORMATS
 from ..readers.base import SavedOutput
 from ..segments import SegmentRow, render_segments, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
@@ -26,7 +27,7 @@ from ..segments.edl import MAX_EDL_EVENTS, render_edls
 log = logging.getLogger(__name__)
 
 Per = Literal["shot", "sentence", "word"]
-TABLE_FORMATS, SUBTITLE_FORMATS, TIMELINE_FORMATS = ("csv", "json", "parquet"), ("srt", "vtt"), ("edl", "otio")
+TABLE_FORMATS, TIMELINE_FORMATS = ("csv", "json", "parquet"), ("edl", "otio")
 SEGMENT_FORMATS = (*TABLE_FORMATS, *SUBTITLE_FORMATS, *TIMELINE_FORMATS)
 SPEECH_COLUMNS = {"text": str, "probability": float}
 

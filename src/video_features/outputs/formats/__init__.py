@@ -4,6 +4,7 @@ from ..._compat.aliases import add_legacy_names
 from ._base import (
     DATASET_FORMAT_SUFFIXES,
     SIDECAR_SUFFIX,
+    SUBTITLE_FORMATS,
     Format,
     check_format,
     find_dataset_format,
@@ -19,6 +20,7 @@ from .safetensors import FORMAT as UNPACKED_FORMAT
 __all__ = [
     "DATASET_FORMAT_SUFFIXES",
     "SIDECAR_SUFFIX",
+    "SUBTITLE_FORMATS",
     "UNPACKED_FORMAT",
     "DatasetFormat",
     "Format",

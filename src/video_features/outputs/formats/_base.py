@@ -26,6 +26,7 @@ from ._datasets import DatasetFormat
 ENTRY_POINT_GROUP = "video_features.formats"
 SIDECAR_SUFFIX = ".json"
 SAVE_PREFIX = "save_"  # on_extraction=save_NAME selects the format NAME
+SUBTITLE_FORMATS = ("srt", "vtt")  # only `convert` writes these
 # Listed here so that a file's format is known without importing every format's library.
 DATASET_FORMAT_SUFFIXES = {
     "safetensors": ".safetensors",
@@ -94,6 +95,11 @@ def normalize_format(name: str) -> str:
             return candidate
     if name.startswith(SAVE_PREFIX):  # suggest names in the spelling that was used
         check_format(name)
+    if name in SUBTITLE_FORMATS:
+        raise SettingsError(
+            f"{name} cannot hold features; extract speech in the default format, then run "
+            f"`video-features convert OUTPUT_PATH --to {name}`"
+        )
     raise SettingsError(unknown_name_message("on_extraction (--format)", name, list_short_format_names()))
 
 
