@@ -95,7 +95,7 @@ def test_citations_are_valid_bibtex(name: str) -> None:
         entry = paper.bibtex
         assert re.match(r"@(inproceedings|misc){\w+,\n", entry) and entry.count("{") == entry.count("}")
         authors = paper.authors.removesuffix(" and others").split(" and ")
-        assert all(author.count(", ") == 1 for author in authors)
+        assert all(author.count(", ") == 1 or re.fullmatch("{.+}", author) for author in authors)  # or a team
         if found := re.search(r"arxiv\.org/abs/(\d\d)\d\d\.", paper.url):
             assert 0 <= paper.year - 2000 - int(found[1]) <= 1, "published in the year of the preprint, or in the next"
     assert len({paper.key for paper in card.papers}) == len(card.papers)

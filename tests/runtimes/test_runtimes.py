@@ -300,11 +300,11 @@ def test_conversion_with_wrong_results_is_not_used(
 ) -> None:
     convert = openvino_export.export_to_openvino
 
-    def convert_another_network(model: Any, *batch: Any) -> Any:
+    def convert_another_network(model: Any, *batch: Any, **options: Any) -> Any:
         other = copy.deepcopy(model)
         with torch.no_grad():
             other.weights.weight *= 1.05
-        return convert(other, *batch)[0], convert(model, *batch)[1]
+        return convert(other, *batch, **options)[0], convert(model, *batch, **options)[1]
 
     monkeypatch.setattr(openvino_export, "export_to_openvino", convert_another_network)
     model, batch = UnequalSides(), np.ones((1, 3), np.float32)
@@ -321,11 +321,11 @@ def test_conversion_with_wrong_results_is_not_used(
 def test_outputs_near_zero_may_differ(runtime: str, monkeypatch: pytest.MonkeyPatch) -> None:
     convert = openvino_export.export_to_openvino
 
-    def convert_almost_the_same(model: Any, *batch: Any) -> Any:
+    def convert_almost_the_same(model: Any, *batch: Any, **options: Any) -> Any:
         other = copy.deepcopy(model)
         with torch.no_grad():
             other.weights.weight *= 2
-        return convert(other, *batch)[0], convert(model, *batch)[1]
+        return convert(other, *batch, **options)[0], convert(model, *batch, **options)[1]
 
     monkeypatch.setattr(openvino_export, "export_to_openvino", convert_almost_the_same)
     run = ModelRunner(spec(UnequalSides, "hardly more than rounding"), CPU)

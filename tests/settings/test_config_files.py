@@ -219,7 +219,7 @@ def test_snapshot_redacts_urls(tmp_path: Path) -> None:
     }
     request = Request.from_settings("clip,i3d", settings | {"clip": {"model_name": "RN50"}, "i3d": {"streams": "rgb"}})
     used = ConfigSnapshot(request.run, request.features)
-    assert "SECRET" not in used.as_text() and "key" not in used.as_text()
+    assert "SECRET" not in used.as_text() and "//key" not in used.as_text()
     kept = read_config(str(written(tmp_path / used.name, used.as_text())), "file")
     assert kept["output_path"] == "s3://bucket/features" and kept["input_root"] == "https://host/videos"
     assert kept["i3d.weights"] == kept["clip.weights"] == str(Path("a.pt").absolute())

@@ -221,7 +221,7 @@ def test_every_published_model_has_a_weights_location() -> None:
     for feature in registry.names():
         family = registry.family(feature)
         names = timm.list_pretrained() if feature == "timm" else family.list_models()
-        assert names
+        assert names or feature == "quality"  # it has no model
         for name in names:
             weights = family.published_weights(name)
             assert weights.path or weights.url.startswith("https://") or (weights.repository and weights.filenames), (

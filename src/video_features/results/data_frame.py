@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .quality_measures import QUALITY, split_measures
-from .vectors import SPEECH, FeaturesLike
+from .vectors import SPEECH, FeaturesLike, get_measurement
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -31,9 +31,10 @@ def to_data_frame(features: FeaturesLike, name: str, embeddings: Mapping[str, np
         columns["text"] = pd.Series(features.texts, dtype=str)
     for key, array in embeddings.items():
         prefix = f"{key}_" if len(embeddings) > 1 else ""
-        if key == SPEECH:
+        measurement = get_measurement(key, array.shape)
+        if measurement == SPEECH:
             columns[f"{prefix}probability"] = array[:, 0]
-        elif key == QUALITY:
+        elif measurement == QUALITY:
             columns |= split_measures(array, features.record)
         else:
             columns[f"{prefix}embedding"] = pd.Series(list(array), dtype=object)

@@ -28,6 +28,7 @@ from .vectors import (
     Vectors,
     compute_principal_axes,
     cosine_similarity_matrix,
+    get_measurement,
     is_flow,
     l2_normalize,
     sample_evenly,
@@ -73,7 +74,10 @@ class LaneBuilder:
     """Builds the lanes of one feature. Raises ValueError if it has no time steps or no timestamps."""
 
     def __init__(self, features: FeaturesLike) -> None:
-        if SPEECH in features.values and not features.texts:
+        self._measurements = {
+            get_measurement(key, features.values[key].shape) for key in {SPEECH, QUALITY} & {*features.values}
+        }
+        if SPEECH in self._measurements and not features.texts:
             raise ValueError("no speech was detected")
         self._features = features
         self._edges = compute_step_edges(features.start_seconds, features.end_seconds)
@@ -96,9 +100,9 @@ class LaneBuilder:
         features = self._features
         if SHOTS in features.values:
             return [self._build_segment_lane(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
-        if SPEECH in features.values:
+        if SPEECH in self._measurements:
             lanes = [self._sentence_lane]
-        elif QUALITY in features.values:
+        elif QUALITY in self._measurements:
             lanes = list(self._iter_curve_lanes(QUALITY, bounds, None))
         else:
             lanes = list(self._iter_value_lanes(bounds, {} if palettes is None else palettes))
@@ -155,7 +159,7 @@ class LaneBuilder:
         if is_flow(values.shape):
             motion = _mean_flow_magnitude(values, _get_middle_steps(bounds))
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
-        elif key == QUALITY:
+        elif key in self._measurements:
             measures = split_measures(values[bounds[0] : bounds[-1]], self._features.record)
             for name, measure in measures.items():
                 if not np.isnan(measure).all():  # the loudness of a video without audio

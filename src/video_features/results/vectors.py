@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .predictions import Prediction
-from .quality_measures import QUALITY
+from .quality_measures import MEASURE_UNITS, QUALITY
 
 Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
@@ -43,9 +43,15 @@ def is_flow(shape: Sequence[int]) -> bool:
     return len(shape) == 4 and shape[1] == 2
 
 
+def get_measurement(key: str, shape: Sequence[int]) -> str | None:
+    """Return SPEECH or QUALITY for their arrays. A plug-in that is older than they are may save embeddings there."""
+    width = {SPEECH: 1, QUALITY: len(MEASURE_UNITS)}.get(key)
+    return key if tuple(shape[1:]) == (width,) else None
+
+
 def has_vector_shapes(shapes: Mapping[str, Sequence[int]]) -> bool:
     """Return whether the arrays are non-empty embeddings, as opposed to optical flow or `NON_EMBEDDING_FEATURES`."""
-    is_measurement = not set(shapes).isdisjoint(NON_EMBEDDING_FEATURES)
+    is_measurement = SHOTS in shapes or any(map(get_measurement, shapes, shapes.values()))
     return bool(shapes) and not is_measurement and all(shape[0] and not is_flow(shape) for shape in shapes.values())
 
 
