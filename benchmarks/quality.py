@@ -32,13 +32,17 @@ def add_audio(path: Path) -> None:
 
 def time_quality(folder: str, rounds: int = ROUNDS) -> None:
     video = harness.cached("video_1080p_with_audio.mp4", add_audio)
-    commands = {
-        "ffmpeg, decoding alone": ["ffmpeg", "-nostdin", "-v", "error", "-i", video, "-an", "-f", "null", "-"],
-        "PyAV, decoding alone": [sys.executable, "-c", DECODE, video],
-        "`extract quality`": [*harness.VIDEO_FEATURES, "extract", "quality", video, "-o", folder, "--overwrite"],
-    }
-    results = [[harness.run(command) for command in commands.values()] for _ in range(rounds)]
-    timings = dict(zip(commands, map(harness.median, zip(*results, strict=True)), strict=True))
+
+    def run_round(output: Path) -> list[harness.Timing]:
+        return [
+            harness.run(["ffmpeg", "-nostdin", "-v", "error", "-i", video, "-an", "-f", "null", "-"]),
+            harness.run([sys.executable, "-c", DECODE, video]),
+            harness.run([*harness.VIDEO_FEATURES, "extract", "quality", video, "-o", output]),
+        ]
+
+    results = [run_round(Path(folder, str(number))) for number in range(rounds)]  # a finished output would be skipped
+    names = "ffmpeg, decoding alone", "PyAV, decoding alone", "`extract quality`"
+    timings = dict(zip(names, map(harness.median, zip(*results, strict=True)), strict=True))
     baseline = min(timing.seconds for timing in list(timings.values())[:2])
     rows = [
         [name, f"{timing.seconds:.1f}", f"{timing.cpu_seconds:.1f}", f"×{timing.seconds / baseline:.2f}"]

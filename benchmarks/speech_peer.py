@@ -4,6 +4,7 @@ python benchmarks/speech_peer.py MODEL_FOLDER COMPUTE_TYPE BEAM_SIZE FILE...
 """
 
 import json
+import os
 import sys
 
 if __name__ == "__main__":
@@ -12,7 +13,7 @@ if __name__ == "__main__":
     from faster_whisper import WhisperModel
 
     folder, compute_type, beam_size, *files = sys.argv[1:]
-    model = WhisperModel(folder, device="cpu", compute_type=compute_type)
+    model = WhisperModel(folder, device="cpu", compute_type=compute_type, cpu_threads=len(os.sched_getaffinity(0)))
     for file in files:
         segments, _ = model.transcribe(file, beam_size=int(beam_size), vad_filter=True, word_timestamps=True)
         print(json.dumps([(word.word, word.start, word.end) for segment in segments for word in segment.words]))
