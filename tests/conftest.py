@@ -102,10 +102,13 @@ def no_processes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(autouse=True)
 def log_level() -> Iterator[None]:
-    """Forget the level that a command has set: the next test expects warnings only."""
+    """Forget the level and the format that a command has set: the next test expects only warnings, as plain text."""
     logging.getLogger("torch.__trace").disabled = True  # or `caplog` would collect the debug records of `torch.export`
+    formatters = {handler: handler.formatter for handler in logging.getLogger().handlers}
     yield
     logging.getLogger("video_features").setLevel(logging.NOTSET)
+    for handler, formatter in formatters.items():
+        handler.setFormatter(formatter)
 
 
 @pytest.fixture(autouse=True)

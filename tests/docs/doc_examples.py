@@ -38,6 +38,7 @@ BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", flags=re.DOTALL | re.MULTILINE)
 PLACEHOLDERS = {
     "FEATURE": "resnet",
     "extract …": "extract resnet a.mp4",
+    "extract siglip videos/": "extract clip videos/",  # offline; test_search_real_siglip.py has the real model
     "main.py …": "main.py feature_type=resnet video_paths=a.mp4",
 }
 ENTRY_POINTS = (["video-features"], ["python", "main.py"])

@@ -139,7 +139,8 @@ def test_every_model_runs(extractor: Extractor, precision: str) -> None:
 
 def test_every_family_is_covered() -> None:
     names = {module.name for module in pkgutil.iter_modules(models.__path__) if not module.name.startswith("_")}
-    assert {feature for feature, *_ in CASES} == names - {*NOT_FAMILIES, "speech"}  # see test_speech.py
+    others = {"speech", "quality"}  # test_speech.py covers the first, and the second has no model
+    assert {feature for feature, *_ in CASES} == names - {*NOT_FAMILIES, *others}
 
 
 class Planted(nn.Module):

@@ -80,6 +80,6 @@ def test_new_prompts_reuse_the_converted_model_and_cached_prompts_need_no_pytorc
 
     check("a dog", "a cat")
     check("rain", "snow", "sun")
-    assert len(list(cache_folder().glob("openvino/*/*"))) == 1
+    assert len(list(cache_folder().glob("openvino/*/*"))) == 2, "the image encoder and the text encoder"
     monkeypatch.delattr("video_features.models.clip.modeling_clip.load_openai")
     check("a dog", "a cat")

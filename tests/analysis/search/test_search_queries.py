@@ -168,8 +168,8 @@ def test_hits_in_changed_or_missing_videos_are_reported(caplog: pytest.LogCaptur
 
 def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> None:
     video, out = model[0] / "videos" / "a.mp4", Path("out")
-    for feature in ("shots", "speech", "quality"):
-        write_features(out, video, feature, np.ones((3, 1), np.float32))
+    for feature, width in {"shots": 2, "speech": 1, "quality": 8}.items():
+        write_features(out, video, feature, np.ones((3, width), np.float32))
     assert places(search(out, like="a@1", top=1)) == [("a", 1.5)]
     write_features(out, video, "vggish", np.eye(4), sample_rate=16_000)
     write_features(out, video, "s3d", np.eye(8), settings={"stack_size": 64})
