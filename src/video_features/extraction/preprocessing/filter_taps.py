@@ -62,11 +62,11 @@ def compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> Ta
         return Taps(nearest[None], np.full((1, size), 1 << WEIGHT_BITS, np.int32))
     radius, kernel = FILTERS[interpolation]
     step = source / size
-    stretch = max(1.0, step)  # widening the filter is what antialiases
+    filter_scale = max(1.0, step)  # widening the filter is what antialiases
     centers = (np.arange(size) + 0.5) * step
-    first, end = ((centers + side * radius * stretch + 0.5).astype(np.int64).clip(0, source) for side in (-1, 1))
+    first, end = ((centers + side * radius * filter_scale + 0.5).astype(np.int64).clip(0, source) for side in (-1, 1))
     indices = first + np.arange((end - first).max())[:, None]
-    weights = kernel(np.abs((indices - centers + 0.5) * (1 / stretch))) * (indices < end)
+    weights = kernel(np.abs((indices - centers + 0.5) * (1 / filter_scale))) * (indices < end)
     weights /= weights.sum(axis=0)
     bits = max(bits for bits in range(WEIGHT_BITS + 1) if int(weights.max() * 2**bits + 0.5) < 2**15)
     rounded = (weights * 2**bits + np.copysign(0.5, weights)).astype(np.int32)  # halves round away from zero
