@@ -242,7 +242,7 @@ def test_conditions(run: Path, where: str, count: int) -> None:
         ({"per": "shot", "segments": []}, "omit one"),
         ({"feature": "clip"}, '--feature "quality"'),
         ({"text": "a dog"}, "no embeddings"),
-        ({"save": "keep.xyz"}, r"\.csv"),
+        ({"save_to": "keep.xyz"}, r"\.csv"),
     ],
 )
 def test_errors_name_the_next_step(run: Path, arguments: dict[str, Any], message: str) -> None:
@@ -294,7 +294,7 @@ def test_every_format_gives_the_same_table(run: Path, format: str) -> None:
 def test_remote_folder_and_file(run: Path) -> None:
     url = f"memory://{run.parent.name}"
     list(convert(run, to="numpy", into=f"{url}/run"))
-    table(f"{url}/run", per="shot", save=f"{url}/keep.json")
+    table(f"{url}/run", per="shot", save_to=f"{url}/keep.json")
     with fsspec.open(f"{url}/keep.json") as file:
         assert json.load(file) == table(run, per="shot").to_dicts()
 
@@ -306,7 +306,7 @@ def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
         for number in range(videos):
             save_quality(tmp_path / f"run{videos}", f"{number}.mp4", steps=1100, sharpness=np.arange(1100))
         tracemalloc.start()
-        table(tmp_path / f"run{videos}", per="step", where="sharpness > 9", save=tmp_path / "rows.csv")
+        table(tmp_path / f"run{videos}", per="step", where="sharpness > 9", save_to=tmp_path / "rows.csv")
         peaks.append(tracemalloc.get_traced_memory()[1])
         tracemalloc.stop()
     assert len((tmp_path / "rows.csv").read_text().splitlines()) == 1 + 10 * 1090

@@ -32,7 +32,7 @@ def table(
     text: str | Sequence[str] = ...,
     feature: str | None = ...,
     duplicates: PathLike | None = ...,
-    save: None = ...,
+    save_to: None = ...,
     source_fps: float | None = ...,
     video_root: PathLike | None = ...,
     progress: bool = ...,
@@ -47,7 +47,7 @@ def table(
     text: str | Sequence[str] = ...,
     feature: str | None = ...,
     duplicates: PathLike | None = ...,
-    save: PathLike,
+    save_to: PathLike,
     source_fps: float | None = ...,
     video_root: PathLike | None = ...,
     progress: bool = ...,
@@ -61,7 +61,7 @@ def table(
     text: str | Sequence[str] = (),
     feature: str | None = None,
     duplicates: PathLike | None = None,
-    save: PathLike | None = None,
+    save_to: PathLike | None = None,
     source_fps: float | None = None,
     video_root: PathLike | None = None,
     progress: bool = False,
@@ -84,25 +84,25 @@ def table(
         feature: The feature or model that provides time steps, predictions and embeddings, if several could. Time
             steps are by default those of `quality`.
         duplicates: The table of pairs from `find_duplicates`. By default, the one in `output_path/duplicates`.
-        save: Stream the rows into this file or URL, in the format of its suffix, instead of returning them.
+        save_to: Stream the rows into this file or URL, in the format of its suffix, instead of returning them.
         source_fps: The frame rate, if the file `segments` has frame numbers and no `fps` column.
         video_root: The folder or URL that the paths in the file `segments` are relative to.
         progress: Show a progress bar on a terminal.
 
     Returns:
-        The matching rows, or None with `save`.
+        The matching rows, or None with `save_to`.
 
     Raises:
         SettingsError: An argument is invalid, or needs a feature that was not extracted.
         OutputError: The features cannot be read, or the file cannot be written.
     """
-    if save is not None:
-        check_segment_path(save)
+    if save_to is not None:
+        check_segment_path(save_to)
     builder = prepare_table(output_path, per, segments, text, feature, duplicates, source_fps, video_root)
     with select_rows(builder, where, progress) as rows:
-        if save is None:
+        if save_to is None:
             return SegmentTable(rows, builder.columns)
-        write_segments(rows, save, builder.columns)
+        write_segments(rows, save_to, builder.columns)
     return None
 
 
