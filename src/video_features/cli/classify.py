@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from ..errors import escape_unprintable, pluralize
-from ..storage.locations import canonical_location, display_location
+from ..storage.locations import display_location
 from . import completion
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
@@ -85,14 +85,13 @@ def classify(save: str | None, figure: str | None, save_classifier: str | None, 
     """
     from ..analysis.classification.classification import check_figure_path
     from ..analysis.classification.classify import classify as run
+    from ..analysis.classification.classify import guard_classification
     from ..outputs.segments import check_segment_path
 
     if (extra := click.get_current_context().args) and not options["labels"]:
         raise click.UsageError(f"unexpected argument {extra[0]}; give labels with --labels")
     labels = [*options.pop("labels"), *extra]  # a shell expands `--labels DIR/*` into several arguments
-    for path in (save, figure, save_classifier):
-        if path is not None and canonical_location(path) in map(canonical_location, labels):
-            raise click.UsageError(f"{path} has the labels; save under another name")
+    guard_classification(options["output_path"], labels, options["classifier"]).check(save, figure, save_classifier)
     if save_classifier is not None and not save_classifier.endswith(".safetensors"):
         raise click.UsageError(f"{save_classifier}: a classifier's name ends in .safetensors")
     if figure is not None and options["classifier"]:

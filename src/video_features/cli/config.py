@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import click
@@ -16,6 +16,8 @@ from ..runner.request import check_setting_name
 from ..settings.config_files import FEATURE_KEY, normalize_setting_name, read_config, render_config_template
 from ..settings.parsing import get_setting_names
 from ..settings.recipes import find_recipe
+from ..storage.locations import parse_location
+from ..storage.write_guard import WriteGuard
 from .parsed_config import PATH_KEYS, VIDEO_LIST_KEY, ParsedConfig, parse_config
 
 CONFIG_OPTION = "--config"
@@ -106,15 +108,7 @@ def config(features: str, output: str | None) -> None:
     if output is None:
         click.echo(text, nl=False)
         return
-    _write_new_file(output, text)
+    if os.path.lexists(parse_location(output)):  # probably edited by hand
+        raise OutputError(f"{output}: already exists; remove it, or give another --output")
+    WriteGuard().write_bytes(output, text.encode())
     click.echo(f"{output}: edit it, then run: video-features extract {CONFIG_OPTION} {output} PATH…", err=True)
-
-
-def _write_new_file(output: str, text: str) -> None:
-    try:
-        with Path(output).expanduser().open("x", encoding="utf-8") as file:
-            file.write(text)
-    except FileExistsError:
-        raise OutputError(f"{output}: already exists; remove it, or give another --output") from None
-    except OSError as error:
-        raise OutputError(f"{output}: cannot be written ({error.strerror})") from None

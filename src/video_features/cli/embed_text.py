@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import click
@@ -10,7 +9,8 @@ import numpy as np
 
 from ..errors import SettingsError
 from ..runner.request import Request
-from ..storage.atomic_write import write_file_atomically
+from ..storage.locations import display_location
+from ..storage.write_guard import WriteGuard
 from .completion import complete_feature, complete_model
 
 
@@ -49,17 +49,19 @@ def embed_text(
       video-features embed-text clap "rain" "applause" -o sounds.npy
     """
     from .. import api
-    from ..analysis.search.text_embeddings import embed_queries
+    from ..analysis.search.text_embeddings import checkpoint_inputs, embed_queries
 
     settings: dict[str, Any] = {name: value for name, value in options.items() if value not in (None, False)}
+    if queries is not None and texts:
+        raise SettingsError("TEXTS and --queries are mutually exclusive")
+    (extractor,) = Request.from_settings([feature], settings).build_extractors()
     if queries is not None:
-        if texts:
-            raise SettingsError("TEXTS and --queries are mutually exclusive")
-        (extractor,) = Request.from_settings([feature], settings).build_extractors()
-        count = embed_queries(queries, folder := Path(output or "texts"), extractor)
-        click.echo(f"{folder}: {count} files")
+        folder = output or "texts"
+        click.echo(f"{display_location(folder)}: {embed_queries(queries, folder, extractor)} files")
         return
+    path, guard = output or "texts.npy", WriteGuard(checkpoint_inputs(extractor))
+    guard.check(path)
     embeddings = api.embed_text(feature, texts, **settings)
-    path = Path(output or "texts.npy")
-    write_file_atomically(path, lambda file: np.save(file, embeddings))
-    click.echo(f"{path}: {embeddings.shape[0]} × {embeddings.shape[1]}, float32")
+    with guard.write(path) as temporary, temporary.open("xb") as file:
+        np.save(file, embeddings)
+    click.echo(f"{display_location(path)}: {embeddings.shape[0]} × {embeddings.shape[1]}, float32")

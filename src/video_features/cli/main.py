@@ -12,8 +12,10 @@ import click
 
 from .. import __version__
 from .._utils.signals import exit_on_interrupt
+from ..errors import SettingsError
 from ..settings.parsing import check_not_empty
 from ..settings.recipes import describe_recipe, find_recipe, list_recipes
+from ..storage.locations import parse_location
 from . import completion
 from .cache import cache
 from .classify import classify
@@ -112,7 +114,10 @@ def view(
     if export is not None:
         from ..viewer.static_export import export_viewer
 
-        page = export_viewer(output_path, Path(export), video, segments=segments)
+        check_not_empty("--export", export)
+        if not isinstance(folder := parse_location(export), Path):
+            raise SettingsError(f"--export {folder}: expected a local folder; upload the page afterward")
+        page = export_viewer(output_path, folder, video, segments=segments)
         click.echo(f"{page}: open this file in a browser")
         return
     from ..viewer.serve import serve

@@ -51,16 +51,15 @@ def table(where: str | None, save: str | None, as_json: bool, **options: Any) ->
       --text          similarity, similarity_2, …
     """
     from ..analysis.table.columns import name_similarity_columns
-    from ..analysis.table.table import prepare_table, select_rows
-    from ..outputs.segments import check_segment_path, write_segments
+    from ..analysis.table.table import guard_table, prepare_table, select_rows
+    from ..outputs.segments import save_segments
 
-    if save is not None:
-        check_segment_path(save)
+    guard = guard_table(options["output_path"], options["segments"], options["duplicates"], save)
     builder = prepare_table(**options)
     with select_rows(builder, where, progress=True) as rows:
         summary = {"per": options["per"] or ("segment" if options["segments"] else "video"), **rows.count_matches()}
         if save is not None:
-            write_segments(rows, save, builder.columns)
+            save_segments(rows, save, builder.columns, guard)
             summary["file"] = display_location(save)
         if save is None or as_json:
             summary["texts"] = dict(zip(name_similarity_columns(len(options["text"])), options["text"], strict=True))

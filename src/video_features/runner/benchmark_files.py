@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import filecmp
 import json
 import logging
 import zipfile
@@ -28,9 +29,10 @@ from ..results import Features
 from ..settings import RunSettings
 from ..settings.recipes import BenchmarkArray, BenchmarkFile, Recipe
 from ..storage import open_storage
-from ..storage.atomic_write import fsync_path, short_hash, translate_write_errors, write_file_atomically
+from ..storage.atomic_write import short_hash
 from ..storage.claims import hold_claim
 from ..storage.disk_cache import read_cache_entry, write_cache_entry
+from ..storage.write_guard import WriteGuard
 from .request import Request
 
 log = logging.getLogger(__name__)
@@ -93,7 +95,8 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
     with hold_claim(root, index, run.claim_seconds):
         written = read_index()  # another process may have written the same files
         try:
-            return sum(file.update(written) for file in outdated if run.verify or not file.is_complete(written))
+            pending = (file for file in outdated if run.verify or not file.is_complete(written))
+            return sum(file.update(written, overwrite=run.overwrite) for file in pending)
         finally:
             write_cache_entry(index, recipe.name, json.dumps(written))
 
@@ -153,22 +156,31 @@ class _VideoFile:
         expected = [self.input_digest, *map(_file_size, self.paths)] if self.paths else None
         return written.get(self.name) == expected and all(map(_is_readable, self.paths))
 
-    def update(self, written: BenchmarkIndex) -> int:
-        """Remove the files of crops that no longer exist, write the others, and return how many were written."""
-        for path in self._paths(len(written.pop(self.name, [""])) - 1)[len(self.paths) :]:
+    def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
+        """Remove the files of crops that no longer exist, write the others, and return how many were written.
+
+        Raises OutputError if another file is in the way, such as the benchmark's published one, unless `overwrite`.
+        """
+        ours = self._paths(len(written.get(self.name, [""])) - 1)
+        for path in ours[len(self.paths) :]:
             try:
                 path.unlink(missing_ok=True)
             except OSError as error:
                 raise WriteError(f"{path}: cannot be removed ({error.strerror or error})") from error
         if not self.paths:
+            written.pop(self.name, None)
             return 0
         features = {name: _dequantized_values(output.load()) for name, output in self.outputs.items()}
         arrays = {name: _build_array(array, features) for name, array in self.file.arrays.items()}
         for crop, path in enumerate(self.paths):
             contents = {name: array[:, crop] for name, array in arrays.items()} if self.file.has_crops else arrays
-            write_file_atomically(path, partial(_dump, path.suffix, self.video, contents))
-            with translate_write_errors(path):
-                fsync_path(path)  # before the index marks it finished
+            with WriteGuard().write(path) as temporary:
+                with temporary.open("xb") as file:
+                    _dump(path.suffix, self.video, contents, file)
+                # A run that was killed may have written the same file without updating the index.
+                is_same = partial(filecmp.cmp, temporary, path, shallow=False)
+                if not overwrite and path not in ours:
+                    WriteGuard().check_replaceable(path, "extract", is_same)
         written[self.name] = [self.input_digest, *map(_file_size, self.paths)]
         return len(self.paths)
 

@@ -17,13 +17,14 @@ from ..outputs.file_names import ExtraFiles
 from ..outputs.formats import list_format_names, normalize_format
 from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
-from ..outputs.readers.discovery import iter_outputs
+from ..outputs.readers.discovery import folder_inputs, iter_outputs
 from ..outputs.sink_factory import create_sink
 from ..results import Outcome
 from ..results.vectors import is_flow
 from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
 from ..storage.locations import Location, display_location, parse_location
+from ..storage.write_guard import WriteGuard
 from .resume.decision import check_output
 
 
@@ -52,7 +53,7 @@ def convert(
             Outputs of the reference tool, v-iashin/video_features, are supported.
         to: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy" or "pickle". Shots and speech can also be
             exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
-            ("edl", "otio"). Tables and timelines are always rewritten.
+            ("edl", "otio"). Tables and timelines that `convert` wrote are rewritten, and others are kept.
         into: The folder or URL to write to.
         overwrite: Replace outputs in `into` that come from other settings or another video, and other subtitles.
         verify: Read the outputs in `into` in full, and convert damaged ones again.
@@ -73,7 +74,8 @@ def convert(
         )
     outputs = iter_outputs(source)
     if is_export:
-        return warn_if_unconsumed(export_segments(outputs, to, target, per=per, overwrite=overwrite), "convert")
+        outcomes = export_segments(outputs, to, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite)
+        return warn_if_unconsumed(outcomes, "convert")
     on_extraction = normalize_format(f"save_{to}" if to == "print" else to)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     return warn_if_unconsumed(_convert_all(outputs, create_sink(run, cache_listings=True), run), "convert")
@@ -81,7 +83,11 @@ def convert(
 
 def _is_inside(inner: Location, outer: Location) -> bool:
     if isinstance(inner, Path) and isinstance(outer, Path):
-        return inner.resolve().is_relative_to(outer.resolve())
+        if inner.resolve().is_relative_to(outer.resolve()):
+            return True
+        # The same folder may have another letter case, or be mounted twice.
+        folders = (inner.resolve(), *inner.resolve().parents)
+        return outer.exists() and any(folder.exists() and folder.samefile(outer) for folder in folders)
     return f"{inner}/".startswith(f"{outer}/")
 
 

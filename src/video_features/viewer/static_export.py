@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import re
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
@@ -12,8 +13,11 @@ from pathlib import Path
 from typing import Any
 
 from ..analysis.search.catalog_items import CatalogVideo
-from ..errors import SettingsError, VideoFeaturesError, WriteError, escape_unprintable
+from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
+from ..outputs.readers.discovery import folder_inputs
 from ..results.vectors import SPEECH
+from ..storage import Storage
+from ..storage.write_guard import GuardedFolder, WriteGuard
 from .catalog import Catalog
 from .payloads import ViewerApi, lanes_payload, video_summary
 from .thumbnails import render_filmstrip
@@ -23,6 +27,10 @@ log = logging.getLogger(__name__)
 
 STATIC = Path(__file__).parent / "static"
 RESPONSES_FILE = "saved.js"  # the response to every request that the viewer can make; see static/api.js
+RESPONSES_PREFIX = "window.savedAnswers = "
+RESPONSES_TAG = f'<script src="{RESPONSES_FILE}"></script>'
+PAGE_FILE, STRIP_FILE = "index.html", "strip.jpg"
+MEDIA_FILES = ("video.mp4", "video.webm", STRIP_FILE)
 EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details from when zooming in
 
 
@@ -36,10 +44,16 @@ def export_viewer(
     """Write the viewer with one video, its filmstrip, lanes and transcript, and return the path of `index.html`.
 
     `name` is the video's path, or its name with or without the suffix. It is optional if there is only one video.
-    Each of the `segments` files adds a lane.
+    Each of the `segments` files adds a lane. Raises OutputError if the folder has other files of the same names.
     """
     api = ViewerApi(Catalog(output_path), segments)
     video = _select_video(list(api.catalog.videos.values()), name)
+    media_type = get_browser_media_type(video.path) if video.path else None
+    video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
+    assets = [f"static/{path.name}" for path in sorted(STATIC.iterdir()) if path.is_file() and path.name != PAGE_FILE]
+    target = GuardedFolder(folder, "view --export", WriteGuard(folder_inputs(output_path), *segments), _is_exported)
+    target.check(video_file, STRIP_FILE, PAGE_FILE, RESPONSES_FILE, *assets)
+
     title = escape_unprintable(video.name)
     details = {**api.video(video.id), "location": title, "folder": ""}  # do not reveal local paths
     videos = [{**video_summary(video), "folder": ""}]
@@ -54,38 +68,57 @@ def export_viewer(
             responses[f"api/features/{saved.id}/transcript"] = api.transcript(saved.id)
         with suppress(VideoFeaturesError):  # the viewer has no similarity button for this feature
             responses[f"api/features/{saved.id}/similarity"] = api.similarity(saved.id)
-    try:
-        folder.mkdir(parents=True, exist_ok=True)
-        shutil.copytree(STATIC, folder / "static", dirs_exist_ok=True)
-        if details["playing"]:
-            with suppress(VideoFeaturesError):  # the video is unreadable
-                (folder / "strip.jpg").write_bytes(render_filmstrip(video))
-                responses[f"strips/{video.id}.jpg"] = "strip.jpg"
-        if details["playing"] and (file := _write_video(video, folder)):
-            responses[f"media/{video.id}"], details["playing"] = file.name, "original"
-        else:
-            details.update(playing="", problem="The video is not included in this export.")
-        text = json.dumps(responses).replace("<", "\\u003c")
-        (folder / RESPONSES_FILE).write_text(f"window.savedAnswers = {text};\n", encoding="utf-8")
-        html = (STATIC / "index.html").read_text(encoding="utf-8")
-        html = html.replace("<script defer", f'<script src="{RESPONSES_FILE}"></script>\n    <script defer', 1)
-        (folder / "index.html").write_text(html, encoding="utf-8")
-    except OSError as error:
-        raise WriteError(f"{error.filename or folder}: cannot be written ({error.strerror or error})") from error
-    return folder / "index.html"
+
+    for asset in assets:
+        target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
+    if details["playing"]:
+        strip = None
+        with suppress(VideoFeaturesError):  # the video is unreadable
+            strip = render_filmstrip(video)
+        if strip is not None:
+            target.write_bytes(STRIP_FILE, strip)
+            responses[f"strips/{video.id}.jpg"] = STRIP_FILE
+    if details["playing"] and _write_video(video, target, video_file, can_copy=media_type is not None):
+        responses[f"media/{video.id}"], details["playing"] = video_file, "original"
+    else:
+        details.update(playing="", problem="The video is not included in this export.")
+    for file in MEDIA_FILES:  # those of an earlier export may show another video
+        if file not in responses.values():
+            target.remove_if_ours(file)
+    text = json.dumps(responses).replace("<", "\\u003c")
+    target.write_bytes(RESPONSES_FILE, f"{RESPONSES_PREFIX}{text};\n".encode())
+    html = (STATIC / PAGE_FILE).read_text(encoding="utf-8")
+    target.write_bytes(PAGE_FILE, html.replace("<script defer", f"{RESPONSES_TAG}\n    <script defer", 1).encode())
+    return folder / PAGE_FILE
 
 
-def _write_video(video: CatalogVideo, folder: Path) -> Path | None:
-    """Copy the video, or transcode it if browsers cannot play it. Returns None if it is unreadable."""
-    if (path := video.path) and (media_type := get_browser_media_type(path)):
-        return shutil.copyfile(path, folder / f"video.{media_type.removeprefix('video/')}")
+def _write_video(video: CatalogVideo, target: GuardedFolder, name: str, *, can_copy: bool) -> bool:
+    """Copy the video, or transcode it if browsers cannot play it. Returns False if it is unreadable."""
     try:
-        write_preview(video.location, file := folder / "video.mp4")
+        with target.write(name) as temporary:
+            if can_copy and video.path:
+                shutil.copyfile(video.path, temporary)
+            else:
+                write_preview(video.location, temporary)
+    except OutputError:
+        raise
     except VideoFeaturesError as error:
         log.warning("The viewer is exported without its video: %s", error)
-        file.unlink(missing_ok=True)
-        return None
-    return file
+        return False
+    return True
+
+
+def _is_exported(storage: Storage, name: str) -> bool:
+    """Recognize the page and its responses by their content, and other files by being named in one of the two."""
+    if name == RESPONSES_FILE:
+        return storage.read(name, len(RESPONSES_PREFIX)) == RESPONSES_PREFIX.encode()
+    if not _is_exported(storage, RESPONSES_FILE):
+        return False
+    if name in MEDIA_FILES:
+        pattern = rf'"(media/\d+|strips/\d+\.jpg)": "{re.escape(name)}"'
+        return re.search(pattern.encode(), storage.read(RESPONSES_FILE)) is not None
+    page = storage.read(PAGE_FILE)
+    return RESPONSES_TAG.encode() in page and (name == PAGE_FILE or f'"{name}"'.encode() in page)
 
 
 def _select_video(videos: list[CatalogVideo], name: str | None) -> CatalogVideo:

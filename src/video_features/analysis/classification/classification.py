@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import io
 import os
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
 
 from ...errors import SettingsError
-from ...outputs.segments import SegmentTable
-from ...storage import open_storage
-from ...storage.locations import display_location, parse_location, split_location
+from ...outputs.segments import SegmentTable, protect_inputs
+from ...storage.locations import display_location
+from ...storage.write_guard import WriteGuard
 from .classifier import Classifier
 from .evaluation import Evaluation
 
@@ -41,6 +40,10 @@ class Classification:
     num_predicted: int
     warnings: tuple[str, ...]
     classifier: Classifier = field(repr=False, compare=False)
+    _guard: WriteGuard = field(default_factory=WriteGuard, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        protect_inputs(self.predictions, self._guard)
 
     @property
     def accuracy(self) -> float | None:
@@ -63,7 +66,7 @@ class Classification:
 
     def save_classifier(self, location: str | os.PathLike[str]) -> None:
         """Save the classifier as safetensors, for `classify(..., classifier=location)`."""
-        self.classifier.save(location)
+        self.classifier.save(location, self._guard)
 
     def plot(self) -> Figure:
         """Plot the best feature's confusion matrix, and the ranking of the features. Needs Matplotlib."""
@@ -75,10 +78,9 @@ class Classification:
 
     def save_figure(self, location: str | os.PathLike[str]) -> None:
         """Save the figure of `plot` as PNG, SVG or PDF."""
-        format, file = check_figure_path(location), io.BytesIO()
-        self.plot().savefig(file, format=format, dpi=150)
-        folder, name = split_location(parse_location(location))
-        open_storage(folder).write(name, file.getvalue())
+        format = check_figure_path(location)
+        with self._guard.write(location) as temporary:
+            self.plot().savefig(temporary, format=format, dpi=150)
 
 
 def check_figure_path(location: str | os.PathLike[str]) -> str:

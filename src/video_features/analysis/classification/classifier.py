@@ -15,6 +15,7 @@ from ...outputs.provenance import Provenance
 from ...outputs.readers.feature_set import FeatureSet
 from ...storage import open_storage
 from ...storage.locations import display_location, parse_location, split_location
+from ...storage.write_guard import WriteGuard
 from .base import Method, Parameters
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
@@ -55,7 +56,7 @@ class Classifier:
                     "extract it with the same command as the training videos"
                 )
 
-    def save(self, location: str | os.PathLike[str]) -> None:
+    def save(self, location: str | os.PathLike[str], guard: WriteGuard | None = None) -> None:
         description = {name: value for name, value in vars(self).items() if name != "parameters"} | {
             "version": FILE_VERSION,
             "method": next(name for name, kind in METHODS.items() if isinstance(self.method, kind)),
@@ -63,8 +64,8 @@ class Classifier:
             "provenance": self.provenance.as_json(),
             "fingerprint": self.provenance.get_fingerprint(),
         }
-        folder, name = split_location(parse_location(location))
-        open_storage(folder).write(name, safetensors.numpy.save(self.parameters, {HEADER_KEY: json.dumps(description)}))
+        content = safetensors.numpy.save(self.parameters, {HEADER_KEY: json.dumps(description)})
+        (guard or WriteGuard()).write_bytes(location, content)
 
     @classmethod
     def load(cls, location: str | os.PathLike[str]) -> Classifier:

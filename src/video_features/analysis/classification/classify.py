@@ -11,9 +11,11 @@ from typing import Literal, get_args
 import numpy as np
 
 from ...errors import OutputError, SettingsError, pluralize, short_repr
+from ...outputs.readers.discovery import folder_inputs
 from ...outputs.readers.feature_set import FeatureSet, find_feature_sets
 from ...settings import unknown_name_message
 from ...storage.locations import display_location
+from ...storage.write_guard import WriteGuard
 from ..duplicates.comparability import check_same_embedding_space
 from ..progress import with_progress_bar
 from .base import Method
@@ -98,11 +100,12 @@ def classify(
         raise SettingsError("--balance needs --method linear")
     _require_scikit_learn()
     feature_sets = find_feature_sets(output_path, feature)
+    guard = guard_classification(output_path, labels, classifier)
     if labels is None:
         assert classifier is not None
         if background is not None or group is not None:
             raise SettingsError("--background and --group are for training; a saved classifier keeps its own classes")
-        return _apply_saved(Classifier.load(classifier), feature_sets, smooth_seconds, progress)
+        return _apply_saved(Classifier.load(classifier), feature_sets, smooth_seconds, progress, guard)
 
     outputs = [output for feature_set in feature_sets.values() for output in feature_set.videos]
     known = read_labels(
@@ -142,11 +145,22 @@ def classify(
         len({video.source for video in videos}),
         tuple(warnings),
         trained,
+        guard,
     )
 
 
+def guard_classification(output_path: str | os.PathLike[str], labels: object, classifier: object) -> WriteGuard:
+    """Return the guard of the inputs of `classify`."""
+    sources = labels if isinstance(labels, list | tuple) else [labels]
+    return WriteGuard(folder_inputs(output_path), *sources, classifier)
+
+
 def _apply_saved(
-    classifier: Classifier, feature_sets: Mapping[str, FeatureSet], smooth_seconds: float | None, progress: bool
+    classifier: Classifier,
+    feature_sets: Mapping[str, FeatureSet],
+    smooth_seconds: float | None,
+    progress: bool,
+    guard: WriteGuard,
 ) -> Classification:
     name = classifier.provenance.model_label
     if name not in feature_sets:
@@ -158,7 +172,7 @@ def _apply_saved(
     classifier.check_features(feature_sets[name])
     videos, seconds = feature_sets[name].videos, classifier.smooth_seconds if smooth_seconds is None else smooth_seconds
     predictions = predict_ranges(classifier, with_progress_bar(videos, "predicting", progress), seconds)
-    return Classification(name, (), {}, predictions, len({video.source for video in videos}), (), classifier)
+    return Classification(name, (), {}, predictions, len({video.source for video in videos}), (), classifier, guard)
 
 
 def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Iterator[tuple[str, FeatureSet, str]]:

@@ -12,17 +12,19 @@ import numpy as np
 
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...outputs.formats import find_dataset_format
+from ...outputs.readers.discovery import folder_inputs
 from ...outputs.readers.feature_set import FeatureSet, find_feature_sets, get_single_feature_set
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
-from ...storage.locations import display_location, parse_location
+from ...storage.locations import display_location
+from ...storage.write_guard import WriteGuard
 from .blank_embeddings import compute_blank_embeddings
 from .comparability import check_comparable_sets, check_same_embedding_space
 from .duplicate_pairs import Duplicates, Pair, Sample
 from .embedding_store import StoredVideo, split_into_shots, store_embeddings
 from .keep_list import list_kept, rank_by_folder
 from .matching import CrossSetMatcher, DuplicateMatcher, Match
-from .report_files import REPORT_FORMATS, write_report
+from .report_files import REPORT_FORMATS, open_report_folder, write_report
 
 SAMPLE_THRESHOLDS = (0.99, 0.97, 0.95, 0.9, 0.85, 0.8, 0.7, 0.6)
 PAIRS_PER_SAMPLE = 3
@@ -77,11 +79,14 @@ def find_duplicates(
             raise SettingsError(f"{name} must be a number above 0 and at most 1, got {short_repr(value)}")
     if format not in REPORT_FORMATS:
         raise SettingsError(unknown_name_message("format", format, REPORT_FORMATS))
+    report_folder = None
     if save_to is not None:
         check_not_empty("save_to", fspath(save_to))
         find_dataset_format(f"pairs.{format}")  # fail early if an extra is missing
         if threshold is None:
             raise SettingsError("save_to needs a threshold; omit both to get sample pairs that help choose one")
+        guard = WriteGuard(folder_inputs(output_path), folder_inputs(against))
+        report_folder = open_report_folder(save_to, format, guard)
     folders = [prefer] if isinstance(prefer, str | PathLike) else list(prefer)
     if folders and against is not None:
         raise SettingsError("--prefer does not apply with --against, whose videos are always kept; omit one of them")
@@ -96,7 +101,7 @@ def find_duplicates(
         with_flat=with_flat,
         progress=progress,
     )
-    return result if save_to is None else replace(result, files=write_report(result, parse_location(save_to), format))
+    return result if report_folder is None else replace(result, files=write_report(result, report_folder, format))
 
 
 def find_duplicates_in(

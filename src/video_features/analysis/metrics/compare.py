@@ -11,7 +11,8 @@ import numpy as np
 
 from ...errors import SettingsError, pluralize
 from ...outputs.readers.base import SavedOutput
-from ...storage.locations import parse_location
+from ...outputs.readers.discovery import folder_inputs
+from ...storage.write_guard import WriteGuard
 from .base import Metric, MetricContext, MetricValues, PerVideoMetric
 from .baseline import BaselineEstimator
 from .bootstrap import bootstrap_margins
@@ -69,6 +70,8 @@ def compare(
         raise SettingsError(f"sample_rows must be at least 2, got {sample_rows}")
     if save_summary is not None and not fspath(save_summary).endswith(SUMMARY_SUFFIX):
         raise SettingsError(f"save_summary must end with {SUMMARY_SUFFIX}, got {fspath(save_summary)!r}")
+    guard = WriteGuard(reference, generated, texts, folder_inputs(reference), folder_inputs(generated))
+    guard.check(save_summary)
 
     sets = open_compared_sets([reference] if generated is None else [reference, generated], feature, key)
     real, fake = sets[0] if generated is not None else None, sets[-1]
@@ -95,7 +98,7 @@ def compare(
         context.reference_videos = real.videos
     context.generated = fake.read(metrics, sample_size, progress)
     if save_summary is not None:
-        sets[0].save_summary(parse_location(save_summary))
+        guard.write_bytes(save_summary, sets[0].render_summary())
     results = {metric: dict(_evaluate(metric, real, fake, forced, progress)) for metric in metrics}
     baseline_caveats = _add_baselines(results, BaselineEstimator(real, fake)) if real else []
     confounders = tuple(find_confounders(*metadata)) if real else ()

@@ -51,8 +51,8 @@ class ComparedSet:
             return count_sampled(self.groups)
         return sum(moments.count for group in self.groups for moments in group.moments)
 
-    def save_summary(self, file: Location) -> None:
-        """Write `count` (2,), `mean` (2, D) and `factor` (2, K, D) for the two halves, and `settings` as JSON."""
+    def render_summary(self) -> bytes:
+        """Return an .npz file with `count` (2,), `mean` (2, D) and `factor` (2, K, D) of the halves, and `settings`."""
         halves = [merge_moments(half) for half in (self.groups[::2], self.groups[1::2]) if half]
         factors = [np.linalg.qr(half.factor, mode="r") for half in halves]  # never store the embeddings themselves
         made_by = [
@@ -66,8 +66,7 @@ class ComparedSet:
             factor=[np.pad(factor, [(0, max(map(len, factors)) - len(factor)), (0, 0)]) for factor in factors],
             settings=json.dumps({**vars(self.metadata), "location": "", "made_by": made_by, "format": SUMMARY_FORMAT}),
         )
-        folder, name = split_location(file)
-        open_storage(folder).write(name, content.getvalue())
+        return content.getvalue()
 
 
 def _load_summary(file: Location) -> ComparedSet:

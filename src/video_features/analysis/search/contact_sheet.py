@@ -14,8 +14,8 @@ from PIL import Image, ImageDraw, ImageFont, ImageOps
 from ...errors import MediaError, NotApplicableError, SettingsError, escape_unprintable
 from ...media.single_frame import read_frame_at
 from ...outputs.segments import SegmentRow
-from ...storage import open_storage
 from ...storage.locations import display_location, parse_location, split_location
+from ...storage.write_guard import WriteGuard
 from .queries import MATCH_PROBABILITY
 
 log = logging.getLogger(__name__)
@@ -32,7 +32,9 @@ def check_contact_sheet_path(location: str | PathLike[str]) -> None:
     _get_image_format(location)
 
 
-def write_contact_sheet(hits: Sequence[tuple[str, Sequence[SegmentRow]]], location: str | PathLike[str]) -> None:
+def write_contact_sheet(
+    hits: Sequence[tuple[str, Sequence[SegmentRow]]], location: str | PathLike[str], guard: WriteGuard
+) -> None:
     """Write the hits of each query to a path or URL, atomically."""
     columns = min(MAX_COLUMNS, max(2, *(len(rows) for _, rows in hits)))
     row_counts = [-(-len(rows) // columns) for _, rows in hits]
@@ -46,8 +48,7 @@ def write_contact_sheet(hits: Sequence[tuple[str, Sequence[SegmentRow]]], locati
         for index, hit in enumerate(rows):
             _draw_hit(sheet, hit, MARGIN + index % columns * CELL_WIDTH, top + index // columns * CELL_HEIGHT)
         top += count * CELL_HEIGHT
-    folder, name = split_location(parse_location(location))
-    with open_storage(folder).atomic_write(name) as path:
+    with guard.write(location) as path:
         sheet.save(path, _get_image_format(location), quality=90)
 
 

@@ -5,18 +5,20 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
-from itertools import chain, islice, product, takewhile
+from itertools import chain, islice, takewhile
 from numbers import Integral, Real
 from os import PathLike, fspath
 from typing import Any, TypeVar
 
 from ...errors import OutputError, SettingsError, escape_unprintable, short_repr
-from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path
+from ...outputs.readers.discovery import folder_inputs
+from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, protect_inputs, save_segments
 from ...settings.parsing import check_not_empty
 from ...storage import open_storage
-from ...storage.locations import Location, display_location, parse_location, to_local_path
+from ...storage.locations import Location, display_location, parse_location
+from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .catalog_items import CatalogFeatures
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
@@ -28,6 +30,7 @@ from .query_parsing import (
     ImageInput,
     ImageQuery,
     MomentInput,
+    MomentQuery,
     Query,
     SpokenQuery,
     TextQuery,
@@ -129,7 +132,9 @@ def search(
     if min_probability and not any(isinstance(query, TextQuery) for query in wanted):
         raise SettingsError("min_probability applies only to texts; use --min-score")
     images = [query.image for query in wanted if isinstance(query, ImageQuery)]
-    _check_inputs_are_kept([queries, *images], [save_to, contact_sheet])
+    examples = [query.video.path for query in wanted if isinstance(query, MomentQuery)]
+    guard = WriteGuard(folder_inputs(output_path), queries, *images, *examples)
+    guard.check(save_to, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
     rows = _search_folder(parse_location(output_path), wanted, options)
@@ -137,10 +142,10 @@ def search(
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
     table = SegmentTable(chain.from_iterable(rows[query] for query in wanted), COLUMNS)
     if save_to is not None:
-        table.save(save_to)
+        save_segments(table, save_to, table.columns, guard)
     if contact_sheet is not None:
-        write_contact_sheet([(query.label, rows[query]) for query in wanted], contact_sheet)
-    return table
+        write_contact_sheet([(query.label, rows[query]) for query in wanted], contact_sheet, guard)
+    return protect_inputs(table, guard)
 
 
 def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: Any) -> None:
@@ -153,17 +158,6 @@ def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: 
     ]:
         if value is not None and not (isinstance(value, Real) and low <= float(value) <= high):
             raise SettingsError(f"{name} must be a number from {low} to {high}, got {short_repr(value)}")
-
-
-def _check_inputs_are_kept(inputs: Sequence[object], outputs: Sequence[str | PathLike[str] | None]) -> None:
-    for given, output in product(inputs, filter(None, outputs)):
-        with suppress(OSError):  # a new file, or a URL
-            if isinstance(given, str | PathLike) and to_local_path(fspath(given)).samefile(
-                to_local_path(fspath(output))
-            ):
-                raise SettingsError(
-                    f"{display_location(fspath(output))} is an input of this search; choose another name"
-                )
 
 
 def _search_folder(root: Location, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
-from pathlib import Path
+from contextlib import suppress
 from typing import Any
+from zipfile import BadZipFile, ZipFile
 
 import numpy as np
 
@@ -14,8 +14,9 @@ from ...errors import SettingsError
 from ...extraction import Extractor, Stream
 from ...extraction.zero_shot import Calibration
 from ...results.vectors import Vectors
-from ...storage.atomic_write import write_file_atomically
+from ...storage import Storage
 from ...storage.text_files import read_text_file
+from ...storage.write_guard import GuardedFolder, ListInputs, PathLike, WriteGuard
 
 TEXT_BATCH_SIZE = 256
 
@@ -31,7 +32,7 @@ def load_calibration(extractor: Extractor) -> Calibration | None:
     return getattr(_load_text_tower(extractor)[1], "calibration", None)
 
 
-def embed_queries(file: str, folder: Path, extractor: Extractor) -> int:
+def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
     """Embed the queries of a benchmark in the layout that its code reads, and return their number.
 
     Args:
@@ -44,6 +45,8 @@ def embed_queries(file: str, folder: Path, extractor: Extractor) -> int:
             raise SettingsError(f"{file}: two queries have the qid {qid}")
     if not queries:
         raise SettingsError(f"{file}: no queries")
+    target = GuardedFolder(folder, "embed-text", WriteGuard(file, checkpoint_inputs(extractor)), _is_query_file)
+    target.check(*(f"qid{qid}.npz" for qid in queries))
     stream, encode = _load_text_tower(extractor)
     if not hasattr(encode, "tokens"):
         raise SettingsError(f"{stream.model} has no per-token text features; use clip")
@@ -51,9 +54,20 @@ def embed_queries(file: str, folder: Path, extractor: Extractor) -> int:
         qids = list(queries)[start : start + TEXT_BATCH_SIZE]
         texts = [queries[qid] for qid in qids]
         for qid, tokens, embedding in zip(qids, encode.tokens(texts), encode(texts), strict=True):
-            arrays = {"last_hidden_state": tokens, "pooler_output": embedding}
-            write_file_atomically(folder / f"qid{qid}.npz", partial(np.savez, **arrays))
+            with target.write(f"qid{qid}.npz") as temporary, temporary.open("xb") as output:
+                np.savez(output, last_hidden_state=tokens, pooler_output=embedding)
     return len(queries)
+
+
+def checkpoint_inputs(extractor: Extractor) -> ListInputs:
+    """Return the input of a `WriteGuard` for the checkpoints of a model."""
+    return lambda: [stream.local_weights.path for stream in extractor.streams]
+
+
+def _is_query_file(storage: Storage, name: str) -> bool:
+    with suppress(BadZipFile), storage.open(name) as file, ZipFile(file) as archive:
+        return archive.namelist() == ["last_hidden_state.npy", "pooler_output.npy"]
+    return False
 
 
 def _read_queries(file: str) -> Iterator[tuple[int, str]]:

@@ -48,6 +48,11 @@ class DuplicateColumns:
         return {"duplicate_group": groups.tolist(), "is_duplicate": (2 * duplicated > lengths).tolist()}
 
 
+def list_pairs_files(root: Location) -> list[Location]:
+    """Return where an output folder may have a table of pairs."""
+    return [join_location(root, f"duplicates/pairs.{format}") for format in REPORT_FORMATS]
+
+
 def find_pairs_file(root: Location) -> str | None:
     """Return the table of pairs that `duplicates` wrote into an output folder. Raises SettingsError for two."""
     listing = open_storage(root).list_folder("duplicates")

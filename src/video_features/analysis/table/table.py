@@ -9,11 +9,20 @@ from typing import Literal, get_args, overload
 
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
-from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, write_segments
+from ...outputs.readers.discovery import folder_inputs
+from ...outputs.segments import (
+    SegmentRow,
+    SegmentTable,
+    check_segment_path,
+    protect_inputs,
+    save_segments,
+)
 from ...results.vectors import SHOTS
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...storage.locations import parse_location
+from ...storage.write_guard import WriteGuard
+from .duplicate_columns import list_pairs_files
 from .row_store import RowStore
 from .saved_videos import SavedRun
 from .table_builder import TableBuilder
@@ -96,14 +105,25 @@ def table(
         SettingsError: An argument is invalid, or needs a feature that was not extracted.
         OutputError: The features cannot be read, or the file cannot be written.
     """
-    if save_to is not None:
-        check_segment_path(save_to)
+    guard = guard_table(output_path, segments, duplicates, save_to)
     builder = prepare_table(output_path, per, segments, text, feature, duplicates, source_fps, video_root)
     with select_rows(builder, where, progress) as rows:
         if save_to is None:
-            return SegmentTable(rows, builder.columns)
-        write_segments(rows, save_to, builder.columns)
+            return protect_inputs(SegmentTable(rows, builder.columns), guard)
+        save_segments(rows, save_to, builder.columns, guard)
     return None
+
+
+def guard_table(
+    output_path: PathLike, segments: object, duplicates: PathLike | None, save_to: PathLike | None
+) -> WriteGuard:
+    """Return the guard of the inputs of `table`, after checking the destination."""
+    default_pairs = list_pairs_files(parse_location(output_path))
+    guard = WriteGuard(folder_inputs(output_path), segments, duplicates, *default_pairs)
+    if save_to is not None:
+        check_segment_path(save_to)
+        guard.check(save_to)
+    return guard
 
 
 def prepare_table(

@@ -11,10 +11,11 @@ from ...api import extract
 from ...errors import pluralize
 from ...models.quality import has_opencv
 from ...storage.disk_cache import cache_folder
+from ...storage.write_guard import GuardedFolder, WriteGuard
 from ..error_handling import EXIT_FAILED, EXIT_OK
 from ..report import print_outcome
 from .demo_videos import FIGURE_PACKAGES, INSTALL, PACKAGES, VIDEOS, ensure_packages, missing_packages, packaged_video
-from .figure import draw_figure
+from .figure import draw_figure, is_demo_figure
 from .findings import CONFIDENCE_THRESHOLD, best_label_per_class, most_similar_pair
 from .video_timeline import VideoTimeline
 
@@ -40,6 +41,9 @@ def run_demo(output_path: Path) -> int:
     """Run the demo, writing its files to `output_path`, and return the exit status."""
     ensure_packages(PACKAGES, cache_folder() / "demo")
     has_figure = has_opencv() and not missing_packages(FIGURE_PACKAGES)
+    folder = GuardedFolder(output_path, "demo", WriteGuard(), is_demo_figure)
+    if has_figure:
+        folder.check(FIGURE_NAME)
     shot_model = ", and TransNetV2 for shots" if has_figure else ""
     click.echo(f"Features of {pluralize(len(VIDEOS), 'short video')}: {MODEL} (ImageNet) on every frame{shot_model}")
     timelines = []
@@ -58,7 +62,8 @@ def run_demo(output_path: Path) -> int:
         timelines.append(VideoTimeline(path, *(extracted[str(path), feature] for feature in features)))
         click.echo("\n".join(["", *describe_timeline(timelines[-1])]))
     if has_figure:
-        draw_figure(timelines, output_path / FIGURE_NAME)
+        with folder.write(FIGURE_NAME) as temporary:
+            draw_figure(timelines, temporary)
     click.echo((WITH_FIGURE if has_figure else WITHOUT_FIGURE).format(figure=output_path / FIGURE_NAME))
     click.echo(CLOSING.format(features=next(file for file in outcomes[0].files if str(file).endswith("_timm.npy"))))
     return EXIT_OK

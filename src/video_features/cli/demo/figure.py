@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from ...errors import WriteError
+from ...storage import Storage
 from .canvas import WIDTH, Canvas
 from .panel import GUTTER, Panel, Tracks
 from .video_timeline import VideoTimeline
@@ -14,7 +14,7 @@ LEFT, RIGHT, TOP, BOTTOM, BETWEEN, GAP = 14 + GUTTER, 20, 14, 4, 14, 24
 
 
 def draw_figure(videos: Sequence[VideoTimeline], path: Path) -> None:
-    """Save the figure as a PNG that is 1600 pixels wide, or raise WriteError."""
+    """Save the figure as a PNG that is 1600 pixels wide."""
     per_second = (WIDTH - LEFT - RIGHT) / max(video.end_seconds for video in videos)
     rows = [[Panel(video, per_second) for video in row] for row in _rows(videos, per_second)]
     tracks = [_tracks(row) for row in rows]
@@ -26,11 +26,13 @@ def draw_figure(videos: Sequence[VideoTimeline], path: Path) -> None:
             panel.draw(canvas, x, y, row_tracks, with_names=panel is row[0])
             x += panel.width + GAP
         y += row_tracks.height + BETWEEN
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        canvas.figure.savefig(path)
-    except OSError as error:
-        raise WriteError(f"{path}: the figure cannot be written ({error.strerror or error})") from error
+    canvas.figure.savefig(path, format="png")
+
+
+def is_demo_figure(storage: Storage, name: str) -> bool:
+    """Recognize the figure by the width and the software in its PNG header."""
+    header = storage.read(name, 200)
+    return b"IHDR" + WIDTH.to_bytes(4, "big") in header and b"Matplotlib" in header
 
 
 def _rows(videos: Sequence[VideoTimeline], per_second: float) -> list[list[VideoTimeline]]:

@@ -7,8 +7,9 @@ srt, vtt, edl, otio   talk.srt                               one file per video,
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Literal
 
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
@@ -17,11 +18,12 @@ from ...results.cues import split_cues
 from ...results.transcript import Phrase, get_words, make_phrase, split_sentences
 from ...results.vectors import SHOTS, SPEECH
 from ...settings import unknown_name_message
-from ...storage import Storage, open_storage
+from ...storage import Storage
 from ...storage.locations import Location, display_location
+from ...storage.write_guard import GuardedFolder, WriteGuard
 from ..formats import SUBTITLE_FORMATS
 from ..readers.base import SavedOutput
-from ..segments import SegmentRow, render_segments, write_segments
+from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
 
 log = logging.getLogger(__name__)
@@ -29,6 +31,8 @@ log = logging.getLogger(__name__)
 Per = Literal["shot", "sentence", "word"]
 TABLE_FORMATS, TIMELINE_FORMATS = ("csv", "json", "parquet"), ("edl", "otio")
 SEGMENT_FORMATS = (*TABLE_FORMATS, *SUBTITLE_FORMATS, *TIMELINE_FORMATS)
+TIMELINE_TITLES = {"edl": b"TITLE: video_features", "otio": b'"name": "video_features"'}
+TITLE_BYTES = 1024  # the title is within the first of these
 SPEECH_COLUMNS = {"text": str, "probability": float}
 
 
@@ -71,7 +75,13 @@ CUES = _make_speech_unit("cues", split_cues)
 
 
 def export_segments(
-    outputs: Iterable[SavedOutput], format: str, target: Location, *, per: str | None, overwrite: bool
+    outputs: Iterable[SavedOutput],
+    format: str,
+    target: Location,
+    guard: WriteGuard,
+    *,
+    per: str | None,
+    overwrite: bool,
 ) -> Iterator[Outcome]:
     """Return an iterator that writes the files, and yields an outcome for each output that goes into them.
 
@@ -87,9 +97,28 @@ def export_segments(
             f"`video-features extract {features[0]}` computes them{hint}"
         )
     _check_single_transcripts(outputs)
+    sources = {output.source for output in outputs}
+    folder = GuardedFolder(target, "convert", guard, partial(_is_exported_file, sources=sources))
     if format in TABLE_FORMATS:
-        return _write_tables(outputs, units, format, target)
-    return _write_video_files(outputs, units[0], format, target, overwrite=overwrite)
+        units = [unit for unit in units if any(output.feature == unit.feature for output in outputs)]
+        folder.check(*(f"{unit.name}.{format}" for unit in units))
+        return _write_tables(outputs, units, format, folder)
+    write = folder.write_bytes
+    if format in SUBTITLE_FORMATS:
+        write = partial(_write_subtitles, folder.storage, guard, overwrite=overwrite)
+    return _write_video_files(outputs, units[0], format, folder.storage, write)
+
+
+def _is_exported_file(storage: Storage, name: str, sources: Collection[str]) -> bool:
+    """Recognize a timeline by its title, and a table by its columns and the path of one of the exported videos."""
+    stem, _, format = name.rpartition(".")
+    if format in TIMELINE_TITLES:
+        return TIMELINE_TITLES[format] in storage.read(name, TITLE_BYTES)
+    columns = next(unit.columns for unit in UNITS.values() if unit.name == stem)
+    first = peek_table(storage, name)
+    if not first:
+        return storage.read(name, TITLE_BYTES) == render_segments([], format, columns)
+    return list(first) == [*SEGMENT_COLUMNS, *columns] and first["path"] in (None, *sources)
 
 
 def _choose_units(format: str, per: str | None) -> list[_Unit]:
@@ -116,31 +145,30 @@ def _check_single_transcripts(outputs: Iterable[SavedOutput]) -> None:
 
 
 def _write_tables(
-    outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, target: Location
+    outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, folder: GuardedFolder
 ) -> Iterator[Outcome]:
-    storage, errors = open_storage(target), dict[SavedOutput, VideoFeaturesError]()
+    errors: dict[SavedOutput, VideoFeaturesError] = {}
     files: dict[str, list[Location]] = {}  # by feature
     for unit in units:
-        if groups := _group_by_name(output for output in outputs if output.feature == unit.feature).values():
-            rows = (row for group in groups for row in _load_rows(group, unit, errors))
-            write_segments(rows, location := storage.location(f"{unit.name}.{format}"), unit.columns)
-            files.setdefault(unit.feature, []).append(location)
+        name = f"{unit.name}.{format}"
+        groups = _group_by_name(output for output in outputs if output.feature == unit.feature).values()
+        rows = (row for group in groups for row in _load_rows(group, unit, errors))
+        with folder.write(name) as temporary:
+            write_segments(rows, temporary, unit.columns, format=format)
+        files.setdefault(unit.feature, []).append(folder.storage.location(name))
     yield from (_make_outcome(output, files[output.feature], errors.get(output)) for output in outputs)
 
 
 def _write_video_files(
-    outputs: Sequence[SavedOutput], unit: _Unit, format: str, target: Location, *, overwrite: bool
+    outputs: Sequence[SavedOutput], unit: _Unit, format: str, storage: Storage, write: Callable[[str, bytes], None]
 ) -> Iterator[Outcome]:
-    storage = open_storage(target)
     for name, group in _group_by_name(outputs).items():
         errors: dict[SavedOutput, VideoFeaturesError] = {}
         rows, files = _load_rows(group, unit, errors), {}
         try:
             files = {} if len(errors) == len(group) else _render_files(name, rows, format)
             for file, content in files.items():
-                if format in SUBTITLE_FORMATS and not overwrite:
-                    _check_no_other_subtitles(storage, file, content)
-                storage.write(file, content)
+                write(file, content)
         except VideoFeaturesError as error:
             errors = dict.fromkeys(group, error)
         yield from (_make_outcome(output, map(storage.location, files), errors.get(output)) for output in group)
@@ -178,11 +206,15 @@ def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, b
     return dict(zip(names, texts, strict=True))
 
 
-def _check_no_other_subtitles(storage: Storage, name: str, content: bytes) -> None:
+def _write_subtitles(storage: Storage, guard: WriteGuard, name: str, content: bytes, *, overwrite: bool) -> None:
     """Subtitles go next to the videos, where a file of that name may be someone's own work."""
-    if storage.size(name) is not None and storage.read(name) != content:
-        location = display_location(storage.location(name))
-        raise OutputError(f"{location} exists with other content, and was kept; overwrite (--overwrite) replaces it")
+    location = storage.location(name)
+    guard.check(location)
+    if not overwrite and storage.size(name) is not None and storage.read(name) != content:
+        raise OutputError(
+            f"{display_location(location)} exists with other content, and was kept; overwrite (--overwrite) replaces it"
+        )
+    guard.write_bytes(location, content)
 
 
 def _make_outcome(output: SavedOutput, files: Iterable[Location], error: VideoFeaturesError | None) -> Outcome:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import islice, takewhile
 from pathlib import Path
@@ -19,6 +20,7 @@ from ...storage.locations import (
     relative_parent,
     split_location,
 )
+from ...storage.write_guard import ListInputs, PathLike, to_absolute_location
 from ..datasets.dataset import UNPACKED_FOLDER
 from ..datasets.shard_files import SHARD_NAME_PATTERN
 from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, find_dataset_format, list_array_formats
@@ -41,6 +43,22 @@ def iter_outputs(location: Location, cache: ListingCache | None = None) -> Itera
     if not is_folder(location):
         raise OutputError(f"{display_location(location)}: expected a folder, found a file")
     return _walk_outputs(OutputFolder(open_storage(location), cache=cache))
+
+
+def folder_inputs(path: PathLike | None) -> ListInputs:
+    """Return the input of a `WriteGuard` for an output folder: its saved files, source videos and checkpoints."""
+    return partial(_list_folder_inputs, to_absolute_location(path) if path else None)
+
+
+def _list_folder_inputs(root: Location | None) -> Iterator[Location]:
+    if root is None:
+        return
+    with suppress(OutputError):  # not a folder; the command reports that when it reads it
+        for output in iter_outputs(root):
+            yield from output.files
+            if metadata := output.stored_metadata:
+                yield metadata.source.path
+                yield from (weights.file for weights in metadata.provenance.weights.values())
 
 
 def find_matching_outputs(

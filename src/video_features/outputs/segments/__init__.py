@@ -5,8 +5,15 @@ that needs an optional library names it and its extra in `REQUIRES`. `inputs/seg
 """
 
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow
-from ._table import SegmentTable
-from ._writing import check_segment_path, list_segment_formats, render_segments, write_segments
+from ._table import SegmentTable, protect_inputs
+from ._writing import (
+    check_segment_path,
+    list_segment_formats,
+    peek_table,
+    render_segments,
+    save_segments,
+    write_segments,
+)
 
 __all__ = [
     "SEGMENT_COLUMNS",
@@ -15,6 +22,9 @@ __all__ = [
     "SegmentTable",
     "check_segment_path",
     "list_segment_formats",
+    "peek_table",
+    "protect_inputs",
     "render_segments",
+    "save_segments",
     "write_segments",
 ]

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Any, overload
 
+from ...storage.write_guard import WriteGuard
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow
-from ._writing import write_segments
+from ._writing import save_segments
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -25,6 +26,8 @@ class SegmentTable(Sequence[SegmentRow]):
         columns: The names of the columns after `path`, `start_seconds` and `end_seconds`.
     """
 
+    _inputs: tuple[object, ...] = ()
+
     def __init__(self, rows: Iterable[SegmentRow] = (), columns: Iterable[str] = ()) -> None:
         self._rows = list(rows)
         self.columns = tuple(dict.fromkeys(chain(columns, *(row.columns for row in self._rows))))
@@ -37,7 +40,9 @@ class SegmentTable(Sequence[SegmentRow]):
     @overload
     def __getitem__(self, index: slice) -> SegmentTable: ...
     def __getitem__(self, index: int | slice) -> SegmentRow | SegmentTable:
-        return SegmentTable(self._rows[index], self.columns) if isinstance(index, slice) else self._rows[index]
+        if isinstance(index, slice):
+            return protect_inputs(SegmentTable(self._rows[index], self.columns), *self._inputs)
+        return self._rows[index]
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, SegmentTable) and self.to_dicts() == other.to_dicts()
@@ -48,13 +53,14 @@ class SegmentTable(Sequence[SegmentRow]):
     def save(self, location: str | os.PathLike[str]) -> None:
         """Write the table atomically to a path or URL, in the format of its suffix.
 
-        CSV, JSON and Parquet keep all columns. EDL and OTIO are timelines for video editors.
+        CSV, JSON and Parquet keep all columns. EDL and OTIO are timelines for video editors. The table's videos, and
+        the inputs of the `search`, `table` or `classify` call that returned it, are never overwritten.
 
         Raises:
-            SettingsError: The suffix is unknown, or the format needs an extra.
+            SettingsError: The suffix is unknown, the format needs an extra, or the file is an input.
             OutputError: The file cannot be written.
         """
-        write_segments(self, location, self.columns)
+        save_segments(self, location, self.columns, WriteGuard(*self._inputs, lambda: {str(row.path) for row in self}))
 
     def to_dicts(self) -> list[dict[str, Any]]:
         """Return one JSON-serializable dict per row."""
@@ -65,3 +71,9 @@ class SegmentTable(Sequence[SegmentRow]):
         import pandas as pd
 
         return pd.DataFrame(self.to_dicts(), columns=[*SEGMENT_COLUMNS, *self.columns])
+
+
+def protect_inputs(table: SegmentTable, *inputs: object) -> SegmentTable:
+    """Make a table's `save` refuse these inputs of a `WriteGuard`, and return the table."""
+    table._inputs = inputs
+    return table

@@ -1,24 +1,18 @@
-"""The output folder: which files are ours and up to date, and how they are replaced without risk to others.
-
-A hidden journal gets a line for each file just before the file is renamed into place. A file is ours only if it matches
-such a line, so after a crash at any point, it is either the old version or the new one.
-"""
+"""The output folder: which clips are ours and up to date, and how they are replaced without risk to other files."""
 
 from __future__ import annotations
 
 import hashlib
-import json
 import logging
 import os
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import asdict, dataclass, field, replace
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from ..._utils.signals import signals_blocked
-from ...errors import OutputError
 from ...media import Identity
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...storage.atomic_write import (
@@ -32,19 +26,19 @@ from ...storage.atomic_write import (
 )
 from ...storage.file_lock import file_lock
 from ...storage.locations import is_remote
+from ...storage.write_guard import Journal, WriteGuard, WrittenFile
 from .metadata_file import METADATA_NAME, render_metadata
 from .naming import fold_name
 
 log = logging.getLogger(__name__)
 
 JOURNAL_NAME, LOCK_NAME = ".cut.jsonl", ".cut.lock"
-BLOCK_BYTES = 1 << 20
 SOURCE_VERSION = "version of the source"  # the key of [size, modification time] in `FileEntry.inputs`
 
 
 @dataclass(frozen=True)
-class FileEntry:
-    """A line of the journal. For metadata.csv, only the first four fields are set.
+class FileEntry(WrittenFile):
+    """A line of the journal. For metadata.csv, only the fields of `WrittenFile` are set.
 
     Attributes:
         origin: The source's address, and the row's start and end.
@@ -53,10 +47,6 @@ class FileEntry:
         rows: The further columns of each row that names this file.
     """
 
-    file: str
-    size_bytes: int = 0
-    modified_ns: int = 0
-    sha256: str = ""
     origin: list[Any] = field(default_factory=list)
     inputs: dict[str, Any] = field(default_factory=dict)
     content: dict[str, Any] = field(default_factory=dict)
@@ -66,18 +56,6 @@ class FileEntry:
     def key(self) -> str:
         return fold_name(self.file.rpartition(".")[0])
 
-    def matches(self, path: Path) -> bool:
-        """Return whether this is the file at `path`. Copying a folder changes the times, so then the digest decides."""
-        try:
-            status = path.lstat()
-            is_same_size = status.st_size == self.size_bytes and not path.is_symlink()
-            return is_same_size and (status.st_mtime_ns == self.modified_ns or _hash_file(path) == self.sha256)
-        except OSError:
-            return False
-
-    def to_line(self) -> bytes:
-        return f"{json.dumps(asdict(self), default=str)}\n".encode()
-
 
 class ClipFolder:
     """A locked output folder. Use `open_clip_folder`.
@@ -86,13 +64,15 @@ class ClipFolder:
         clips: Our unchanged clips by folded name, in the order of metadata.csv.
     """
 
-    def __init__(self, path: Path, sources: Iterable[str]) -> None:
+    def __init__(self, path: Path, guard: WriteGuard) -> None:
         self.path = path
         self.clips: dict[str, FileEntry] = {}
-        self._sources = {fold_name(source) for source in sources}
-        self._journal = path / JOURNAL_NAME
+        self._guard = guard
+        self._journal = Journal(path / JOURNAL_NAME, FileEntry)
         self._metadata: FileEntry | None = None
-        for name, versions in self._read_journal().items():
+        for name, versions in self._journal.read().items():
+            if Path(name).name != name:  # never a file outside the folder
+                continue
             entry = next((entry for entry in reversed(versions) if entry.matches(path / name)), None)
             if name == METADATA_NAME:
                 self._metadata = entry
@@ -101,20 +81,13 @@ class ClipFolder:
         self.check_writable(METADATA_NAME)
 
     def create_temporary_path(self) -> Path:
-        return temporary_path(self._journal)
+        return temporary_path(self._journal.path)
 
     def check_writable(self, name: str) -> None:
-        """Raise OutputError if a file of this name exists, and is a source or not ours."""
-        if not os.path.lexists(path := self.path / name):
-            return
-        if fold_name(str(path.resolve())) in self._sources:
-            raise OutputError(f"the output {path} is a source, and is never overwritten; cut into another folder")
+        """Raise OutputError if a file of this name exists, and is an input or not ours."""
+        path = self.path / name
         entry = self._metadata if name == METADATA_NAME else self.clips.get(FileEntry(name).key)
-        if entry is None or not entry.matches(path):
-            raise OutputError(
-                f"the output {path} was not written by `cut`, or has changed since; "
-                "move or delete it, or cut into another folder"
-            )
+        self._guard.check_replaceable(path, "cut", lambda: entry is not None and entry.matches(path))
 
     def add(self, temporary: Path, entry: FileEntry) -> FileEntry:
         """Move a finished clip into place, replacing our earlier clip of that name."""
@@ -157,34 +130,20 @@ class ClipFolder:
                 (temporary := self.create_temporary_path()).write_bytes(content)
             self._metadata = self._commit(temporary, FileEntry(METADATA_NAME))
         entries = filter(None, [*self.clips.values(), self._metadata])
-        write_file_atomically(self._journal, lambda file: file.writelines(entry.to_line() for entry in entries))
+        write_file_atomically(self._journal.path, lambda file: file.writelines(entry.to_line() for entry in entries))
 
     def _commit(self, temporary: Path, entry: FileEntry) -> FileEntry:
         with translate_write_errors(self.path / entry.file):
             fsync_path(temporary)
-            status, digest = temporary.stat(), _hash_file(temporary)
-            entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
             self.check_writable(entry.file)
-            with self._journal.open("ab") as file:
-                file.write(b"\n" + entry.to_line())  # a crash may have left the previous line unfinished
-            fsync_path(self._journal)
+            entry = self._journal.add(entry, temporary)
             atomic_replace(temporary, self.path / entry.file)
         return entry
 
-    def _read_journal(self) -> dict[str, list[FileEntry]]:
-        versions = defaultdict(list)
-        with suppress(FileNotFoundError), self._journal.open("rb") as file:
-            for line in file:
-                with suppress(ValueError, TypeError):  # unfinished
-                    entry = FileEntry(**json.loads(line))
-                    if Path(entry.file).name == entry.file:
-                        versions[entry.file].append(entry)
-        return versions
-
 
 @contextmanager
-def open_clip_folder(path: Path, sources: Iterable[str]) -> Iterator[ClipFolder]:
-    """Create and lock a folder. `sources` are the resolved paths of the files that are read.
+def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
+    """Create and lock a folder.
 
     Raises:
         OutputError: The folder cannot be written, or has a metadata.csv that is not ours.
@@ -194,7 +153,7 @@ def open_clip_folder(path: Path, sources: Iterable[str]) -> Iterator[ClipFolder]
             path.mkdir(parents=True, exist_ok=True)
             stack.enter_context(file_lock(path / LOCK_NAME, lambda: log.info("Waiting for another `cut` in %s", path)))
             remove_stale_temporaries(path / JOURNAL_NAME)
-            folder = ClipFolder(path, sources)
+            folder = ClipFolder(path, guard)
         stack.callback(remove_stale_temporaries, path / JOURNAL_NAME)
         yield folder
 
@@ -203,11 +162,3 @@ def _to_metadata(entry: FileEntry) -> dict[str, Any]:
     source = dict(zip(SEGMENT_COLUMNS, entry.origin, strict=True))
     clip = {f"actual_{name}": entry.content[name] for name in ("start_seconds", "end_seconds", "frames")}
     return {"file_name": entry.file, **source, **clip}
-
-
-def _hash_file(path: Path) -> str:
-    digest = hashlib.sha256()
-    with path.open("rb") as file:
-        while block := file.read(BLOCK_BYTES):
-            digest.update(block)
-    return digest.hexdigest()

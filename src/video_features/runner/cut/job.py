@@ -32,6 +32,7 @@ from ...outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
 from ...results import Outcome
 from ...settings.parsing import check_not_empty
 from ...storage.locations import display_location, parse_location
+from ...storage.write_guard import WriteGuard
 from ..engines.base import Observer
 from ..progress import ProgressObserver
 from .clip import Clip, ClipStatus, ClipTask, TooShort, WrittenClip
@@ -128,6 +129,7 @@ class CutJob:
         self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
         for task in self._tasks:
             self._by_source[task.source_key].append(task)
+        self._guard = WriteGuard(table, *self._by_source)
 
     @property
     def num_sources(self) -> int:
@@ -136,7 +138,7 @@ class CutJob:
     def run(self, observer: Observer) -> Generator[tuple[int, Clip], None, None]:
         """Yield each row's position and outcome as it ends. However the run ends, metadata.csv lists the clips."""
         raise_on_interrupt()  # nothing has been written up to this point
-        with closing(observer), open_clip_folder(self.folder, self._by_source) as folder:
+        with closing(observer), open_clip_folder(self.folder, self._guard) as folder:
             folder.follow_moved_sources({task.identity for task in self._tasks})
             assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
             observer.ready(WORKER, "Cutting")

@@ -1,0 +1,306 @@
+"""The rule for every write to a path of the user's choice.
+
+    an input, by any spelling or link        refused
+    any other file that the user names       replaced           `WriteGuard`
+    in a folder, a file that we wrote        replaced           `GuardedFolder`
+    in a folder, any other file              refused
+
+Commands check their destinations before the work starts. Each write checks again, and is atomic.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import mimetypes
+import os
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, replace
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Generic, TypeVar
+
+from ..errors import OutputError, SettingsError, WriteError
+from . import Storage, open_storage
+from .atomic_write import fsync_path, remove_file, translate_write_errors
+from .locations import (
+    EMPTY_PATH_MESSAGE,
+    Location,
+    absolute_path,
+    display_location,
+    is_remote,
+    parse_location,
+    split_location,
+    why_not_a_file,
+)
+
+PathLike = str | os.PathLike[str]
+ListInputs = Callable[[], Iterable[PathLike]]
+Entry = TypeVar("Entry", bound="WrittenFile")
+
+BLOCK_BYTES = 1 << 20
+
+
+class WriteGuard:
+    """Writes files without ever replacing one of a command's inputs.
+
+    Args:
+        inputs: Paths, URLs, other guards, and functions that list paths, which are called only if a destination
+            exists. A folder stands for the images in it. Anything else is ignored, such as None or a table in memory.
+    """
+
+    def __init__(self, *inputs: object) -> None:
+        # Absolute, because a result keeps its guard while the working directory may change.
+        self._paths = [to_absolute_location(path) for path in inputs if isinstance(path, str | os.PathLike) and path]
+        self._listers: list[ListInputs] = [lister for lister in inputs if callable(lister)]
+        for other in inputs:
+            if isinstance(other, WriteGuard):
+                self._paths += other._paths
+                self._listers += other._listers
+
+    def check(self, *destinations: PathLike | None) -> None:
+        """Check files that the user has named. None is skipped.
+
+        Raises:
+            SettingsError: A destination is an input, is not a file, or is given twice.
+            WriteError: Its folder is not writable.
+        """
+        seen = set()
+        for destination in destinations:
+            if destination is None:
+                continue
+            location = _parse_destination(destination)
+            if isinstance(location, Path):
+                if os.path.exists(location) and (cause := why_not_a_file(location)):  # noqa: PTH110  # never raises
+                    raise SettingsError(f"{location}: {cause}; give a file name")
+                _check_folder_is_writable(location.parent)
+            if self.is_input(location):
+                raise SettingsError(f"{_describe_input(location)}; save under another name")
+            resolved = os.path.realpath(location) if isinstance(location, Path) else location
+            if resolved in seen:
+                raise SettingsError(f"{display_location(location)} is given for two outputs; give each its own name")
+            seen.add(resolved)
+
+    @contextmanager
+    def write(self, destination: PathLike) -> Iterator[Path]:
+        """Check a destination, yield a temporary path, and move that into place if the block succeeds."""
+        self.check(destination)
+        folder, name = split_location(parse_location(destination))
+        with open_storage(folder).atomic_write(name) as temporary:
+            yield temporary
+
+    def write_bytes(self, destination: PathLike, content: bytes) -> None:
+        with self.write(destination) as temporary:
+            temporary.write_bytes(content)
+
+    def is_input(self, location: Location) -> bool:
+        """Return whether a file exists and is one of the inputs."""
+        if not _exists(location):
+            return False
+        candidates = [location]
+        if isinstance(location, Path) and (mimetypes.guess_type(location.name)[0] or "").startswith("image/"):
+            candidates.append(Path(os.path.realpath(location)).parent)
+        for identity in map(_identify, candidates):
+            # Identified again, because the inode of an input that was deleted may have been reused.
+            if identity is not None and identity in self._inputs and _identify(self._inputs[identity]) == identity:
+                return True
+        return False
+
+    def check_replaceable(self, location: Location, command: str, is_ours: Callable[[], bool]) -> None:
+        """Raise OutputError if a file in a command's folder exists, and is an input or was not written by it."""
+        if not _exists(location):
+            return
+        if self.is_input(location):
+            raise OutputError(f"the output {_describe_input(location)}; choose another folder")
+        if not is_ours():
+            raise OutputError(
+                f"the output {display_location(location)} was not written by `{command}`, or has changed since; "
+                "move or delete it, or choose another folder"
+            )
+
+    @cached_property
+    def _inputs(self) -> dict[Hashable, str]:
+        paths = {str(path) for path in self._paths}
+        for lister in self._listers:
+            paths.update(os.fspath(path) for path in lister())
+        return {_identify(path): path for path in paths}
+
+
+@dataclass(frozen=True)
+class WrittenFile:
+    """A line of a `Journal`: the name of a file, and what it was like when we wrote it."""
+
+    file: str
+    size_bytes: int = 0
+    modified_ns: int = 0
+    sha256: str = ""
+
+    def matches(self, path: Path) -> bool:
+        """Return whether this is the file at `path`. Copying a folder changes the times, so then the digest decides."""
+        try:
+            status = path.lstat()
+            is_same_size = status.st_size == self.size_bytes and not path.is_symlink()
+            return is_same_size and (status.st_mtime_ns == self.modified_ns or _hash_file(path) == self.sha256)
+        except OSError:
+            return False
+
+    def to_line(self) -> bytes:
+        return f"{json.dumps(asdict(self), default=str)}\n".encode()
+
+
+@dataclass(frozen=True)
+class Journal(Generic[Entry]):
+    """A hidden file that lists what a command wrote into a folder.
+
+    It gets a line for each file just before the file is renamed into place. After a crash at any point, the file
+    therefore matches either its old line or its new one.
+    """
+
+    path: Path
+    entry_type: type[Entry]
+
+    def read(self) -> dict[str, list[Entry]]:
+        """Return the versions of each file, oldest first."""
+        versions = defaultdict(list)
+        with suppress(FileNotFoundError), self.path.open("rb") as file:
+            for line in file:
+                with suppress(ValueError, TypeError):  # unfinished
+                    entry = self.entry_type(**json.loads(line))
+                    versions[entry.file].append(entry)
+        return dict(versions)
+
+    def add(self, entry: Entry, finished: Path) -> Entry:
+        """Complete an entry with the size, time and digest of a finished file, and append it."""
+        status, digest = finished.stat(), _hash_file(finished)
+        entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
+        with self.path.open("ab") as file:
+            file.write(b"\n" + entry.to_line())  # a crash may have left the previous line unfinished
+        fsync_path(self.path)
+        return entry
+
+
+class GuardedFolder:
+    """A folder or URL of the user's choice, in which a command replaces and removes only its own files.
+
+    Args:
+        command: The name in messages. Its first word also names the journal.
+        recognize: Returns whether the command wrote a file that is not in the journal, judging by its content.
+            Legacy folders and object storage have no journal.
+
+    Raises:
+        WriteError: The folder is not writable.
+    """
+
+    def __init__(
+        self, root: PathLike, command: str, guard: WriteGuard, recognize: Callable[[Storage, str], bool]
+    ) -> None:
+        location = _parse_destination(root)
+        self.storage = open_storage(location)
+        self._command = command
+        self._guard = guard
+        self._recognize = recognize
+        self._journal: Journal[WrittenFile] | None = None
+        self._written: dict[str, list[WrittenFile]] = {}
+        if isinstance(location, Path):
+            _check_folder_is_writable(location)
+            self._journal = Journal(absolute_path(location) / f".{command.split()[0]}.jsonl", WrittenFile)
+            with translate_write_errors(location):
+                self._written = self._journal.read()
+
+    def check(self, *names: str) -> None:
+        """Raise OutputError if one of these files exists, and is an input or not ours."""
+        for name in names:
+            self._guard.check_replaceable(self.storage.location(name), self._command, partial(self._is_ours, name))
+
+    @contextmanager
+    def write(self, name: str) -> Iterator[Path]:
+        """Check a file, yield a temporary path, and move that into place if the block succeeds."""
+        self.check(name)
+        with self.storage.atomic_write(name) as temporary:
+            yield temporary
+            self.check(name)  # writing may have taken a long time
+            if self._journal is not None:
+                versions, path = self._written.setdefault(name, []), self._journal.path.parent / name
+                if not versions and path.exists():  # a legacy file, which must stay ours if the rename fails
+                    versions.append(self._journal.add(WrittenFile(name), path))
+                versions.append(self._journal.add(WrittenFile(name), temporary))
+
+    def write_bytes(self, name: str, content: bytes) -> None:
+        with self.write(name) as temporary:
+            temporary.write_bytes(content)
+
+    def remove_if_ours(self, name: str) -> None:
+        """Remove a local file that an earlier run wrote, unless it has become an input."""
+        path = self.storage.local_path(name)
+        if path is not None and self._is_ours(name) and not self._guard.is_input(path):
+            with translate_write_errors(path):
+                remove_file(path)
+
+    def _is_ours(self, name: str) -> bool:
+        path = self.storage.local_path(name)
+        if path is not None:
+            if name in self._written:
+                return any(entry.matches(path) for entry in reversed(self._written[name]))
+            if path.is_symlink() or why_not_a_file(path):
+                return False
+        try:
+            return self._recognize(self.storage, name)
+        except OSError:
+            return False
+
+
+def to_absolute_location(path: PathLike) -> Location:
+    location = parse_location(path)
+    return location.absolute() if isinstance(location, Path) else location
+
+
+def _parse_destination(destination: PathLike) -> Location:
+    if not os.fspath(destination).strip():
+        raise SettingsError(f"the destination is {EMPTY_PATH_MESSAGE}")
+    return parse_location(destination)
+
+
+def _check_folder_is_writable(folder: Path) -> None:
+    """Raise WriteError unless a folder is writable, or can be created. Creates nothing."""
+    existing = next((path for path in (folder, *folder.parents) if os.path.lexists(path)), folder)
+    if not existing.is_dir():
+        raise WriteError(f"{folder}: cannot be written ({existing} is not a folder); choose another path")
+    if not os.access(existing, os.W_OK | os.X_OK):
+        raise WriteError(f"{folder}: cannot be written (Permission denied); choose another path")
+
+
+def _exists(location: Location) -> bool:
+    if isinstance(location, Path):
+        # `new/../a.csv` is `a.csv` as soon as the folder `new` has been created.
+        return os.path.lexists(location) or os.path.lexists(os.path.realpath(location))
+    folder, name = split_location(location)
+    return open_storage(folder).size(name) is not None
+
+
+def _identify(location: Location) -> Hashable:
+    """Return a value that is equal for all names of a file: links, and other letter cases where those are the same."""
+    if isinstance(location, Path):
+        location = os.path.realpath(location)
+    elif is_remote(location):
+        return display_location(location)
+    try:
+        status = os.stat(location)  # noqa: PTH116  # constructing a Path is slower than the system call
+    except (OSError, ValueError):
+        return None
+    if not status.st_ino:  # some network drives have no inodes
+        return os.path.realpath(location).casefold()
+    return status.st_dev, status.st_ino
+
+
+def _describe_input(location: Location) -> str:
+    return f"{display_location(location)} is an input, and is never overwritten"
+
+
+def _hash_file(path: Path) -> str:
+    digest = hashlib.sha256()
+    with path.open("rb") as file:
+        while block := file.read(BLOCK_BYTES):
+            digest.update(block)
+    return digest.hexdigest()
