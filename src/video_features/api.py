@@ -19,7 +19,7 @@ from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
 from .analysis.metrics.comparison import Comparison, Score
 from .analysis.search.search import search
-from .analysis.search.text_embeddings import load_text_encoder
+from .analysis.search.text_embeddings import TextEmbedder
 from .analysis.table.table import table
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
@@ -401,4 +401,4 @@ def embed_text(
         precision=precision,
     )
     (extractor,) = Request.from_settings([feature], settings).build_extractors()
-    return load_text_encoder(extractor)(texts)
+    return TextEmbedder(extractor)(texts)

@@ -23,7 +23,7 @@ from golden.make_recipes import small_clip
 from support.media_files import tones, write_audio
 from support.random_checkpoints import save_random, save_tokenizer
 from video_features import embed_text, load, load_features
-from video_features.analysis.search.text_embeddings import load_calibration
+from video_features.analysis.search.text_embeddings import TextEmbedder
 from video_features.extraction.zero_shot import Calibration
 from video_features.models.loading import build_extractor
 
@@ -167,6 +167,6 @@ def test_calibration_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     settings = save_checkpoint("hf_image", "siglip", tmp_path / "model")
     model = transformers.SiglipModel.from_pretrained(tmp_path / "model")
     expected = Calibration(model.logit_scale.exp().item(), model.logit_bias.item())
-    assert load_calibration(build_extractor("hf_image", settings)) == expected
+    assert TextEmbedder(build_extractor("hf_image", settings)).calibration == expected
     monkeypatch.setattr(transformers.SiglipModel, "from_pretrained", None)
-    assert load_calibration(build_extractor("hf_image", settings)) == expected
+    assert TextEmbedder(build_extractor("hf_image", settings)).calibration == expected

@@ -6,7 +6,7 @@ import json
 import threading
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -127,11 +127,16 @@ def address(run: Path, text_encoder: None) -> Iterator[str]:
 def text_encoder(monkeypatch: pytest.MonkeyPatch) -> None:
     """Embed the text "k" as the k-th unit vector."""
 
-    def encoder(feature: str, settings: str) -> Callable[[list[str]], npt.NDArray[np.float32]]:
-        return lambda texts: np.eye(32, dtype=np.float32)[[int(text) for text in texts]]
+    class Embedder:
+        calibration = None
 
-    monkeypatch.setattr("video_features.analysis.search.queries._text_encoder", encoder)
-    monkeypatch.setattr("video_features.analysis.search.queries._calibration", lambda feature, settings: None)
+        def __call__(self, texts: list[str]) -> npt.NDArray[np.float32]:
+            return np.eye(32, dtype=np.float32)[[int(text) for text in texts]]
+
+        def describe_truncation(self, texts: list[str]) -> None:
+            return None
+
+    monkeypatch.setattr("video_features.analysis.search.queries._text_encoder", lambda feature, settings: Embedder())
     monkeypatch.setattr(
         "video_features.analysis.search.queries.supports_text_search", lambda saved: saved.output.feature == "clip"
     )

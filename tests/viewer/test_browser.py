@@ -215,7 +215,8 @@ def test_late_response_does_not_replace_the_page(open_page: Any) -> None:
 
 def test_same_query_image_can_be_chosen_twice(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "video_features.analysis.search.queries.embed_image_query", lambda saved, content: np.eye(32)[int(content)]
+        "video_features.analysis.search.queries.embed_image_query",
+        lambda saved, content: (np.eye(32)[int(content)], []),
     )
     page = open_page()
     page.locator("#by-image:enabled").wait_for()
@@ -231,7 +232,8 @@ def test_urls_are_stable_and_state_survives_a_reload(
     open_page: Any, run: Path, tmp_path: Path, text_encoder: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "video_features.analysis.search.queries.embed_image_query", lambda saved, content: np.eye(32)[int(content)]
+        "video_features.analysis.search.queries.embed_image_query",
+        lambda saved, content: (np.eye(32)[int(content)], []),
     )
     folder = tmp_path / "out"
     shutil.copytree(run, folder)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +13,10 @@ import numpy as np
 
 from ..runtimes.base import Array
 from .text_cache import load_or_compute
+
+log = logging.getLogger(__name__)
+
+HEAD_FORMAT = 2  # version of the fields of a cached head
 
 
 def to_unit_length(vectors: Array) -> Array:
@@ -43,6 +48,7 @@ class ZeroShotHead:
     scale: float
     bias: float | None = None
     is_cosine: bool = True
+    warning: str | None = None  # about the texts; cached with them, so that every run reports it
 
     def __call__(self, embeddings: Array) -> Array:
         if self.is_cosine:
@@ -66,6 +72,9 @@ class ZeroShotPrompts:
             head = self.build_head(self.texts, checkpoint)
             return {**vars(head), "texts": base64.b64encode(head.texts.astype("<f4").tobytes()).decode()}
 
-        fields = load_or_compute([model_key, self.texts], build)
+        fields = load_or_compute([HEAD_FORMAT, model_key, self.texts], build)
         texts = np.frombuffer(base64.b64decode(fields.pop("texts")), "<f4").reshape(len(self.texts), -1)
-        return ZeroShotHead(texts, **fields)
+        head = ZeroShotHead(texts, **fields)
+        if head.warning:
+            log.warning(head.warning)
+        return head

@@ -186,6 +186,7 @@ class SourceWarnings:
     """The warnings about one source. Each is logged once and kept for the outcome."""
 
     def __init__(self, location: str) -> None:
+        self.is_quiet = False  # True if the caller reports `texts` itself
         self._location = location
         self._texts: dict[str, None] = {}  # an ordered set
         self._peak_16_bit = 0
@@ -196,7 +197,8 @@ class SourceWarnings:
             if text in self._texts:
                 return
             self._texts[text] = None
-        log.warning("%s: %s", escape_unprintable(self._location), text)
+        if not self.is_quiet:
+            log.warning("%s: %s", escape_unprintable(self._location), text)
 
     def note_16_bit_peak(self, peak: int) -> None:
         """Track the largest 16-bit sample for `finish`. A single dark frame could be just part of a fade."""

@@ -53,7 +53,7 @@ class SearchApi:
         saved = catalog.get_features(feature_id)
         index = self._watcher.get_index(saved.space)
         is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(saved))
-        query = None if is_by_class else self._embed_query(saved, params, image)
+        query, warnings = (None, []) if is_by_class else self._embed_query(saved, params, image)
         if "first" not in params or index.snapshot is None:
             index.wait(INDEX_WAIT_SECONDS)
         progress, entries = index.progress, index.entries()
@@ -63,6 +63,7 @@ class SearchApi:
             has_classes = any(entry.labels for entry in entries)
             return {**state, "spans": list(map(hit_payload, hits)), "has_classes": has_classes}
         queries.check_query_vector(saved, query)
+        state["warnings"] = warnings
         if "first" in params and index.snapshot is not None and sum(map(len, entries)) > SHORTLIST_ROWS:
             entries, state["is_final"] = index.snapshot.shortlist(query, SHORTLIST_ROWS), False
         groups = _group_near_duplicates(islice(rank_hits(entries, query[None])[0], MAX_HITS))
@@ -89,15 +90,19 @@ class SearchApi:
         spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]
         return {"spans": spans, "has_more": len(hits) > MAX_HITS, "problems": problems, "is_final": catalog.is_complete}
 
-    def _embed_query(self, saved: CatalogFeatures, params: Mapping[str, str], image: bytes) -> Vectors:
+    def _embed_query(
+        self, saved: CatalogFeatures, params: Mapping[str, str], image: bytes
+    ) -> tuple[Vectors, list[str]]:
+        """Return the query's embedding, and the warnings to display with its results."""
         if image or "text" in params:
             with self._model_lock:
                 if image:
                     return queries.embed_image_query(saved, image)
-                return queries.embed_text_queries(saved, [params["text"]])[0]
+                warning = queries.describe_truncation(saved, params["text"])
+                return queries.embed_text_queries(saved, [params["text"]])[0], [warning] if warning else []
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")
-        return queries.embed_span_query([saved.features], float(params["start"]), float(params["end"]))
+        return queries.embed_span_query([saved.features], float(params["start"]), float(params["end"])), []
 
 
 def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> JsonObject:

@@ -133,7 +133,7 @@ def test_invalid_input_is_reported(rows: Any, given: dict[str, Any], message: st
 def test_texts_are_matched_to_their_videos(content: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     known = {"right, far": [7, 0], "up": [0, 2]}
     monkeypatch.setattr(
-        "video_features.analysis.metrics.text_alignment.load_text_encoder",
+        "video_features.analysis.metrics.text_alignment.TextEmbedder",
         lambda extractor: lambda texts: [known[text] for text in texts],
     )
     monkeypatch.setattr("video_features.analysis.metrics.text_alignment.build_extractor", lambda *arguments: None)

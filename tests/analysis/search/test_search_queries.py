@@ -13,12 +13,21 @@ import pytest
 import torch
 import transformers
 from click.testing import CliRunner
-from PIL import Image
+from PIL import ExifTags, Image
 
 from support.media_files import write_video
 from support.random_checkpoints import SMALL, save_random, save_tokenizer
-from support.viewer_run import fetch_when_indexed, serving, write_features
-from video_features import OutputError, SettingsError, extract, iter_features, read_segment_table, search
+from support.viewer_run import fetch, fetch_when_indexed, serving, write_features
+from video_features import (
+    OutputError,
+    SettingsError,
+    embed_text,
+    extract,
+    iter_features,
+    load,
+    read_segment_table,
+    search,
+)
 from video_features.cli.main import cli
 
 pytestmark = pytest.mark.slow
@@ -107,6 +116,87 @@ def test_images_and_moments_find_their_color(model: tuple[Path, Any]) -> None:
     shutil.copy(model[0] / "videos" / "b.mp4", "a.mp4")  # not the a.mp4 that was extracted
     moments = ["a@2.2", f"{model[0]}/videos/a.mp4@1-2", "a.mp4@2-3", "a.mp4@0.4"]
     assert places(search("out", like=moments, top=1)) == [("a", 2.5), ("a", 1.5), ("b", 2.5), ("b", 0.5)]
+
+
+def index_image(model: tuple[Path, Any], image: Image.Image, **settings: Any) -> None:
+    image.save("wanted.png")
+    (outcome,) = extract(
+        "wanted.png", "hf_image", model_name=str(model[0] / "tiny"), output_path="stills", runtime="torch", **settings
+    )
+    assert outcome.status == "done"
+
+
+@pytest.mark.parametrize("case", ["16 bits", "10 bits", "transparent", "palette", "rotated"])
+def test_query_image_is_read_with_the_settings_of_the_index(model: tuple[Path, Any], case: str) -> None:
+    gray = np.random.default_rng(0).integers(0, 2, (4, 4), np.uint8).repeat(8, 0).repeat(8, 1) * 200
+    wanted, settings = Image.fromarray(gray), dict[str, Any]()
+    if case == "16 bits":
+        Image.fromarray(gray.astype(np.uint16) * 257).save("query.png")
+    elif case == "10 bits":
+        Image.fromarray(gray.astype(np.uint16) * 4).save("query.png")
+        settings = {"bit_depth": 10}
+    elif case == "rotated":
+        exif = Image.Exif()
+        exif[ExifTags.Base.Orientation] = 3
+        wanted.rotate(180).save("query.png", exif=exif)
+    else:
+        icon = Image.fromarray(np.dstack([np.zeros((32, 32, 3), np.uint8), gray]))
+        (icon.quantize() if case == "palette" else icon).save("query.png")
+        wanted, settings = Image.alpha_composite(Image.new("RGBA", icon.size, "red"), icon), {"background": "red"}
+    index_image(model, wanted, **settings)
+    tolerance = 2e-3 if case == "16 bits" else 1e-4  # FFmpeg may round to the next of the 256 levels
+    with Image.open("query.png") as image:
+        assert [hit.score for hit in search("stills", image=["query.png", image])] == pytest.approx(
+            [1, 1], abs=tolerance
+        )
+    with serving(Path("stills")) as address:
+        fetch_when_indexed(address, "api/features/0/search?text=rain")
+        _, found, _ = fetch(address, "api/features/0/search", Path("query.png").read_bytes())
+    assert found["spans"][0]["score"] == pytest.approx(1, abs=tolerance) and not found["warnings"]
+
+
+def test_ignored_transparency_is_reported(caplog: pytest.LogCaptureFixture) -> None:
+    icon = Image.new("RGBA", (32, 32), (0, 0, 0, 100))
+    icon.save("icon.png")
+    search("out", image=["icon.png", icon])
+    assert [message.partition(" (")[0] for message in caplog.messages] == [
+        "icon.png: transparency",
+        "image 2: transparency",
+    ]
+    assert "--background" not in caplog.text
+    with serving(Path("out")) as address:
+        assert (
+            "transparency" in fetch(address, "api/features/0/search", Path("icon.png").read_bytes())[1]["warnings"][0]
+        )
+
+
+def test_video_is_not_a_query_image(model: tuple[Path, Any]) -> None:
+    with pytest.raises(SettingsError, match="pass it as --like"):
+        search("out", image=model[0] / "videos" / "a.mp4")
+
+
+@pytest.mark.parametrize("runtime", ["torch", "openvino"])
+def test_text_beyond_the_context_is_reported(
+    model: tuple[Path, Any], runtime: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The model reads 20 tokens, two of which mark the start and the end."""
+    pytest.importorskip(runtime)
+    settings: dict[str, Any] = {"model_name": str(model[0] / "tiny"), "runtime": runtime, "device": "cpu"}
+    embed_text("hf_image", "dog " * 18, **settings)
+    assert "truncated" not in caplog.text
+    embed_text("hf_image", ["rain", "dog " * 19], **settings)
+    assert caplog.text.count("reads 20 tokens") == 1
+    for count in (2, 3):  # the second time, the prompts' embeddings are cached
+        load("hf_image", show_pred=True, pred_texts=["rain", "dog " * 19], **settings)
+        assert caplog.text.count("reads 20 tokens") == count
+
+
+def test_long_query_is_reported_in_every_search(caplog: pytest.LogCaptureFixture) -> None:
+    for count in (1, 2):
+        search("out", "dog " * 19)
+        assert caplog.text.count("is truncated") == count
+    with serving(Path("out")) as address:
+        assert "truncated" in fetch_when_indexed(address, f"api/features/0/search?text={'dog+' * 19}")["warnings"][0]
 
 
 @pytest.mark.parametrize(
@@ -199,6 +289,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         ({"text": "rain", "save_to": "hits.xyz"}, r"use one of .*\.csv"),
         ({"text": "rain", "contact_sheet": "hits.csv"}, r"\.jpg or \.png"),
         ({"image": "missing.png"}, "missing.png: no such file"),
+        ({"image": "good.csv"}, "good.csv: the image cannot be read"),
         ({"image": "cyan.png", "min_probability": 0.5}, "use --min-score"),
         ({"like": "a@50-60"}, "no embeddings from 50.00 s"),
         ({"like": "c@1"}, "no such file, nor a video .* a name like a.mp4"),

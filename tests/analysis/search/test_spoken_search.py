@@ -45,6 +45,24 @@ def test_phrases_are_found(words: str, said: str, expected: list[tuple[int, int]
     assert [(hit.start_seconds, hit.end_seconds) for hit in search(tmp_path, said=said)] == expected
 
 
+@pytest.mark.parametrize(
+    ("language", "words", "expected"),
+    [
+        ("en", "3.5%|3,5|3-5|35.|3:50|3.50|350", {"35": [3], "3.5": [0, 1], "3:50": [4], "350": [6], "3 5": [2]}),
+        ("en", "3.5|3:50|1,000|1/3|.5|5,|3.", {"3": [6], "5": [5], "50": [], "1": [], "000": [], ".5": [4]}),
+        ("en", "1,000|1000|1,000,000|$1,000.50", {"1000": [0, 1], "1,000": [0, 1], "1000000": [2], "1000.50": [3]}),
+        ("en", "3.141|3,141|0,125|1,00,000", {"3141": [1], "3.141": [0], "125": [], "100000": [3]}),
+        ("de", "2.500|2,500|1.234,5|am|3.|Mai", {"2500": [0], "2.500": [0], "1234,5": [2], "3 mai": [4]}),
+        ("fr", "2|500|euros|2|ans", {"2500": [0], "2 500 euros": [0], "500": [], "2": [3]}),
+        ("en", "COVID-19|1,2,3|v1.2", {"covid19": [0], "19": [0], "2": [1], "v1.2": [2], "v12": []}),
+        ("zh", "是|3.5|度|35|度|2020\uff0c|300|人", {"35度": [3], "5度": [], "3.5": [1]}),
+    ],
+)
+def test_numbers_match_as_a_whole(language: str, words: str, expected: dict[str, list[int]], tmp_path: Path) -> None:
+    write_transcript(tmp_path, tmp_path / "a.mp4", words.split("|"), language=language)
+    assert {said: [hit.start_seconds for hit in search(tmp_path, said=said)] for said in expected} == expected
+
+
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_hits_have_their_sentences_and_probability(format: str, tmp_path: Path) -> None:
     out, words = tmp_path / "out", ["Hello.", "It", "goes", "down.", "Down", "it", "goes!", "Bye."]

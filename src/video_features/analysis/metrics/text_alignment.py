@@ -22,7 +22,7 @@ from ...outputs.readers.base import SavedOutput
 from ...results.vectors import Vectors, l2_normalize
 from ...storage.text_files import read_text_file
 from ..saved_model import restore_model_settings
-from ..search.text_embeddings import TEXT_BATCH_SIZE, load_text_encoder
+from ..search.text_embeddings import TEXT_BATCH_SIZE, TextEmbedder
 from .base import MetricContext, PerVideoMetric
 
 VIDEO_COLUMNS, TEXT_COLUMNS = ("video", "path", "file", "name", "id"), ("text", "prompt", "caption")
@@ -42,7 +42,7 @@ class ClapScore(PerVideoMetric):
             raise SettingsError(f"{self.name} needs a text per video: pass --texts FILE with columns video and text")
         if not provenance.weights:
             raise SettingsError(f"{self.name}: the outputs have no metadata that names their model; extract them again")
-        encode = load_text_encoder(build_extractor(provenance.feature, restore_model_settings(provenance)))
+        encode = TextEmbedder(build_extractor(provenance.feature, restore_model_settings(provenance)))
         batches = [encode(texts[start : start + TEXT_BATCH_SIZE]) for start in range(0, len(texts), TEXT_BATCH_SIZE)]
         self._embeddings = dict(zip(texts, l2_normalize(np.concatenate(batches, dtype=np.float64)), strict=True))
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 import logging
 import math
@@ -14,12 +13,11 @@ from pathlib import PurePath
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
-from PIL import Image, ImageOps, UnidentifiedImageError
+from PIL import Image
 
-from ...errors import MediaError, SettingsError, VideoFeaturesError, escape_unprintable, one_line_message
+from ...errors import MediaError, SettingsError, VideoFeaturesError, escape_unprintable
 from ...extraction import Extractor
-from ...extraction.zero_shot import Calibration
+from ...media.source import ReadOptions
 from ...media.video_spec import Video
 from ...models.loading import build_extractor, load_extractor
 from ...models.registry import family
@@ -27,21 +25,22 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.video_query import VideoQuery
 from ...results import Features
 from ...results.vectors import Vectors, l2_normalize, to_vectors
-from ...settings.parsing import get_setting_names
+from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...storage.disk_cache import CacheMissError, cached_only
-from ...storage.locations import is_remote, to_local_path, why_not_a_file
+from ...storage.locations import is_remote, to_local_path
 from ..saved_model import restore_model_settings
 from .catalog_items import CatalogFeatures
 from .indexed_output import CHUNK_ROWS, get_step_times
+from .query_images import read_query_image
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
-from .text_embeddings import TEXT_BATCH_SIZE, load_calibration, load_text_encoder
+from .text_embeddings import TEXT_BATCH_SIZE, TextEmbedder
 
 log = logging.getLogger(__name__)
 
-MAX_QUERY_PIXELS = 50_000_000
 MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, users are warned
-FRAME_SELECTION = ("extraction_fps", "extraction_total", *FRAME_SKIPPING_SETTINGS)  # which an image ignores
+# These do not apply to a query image.
+VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *FRAME_SKIPPING_SETTINGS)
 
 
 @lru_cache(maxsize=256)
@@ -68,7 +67,9 @@ def compute_query_vectors(outputs: Sequence[CatalogFeatures], wanted: Sequence[Q
     for query in wanted:
         try:
             if isinstance(query, ImageQuery):
-                vectors[query] = embed_image_query(saved, _read_image(query.image))
+                vectors[query], warnings = embed_image_query(saved, query.image)
+                for warning in warnings:
+                    log.warning("%s: %s", escape_unprintable(query.label), warning)
             elif isinstance(query, MomentQuery):
                 vectors[query] = _embed_moment(outputs, query.video)
             check_query_vector(saved, vectors[query])
@@ -84,7 +85,7 @@ def check_query_vector(saved: CatalogFeatures, vector: Vectors) -> None:
 
 def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float] | None:
     """Return the function from a text's cosine similarity to its probability of matching, if the model has one."""
-    calibration = _calibration(saved.output.feature, json.dumps(_model_settings(saved)))
+    calibration = _text_encoder(saved.output.feature, json.dumps(_model_settings(saved))).calibration
     if calibration is None or calibration.bias is None or not calibration.is_cosine:
         return None
     scale, bias = calibration.scale, calibration.bias
@@ -97,13 +98,23 @@ def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
     return encode(texts)
 
 
-def embed_image_query(saved: CatalogFeatures, image: bytes | Image.Image) -> Vectors:
-    """Embed an image, or the content of an image file. This fails for models that need a clip of several frames."""
+def describe_truncation(saved: CatalogFeatures, text: str) -> str | None:
+    """Return the warning that `embed_text_queries` logs if a text is too long."""
+    return _text_encoder(saved.output.feature, json.dumps(_model_settings(saved))).describe_truncation([text])
+
+
+def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
+    """Return the embedding of an image, and the warnings about it. See `read_query_image`.
+
+    This fails for models that need a clip of several frames.
+    """
     if not saved.is_visual:
         raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
-    frame = _decode_image(image) if isinstance(image, bytes) else np.asarray(image.convert("RGB"))
-    settings = {name: value for name, value in _model_settings(saved).items() if name not in FRAME_SELECTION}
-    extractor = _extractor(saved.output.feature, json.dumps(settings))
+    settings = {name: value for name, value in _model_settings(saved).items() if name not in VIDEO_SETTINGS}
+    feature = saved.output.feature
+    parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=feature)
+    frame, warnings = read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
+    extractor = _extractor(feature, json.dumps(settings))
     _warn_if_weights_changed(saved)
     try:
         features = extractor.extract(frame[None], source_fps=1)
@@ -111,7 +122,7 @@ def embed_image_query(saved: CatalogFeatures, image: bytes | Image.Image) -> Vec
         if saved.is_frame_wise:
             raise
         raise SettingsError(f"{saved.model} embeds clips, not images: search with a moment of a video") from error
-    return to_vectors(features, next(iter(features.values)))[0]
+    return to_vectors(features, next(iter(features.values)))[0], warnings
 
 
 def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vectors:
@@ -153,34 +164,6 @@ def _find_outputs(outputs: Sequence[CatalogFeatures], path: str) -> list[SavedOu
     return found
 
 
-def _read_image(image: str | Image.Image) -> bytes | Image.Image:
-    if not isinstance(image, str):
-        return image
-    if is_remote(image):
-        raise SettingsError("a query image must be a local file; download it first")
-    if reason := why_not_a_file(path := to_local_path(image)):
-        raise SettingsError(reason)
-    try:
-        return path.read_bytes()
-    except OSError as error:
-        raise SettingsError(f"cannot be read ({error.strerror})") from error
-
-
-def _decode_image(content: bytes) -> npt.NDArray[np.uint8]:
-    too_large = SettingsError(f"the image is too large: the limit is {MAX_QUERY_PIXELS:,} pixels")
-    try:
-        with Image.open(io.BytesIO(content)) as image:
-            if image.width * image.height <= MAX_QUERY_PIXELS:
-                return np.asarray(ImageOps.exif_transpose(image).convert("RGB"))
-    except UnidentifiedImageError as error:  # its message would show the repr of the BytesIO
-        raise SettingsError("unsupported image format: choose a JPEG, PNG or WebP file") from error
-    except Image.DecompressionBombError as error:
-        raise too_large from error
-    except (OSError, ValueError) as error:
-        raise SettingsError(f"the image is damaged ({one_line_message(error)})") from error
-    raise too_large
-
-
 def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:
     if saved.metadata is None:
         raise SettingsError(f"{saved.title}: the features have no metadata that names their model")
@@ -205,13 +188,8 @@ def _build(feature: str, settings: str) -> Extractor:
 
 
 @lru_cache(maxsize=1)
-def _text_encoder(feature: str, settings: str) -> Callable[[Sequence[str]], Vectors]:
-    return load_text_encoder(_build(feature, settings))
-
-
-@lru_cache(maxsize=1)
-def _calibration(feature: str, settings: str) -> Calibration | None:
-    return load_calibration(_build(feature, settings))
+def _text_encoder(feature: str, settings: str) -> TextEmbedder:
+    return TextEmbedder(_build(feature, settings))
 
 
 @lru_cache(maxsize=1)

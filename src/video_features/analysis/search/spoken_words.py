@@ -5,6 +5,12 @@ Both sides are folded to lowercase letters, digits, spaces, and a hyphen for any
     transcript   L'été, à São Paulo!      l-ete- a sao paulo-
     queries      "ete a SAO-PAULO"        found
                  "paul"                   not found: only whole words match, in scripts that have spaces
+
+A number is one word. It keeps its inner punctuation, with "." for a decimal separator and "_" between thousands:
+
+    transcript   3,5 or 1,000 at 3:50     3.5 or 1_000 at 3:50
+    queries      "3.5", "1000", "3:50"    found
+                 "35", "3", "000", "350"  not found
 """
 
 from __future__ import annotations
@@ -13,6 +19,7 @@ import re
 import unicodedata
 from bisect import bisect_right
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import lru_cache
 from itertools import accumulate, pairwise
 
@@ -26,7 +33,7 @@ from .ranking import SearchHit
 
 # Latin, Greek and Cyrillic accents, and the optional vowels of Hebrew and Arabic. Other marks are parts of letters.
 ACCENTS = re.compile("[\u0300-\u036f\u0591-\u05bd\u05bf\u05c1\u05c2\u05c7\u0640\u064b-\u065f\u0670]")
-# Letters that Unicode does not decompose, and apostrophes that it counts as letters.
+# Letters that Unicode does not decompose, and apostrophes.
 PLAIN_LETTERS = str.maketrans(
     {
         "æ": "ae",
@@ -39,44 +46,90 @@ PLAIN_LETTERS = str.maketrans(
         "\u0131": "i",
         "\u02bb": "'",
         "\u02bc": "'",
+        "\u2019": "'",
     }
 )
 # A match may begin or end at any of these. Korean has spaces, but attaches particles to its words.
 UNSPACED = f"(?:{UNSPACED_CHARACTER.pattern}|[\uac00-\ud7af])"
 INSIDE_WORD = f"(?!{UNSPACED})[^ -]"
+# Chinese writes a full-width comma between clauses, never within a number. Arabic has separators of its own.
+PLAIN_SEPARATORS = str.maketrans({"\uff0c": ";", "\u066b": ".", "\u066c": "'"})
+NUMBER_PUNCTUATION = ".,:/'"
+# The languages that write two and a half thousand as 2.500 or 2 500, and where 2,500 is a decimal.
+DECIMAL_COMMA_LANGUAGE = re.compile(
+    "af|az|be|bg|bs|ca|cs|da|de|el|es|et|eu|fi|fo|fr|gl|hr|hu|hy|id|is|it|ka|kk|lb|lt|lv|mk|nl|nn|no|pl|pt|ro|ru|sk|sl|"
+    "sq|sr|sv|tr|uk|uz|vi"
+)
+FOLDING_VERSION = 1  # the number under which a folded transcript is cached
 
 
-def compile_phrase(phrase: str) -> re.Pattern[str]:
-    """Return the pattern that finds a phrase in folded text. Raises SettingsError if it has no words."""
-    letters = re.findall("([ -]*)([^ -])", _fold(phrase))  # each with the separators before it
+@dataclass(frozen=True)
+class NumberStyle:
+    """How a language writes numbers. `thousands` matches the integer part of a number with thousands separators."""
+
+    thousands: re.Pattern[str]
+
+    def fold(self, text: str) -> str:
+        """Fold the punctuation that `_fold` has left. The length stays the same."""
+        text = self.thousands.sub(lambda number: re.sub(r"\D", "_", number[0]), text)
+        text = re.sub(r"\d+(?:,\d+){2,}", lambda numbers: numbers[0].replace(",", "-"), text)  # a list: 1,2,3
+        text = re.sub(r"(?<=\d),(?=\d)", ".", text)
+        return re.sub(r"[,']|[.:/](?!\d)|(?<!\d)[:/]|(?<=[^\d ])\.", "-", text)
+
+
+def _compile_thousands(groups: str) -> re.Pattern[str]:
+    in_any_language = r"(?:'\d{3})+|(?:,\d{3}){2,}|(?:\.\d{3}){2,}|[., ]000(?: 000)*"
+    return re.compile(rf"(?<!\d)(?<!\d[.,:/])(?!0)\d{{1,3}}(?:{groups}|{in_any_language})(?!\d)")
+
+
+DECIMAL_POINT = NumberStyle(_compile_thousands(r"(?:,\d{2})*(?:,\d{3})+"))  # India groups as 1,00,000
+DECIMAL_COMMA = NumberStyle(_compile_thousands(r"(?:\.\d{3})+|(?: \d{3})+"))
+PhrasePatterns = dict[NumberStyle, re.Pattern[str]]
+
+
+def compile_phrase(phrase: str) -> PhrasePatterns:
+    """Return the patterns that find a phrase in folded text. Raises SettingsError if it has no words."""
+    return {style: _compile_for_style(phrase, style) for style in (DECIMAL_POINT, DECIMAL_COMMA)}
+
+
+def _compile_for_style(phrase: str, style: NumberStyle) -> re.Pattern[str]:
+    folded = style.fold(_fold(phrase)).replace("_", "")
+    letters = re.findall("([ -]*)([^ -])", folded)  # each with the separators before it
     if not letters:
         raise SettingsError(f"said: expected a word or a phrase, got {short_repr(phrase)}")
     first, last = letters[0][1], letters[-1][1]
     # Looking behind only after the first letter lets the regex engine skip ahead to that letter.
-    pattern = first if _is_unspaced(first) else f"{first}(?<!{INSIDE_WORD}.)"
+    pattern = first if _is_unspaced(first) else f"{re.escape(first)}(?<!{INSIDE_WORD}.)"
     for (_, before), (separators, letter) in pairwise(letters):
-        if set(separators) == {"-"} or _is_unspaced(before + letter):  # e-mail finds email
-            pattern += f"[ -]*{letter}"
+        if (before + letter).isdecimal():  # 35 is not 3-5
+            pattern += "[ -]+" if separators else "_?"
+        elif set(separators) == {"-"} or _is_unspaced(before + letter):  # e-mail finds email
+            pattern += "[ -]*"
         else:
-            pattern += f"[ -]+{letter}" if separators else f"-*{letter}"
+            pattern += "[ -]+" if separators else "-*"
+        pattern += re.escape(letter)
     return re.compile(pattern if _is_unspaced(last) else f"{pattern}(?!{INSIDE_WORD})")
 
 
 def load_folded_text(saved: CatalogFeatures, cache: IndexCache) -> str:
     """Return the folded transcript of a `speech` output. Raises OutputError if it is not cached, and unreadable."""
-    if (content := cache.get(saved.version, 0)) is None:
-        cache.put(saved.version, 0, content := "".join(_fold_words(saved.output.load())).encode())
+    if (content := cache.get(saved.version, FOLDING_VERSION)) is None:
+        speech = saved.output.load()
+        content = _get_number_style(speech).fold("".join(_fold_words(speech))).encode()
+        cache.put(saved.version, FOLDING_VERSION, content)
     return content.decode()
 
 
-def find_phrase(saved: CatalogFeatures, pattern: re.Pattern[str], cache: IndexCache) -> Iterator[SearchHit]:
+def find_phrase(saved: CatalogFeatures, patterns: PhrasePatterns, cache: IndexCache) -> Iterator[SearchHit]:
     """Yield each time that a phrase is said in a `speech` output. The score is the mean probability of its words."""
-    if not pattern.search(load_folded_text(saved, cache)):
+    folded = load_folded_text(saved, cache)
+    if not any(pattern.search(folded) for pattern in set(patterns.values())):
         return
     speech = saved.output.load()
     words, sentences = _fold_words(speech), split_sentences(speech)
     word_ends, sentence_stops = list(accumulate(map(len, words))), [sentence.words.stop for sentence in sentences]
-    matches = pattern.finditer("".join(words))
+    style = _get_number_style(speech)
+    matches = patterns[style].finditer(style.fold("".join(words)))
     # A stored word may hold several matches: "ha-ha".
     for first, last in dict.fromkeys(
         (bisect_right(word_ends, match.start()), bisect_right(word_ends, match.end() - 1)) for match in matches
@@ -89,19 +142,27 @@ def find_phrase(saved: CatalogFeatures, pattern: re.Pattern[str], cache: IndexCa
         yield SearchHit(saved.video, start, end, (start + end) / 2, score, sentence=context.text)
 
 
+def _get_number_style(speech: Features) -> NumberStyle:
+    is_translated = speech.record.get("settings", {}).get("translate")
+    languages = speech.record.get("source", {}).get("languages") or ["en"]
+    return DECIMAL_COMMA if DECIMAL_COMMA_LANGUAGE.fullmatch(languages[0]) and not is_translated else DECIMAL_POINT
+
+
 def _fold_words(speech: Features) -> list[str]:
     return list(map(_fold, restore_spacing(get_words(speech))))
 
 
 @lru_cache(maxsize=1 << 14)
 def _fold(text: str) -> str:
+    """Fold all but the punctuation that may be part of a number, which can span words."""
+    text = text.translate(PLAIN_SEPARATORS)
     decomposed = unicodedata.normalize("NFKD", unicodedata.normalize("NFKD", text).casefold())
     plain = unicodedata.normalize("NFC", ACCENTS.sub("", decomposed)).translate(PLAIN_LETTERS)
     return "".join(map(_fold_character, plain))
 
 
 def _fold_character(character: str) -> str:
-    if unicodedata.category(character)[0] in "LMN":  # letters, marks and numbers
+    if unicodedata.category(character)[0] in "LMN" or character in NUMBER_PUNCTUATION:  # letters, marks and numbers
         return character
     return " " if character.isspace() else "-"
 

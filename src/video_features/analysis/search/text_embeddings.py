@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 from zipfile import BadZipFile, ZipFile
@@ -21,15 +21,26 @@ from ...storage.write_guard import GuardedFolder, ListInputs, PathLike, WriteGua
 TEXT_BATCH_SIZE = 256
 
 
-def load_text_encoder(extractor: Extractor) -> Callable[[Sequence[str]], Vectors]:
-    """Return a function that embeds texts as (n, D). The extractor's weights need not be loaded."""
-    stream, encode = _load_text_tower(extractor)
-    return lambda texts: np.asarray(stream.postprocess(encode(texts), ()), np.float32)
+class TextEmbedder:
+    """Embeds texts as (n, D), in the space of an extractor's features. The extractor's weights need not be loaded.
 
+    Attributes:
+        calibration: The model's logit scale and bias, or None if its text encoder has none.
 
-def load_calibration(extractor: Extractor) -> Calibration | None:
-    """Return the model's logit scale and bias, or None if its text encoder has none. Cached after the first call."""
-    return getattr(_load_text_tower(extractor)[1], "calibration", None)
+    Raises:
+        SettingsError: The model has no text encoder.
+    """
+
+    def __init__(self, extractor: Extractor) -> None:
+        self._stream, self._encode = _load_text_tower(extractor)
+        self.calibration: Calibration | None = getattr(self._encode, "calibration", None)
+
+    def __call__(self, texts: Sequence[str]) -> Vectors:
+        return np.asarray(self._stream.postprocess(self._encode(texts), ()), np.float32)
+
+    def describe_truncation(self, texts: Sequence[str]) -> str | None:
+        """Return the warning that a call logs if texts are too long. A plug-in's encoder may not detect that."""
+        return self._encode.describe_truncation(texts) if hasattr(self._encode, "describe_truncation") else None
 
 
 def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:

@@ -9,7 +9,7 @@ from pathlib import Path
 import av
 import numpy as np
 
-from ...analysis.search.text_embeddings import load_text_encoder
+from ...analysis.search.text_embeddings import TextEmbedder
 from ...api import load
 from ...errors import VideoFeaturesError, WeightsError
 from ...extraction import Extractor
@@ -37,7 +37,7 @@ def _check_text_encoder(extractor: Extractor) -> str:
     if not any(stream.load_text_encoder for stream in extractor.streams[:1]):
         return ""
     try:
-        encode = load_text_encoder(extractor)
+        encode = TextEmbedder(extractor)
     except (SettingsError, WeightsError) as error:  # extraction does not need the tokenizer
         return f"; its text encoder is unavailable: {error}"
     return f"; text → {encode(['a dog jumps over a fence']).shape}"

@@ -57,13 +57,34 @@ class PortableTokenizer:
     length: int = 0
     has_mask: bool = False
 
-    def __call__(self, text: str) -> Tokens:
-        text = reduce(lambda text, step: CLEANING_STEPS[step](text), self.cleaning, self.prompt + text)
+    def tokenize(self, text: str) -> Tokens:
+        text = self._clean(text)
         if self.library == "sentencepiece":
             ids = self._backend.encode(text)[: self.length - 1]
             return [ids + [self._backend.eos_id()] * (self.length - len(ids))]
         encoding = self._backend.encode(text)
         return [encoding.ids, encoding.attention_mask] if self.has_mask else [encoding.ids]
+
+    def is_truncated(self, text: str) -> bool:
+        """Return whether the text has more tokens than `tokenize` returns."""
+        text = self._clean(text)
+        if self.library == "sentencepiece":
+            return len(self._backend.encode(text)) + 1 > self.length
+        limit = self._backend.truncation["max_length"]
+        is_full = sum(self._backend.encode(text).attention_mask) == limit
+        return is_full and len(self._unlimited_backend.encode(text).ids) > limit
+
+    def _clean(self, text: str) -> str:
+        return reduce(lambda text, step: CLEANING_STEPS[step](text), self.cleaning, self.prompt + text)
+
+    @cached_property
+    def _unlimited_backend(self) -> Any:
+        """A second copy, since another thread may be using the first. Large vocabularies take a second to load."""
+        from tokenizers import Tokenizer
+
+        backend = Tokenizer.from_str(self.model)
+        backend.no_truncation()
+        return backend
 
     @cached_property
     def _backend(self) -> Any:
@@ -84,7 +105,7 @@ def describe_tokenizer(
         converted = convert()
     except (AttributeError, LookupError) as error:
         return f"its tokenizer is not supported ({one_line_message(error)})"
-    if any(converted(text) != original(text) for text in PROBE_TEXTS):
+    if any(converted.tokenize(text) != original(text) for text in PROBE_TEXTS):
         return "its tokenizer could not be reproduced on test texts"
     return asdict(converted)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import logging
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from functools import cached_property
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from ...errors import short_repr
 from ...extraction.text_cache import load_or_compute
 from ...extraction.zero_shot import Calibration, ZeroShotHead
 from ...outputs.provenance import get_library_versions
@@ -27,6 +29,8 @@ from .portable_tokenizer import PortableTokenizer, Tokens, describe_tokenizer
 if TYPE_CHECKING:
     from .text_tower import TextTower
 
+log = logging.getLogger(__name__)
+
 # Each input shape is a conversion of its own, so OpenVINO gets one text at a time, and texts of varying length are
 # padded to this many tokens, or to twice as many, and so on.
 MIN_PADDED_LENGTH = 80
@@ -34,7 +38,7 @@ TORCH_BATCH_SIZE = 64
 
 
 class TextEncoder:
-    """Maps texts to float32 (texts, D).
+    """Maps texts to float32 (texts, D), and warns about those that are too long.
 
     Args:
         name: The model name, for messages.
@@ -62,12 +66,27 @@ class TextEncoder:
         self.calibration = Calibration(**calibration)
 
     def __call__(self, texts: Sequence[str]) -> Array:
+        if warning := self.describe_truncation(texts):
+            log.warning(warning)
+        return self.embed(texts)
+
+    def embed(self, texts: Sequence[str]) -> Array:
+        """Like a call, but leave it to the caller to report `describe_truncation`."""
         return np.concatenate([embeddings for _, embeddings, _ in self.run_batches(texts)])
+
+    def describe_truncation(self, texts: Sequence[str]) -> str | None:
+        """Return a warning if any of the texts has more tokens than the model reads."""
+        truncated = [text for text in texts if self._tokenizer.is_truncated(text)]
+        if not truncated:
+            return None
+        limit, example = len(self._tokenizer.tokenize(truncated[0])[0]), short_repr(truncated[0])
+        which = f"{example} is" if len(truncated) == 1 else f"{len(truncated)} texts, such as {example}, are"
+        return f"{which} truncated: {self.name} reads {limit} tokens and ignores the rest; use shorter texts"
 
     def run_batches(self, texts: Sequence[str]) -> Iterator[tuple[Array, Array, Array | None]]:
         """Yield token IDs (B, n), embeddings (B, D), and token features (B, n, width) or None, in order."""
         size = 1 if self._runner.runtime.pads else TORCH_BATCH_SIZE
-        inputs = (self._pad(self._tokenize(text)) for text in texts)
+        inputs = (self._pad(self._tokenizer.tokenize(text)) for text in texts)
         for _, group in groupby(enumerate(inputs), key=lambda item: (item[0] // size, len(item[1][0]))):
             batch = [tokens for _, tokens in group]
             yield np.stack([tokens[0] for tokens in batch]), *self._runner(batch)
@@ -94,13 +113,13 @@ class TextEncoder:
         return ModelRunner(ModelSpec(self.name, lambda: self._tower, self._key, passes_are_long=True), self._placement)
 
     @cached_property
-    def _tokenize(self) -> Callable[[str], Tokens]:
+    def _tokenizer(self) -> PortableTokenizer | TextTower:
         if resolve_runtime(self._placement) == "openvino":
             description = self._describe_tokenizer()
             if not isinstance(description, str):
                 return PortableTokenizer(**description)
             report_fallback(f"{self.name}: {description}; tokenizing with PyTorch, which takes seconds to import")
-        return self._tower.tokenize
+        return self._tower
 
     def _describe_tokenizer(self) -> dict[str, Any] | str:
         if importlib.util.find_spec("tokenizers") is None:
@@ -113,4 +132,4 @@ class TextEncoder:
 def build_zero_shot_head(load_encoder: Callable[[Path], TextEncoder], texts: Sequence[str], path: Path) -> ZeroShotHead:
     """Build a zero-shot classifier with the model's own calibration. See `ZeroShotPrompts.build_head`."""
     encoder = load_encoder(path)
-    return ZeroShotHead(encoder(texts), **asdict(encoder.calibration))
+    return ZeroShotHead(encoder.embed(texts), **asdict(encoder.calibration), warning=encoder.describe_truncation(texts))

@@ -22,6 +22,10 @@ class TextTower(nn.Module, ABC):
         """Apply the library's own tokenizer."""
 
     @abstractmethod
+    def is_truncated(self, text: str) -> bool:
+        """Return whether the text has more tokens than `tokenize` returns."""
+
+    @abstractmethod
     def convert_tokenizer(self) -> PortableTokenizer:
         """Return the equivalent of `tokenize`. Raises AttributeError or LookupError if there is none."""
 

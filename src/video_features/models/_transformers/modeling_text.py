@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,8 @@ INPUT_NAMES = ("input_ids", "attention_mask")
 class TransformersTextTower(TextTower):
     """The text side of the weights at `path`, whose config and tokenizer are in `folder`. See `load`."""
 
+    prompt = ""  # precedes every text
+
     def __init__(self, path: Path, folder: Path, *, without: Sequence[str] = ()) -> None:
         super().__init__()
         self.model = load(path, folder, without=without)
@@ -37,7 +40,7 @@ class TransformersTextTower(TextTower):
 
     def tokenize(self, text: str) -> Tokens:
         inputs = self._tokenizer(
-            text.lower() if self._is_siglip else text,
+            self._prepare(text),
             padding="max_length" if self._pads else False,
             truncation=True,
             max_length=self._max_length,
@@ -45,11 +48,19 @@ class TransformersTextTower(TextTower):
         )
         return [inputs[name] for name in INPUT_NAMES if name in inputs]
 
+    def is_truncated(self, text: str) -> bool:
+        inputs = self._tokenizer(self._prepare(text), truncation=True, max_length=self._max_length + 1)
+        return len(inputs["input_ids"]) > self._max_length
+
+    def _prepare(self, text: str) -> str:
+        return self.prompt + (text.lower() if self._is_siglip else text)
+
     def convert_tokenizer(self) -> PortableTokenizer:
         cleaning = ("lowercase",) if self._is_siglip else ()
-        return convert_transformers_tokenizer(
+        converted = convert_transformers_tokenizer(
             self._tokenizer, self._max_length, pads=self._pads, cleaning=cleaning, has_mask=not self._is_siglip
         )
+        return replace(converted, prompt=self.prompt)
 
     def get_calibration(self) -> Calibration:
         model = self.model

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -112,6 +113,15 @@ class ClipTextTower(TextTower):
 
     def tokenize(self, text: str) -> Tokens:
         return self._tokenizer([text]).tolist()
+
+    def is_truncated(self, text: str) -> bool:
+        """With room for one more token, a text that fits gains only padding, as the empty text does."""
+        return self._find_extra_token(text) != self._find_extra_token("")
+
+    def _find_extra_token(self, text: str) -> Counter[int]:
+        (ids,) = self.tokenize(text)
+        (longer,) = self._tokenizer([text], context_length=len(ids) + 1).tolist()
+        return Counter(longer) - Counter(ids)
 
     def convert_tokenizer(self) -> PortableTokenizer:
         return convert_open_clip_tokenizer(self._tokenizer)

@@ -8,14 +8,12 @@ outputs:
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
 
-from .._text.portable_tokenizer import PortableTokenizer, Tokens
 from .._transformers.modeling_text import TransformersTextTower
 from .._transformers.modeling_transformers import load
 from .preprocessing import PADDING
@@ -95,6 +93,8 @@ def _mean_pool(output: Any, mask: Tensor) -> Tensor:
 class EmbeddingGemmaTextTower(TransformersTextTower):
     """Embeds texts as search queries."""
 
+    prompt = QUERY_PROMPT
+
     def __init__(self, path: Path, folder: Path, max_length: int) -> None:
         super().__init__(path, folder, without=("vision_config", "audio_config"))
         self._max_length = min(self._max_length, max_length)
@@ -102,9 +102,3 @@ class EmbeddingGemmaTextTower(TransformersTextTower):
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
         ids, mask = tokens
         return _mean_pool(self.model.language_model(input_ids=ids, attention_mask=mask), mask), None
-
-    def tokenize(self, text: str) -> Tokens:
-        return super().tokenize(QUERY_PROMPT + text)
-
-    def convert_tokenizer(self) -> PortableTokenizer:
-        return replace(super().convert_tokenizer(), prompt=QUERY_PROMPT)
