@@ -16,10 +16,12 @@ import av
 import numpy as np
 import pytest
 
+from support.ffmpeg_cli import ffmpeg
 from support.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Extractor, MediaError, extract, plan
 from video_features.media import AudioChunk, Frame, Identity, MediaSource, open_source
 from video_features.media.audio.audio_track import AudioFileTrack
+from video_features.media.audio.downmix import Downmixer
 from video_features.media.media_file import MediaFile
 from video_features.media.source import iter_samples
 from video_features.media.timestamps import AudioAligner
@@ -545,3 +547,14 @@ def test_duration_matches_the_decoded_audio(name: str, tmp_path: Path) -> None:
         length = source.audio.duration()
         chunks = [chunk for chunk in iter_samples(source, source.audio) if isinstance(chunk, AudioChunk)]
     assert float(length) == pytest.approx(sum(len(chunk.waveform) for chunk in chunks) / 48_000, abs=1e-3)
+
+
+def test_a_custom_channel_order_is_mixed_by_position(tmp_path: Path) -> None:
+    """MOV stores 6.1 with the back center last. PyAV 17 aborts the process if it handles such a layout."""
+    levels = [0.01, 0.02, 0.04, 0.08, 0.16, 0.16, 0.16]  # FFmpeg's versions disagree on the order of the last three
+    ffmpeg(f"-f lavfi -i aevalsrc={'|'.join(map(str, levels))}:c=6.1:d=0.2 -c:a pcm_s16le", path := tmp_path / "a.mov")
+    expected = np.frombuffer(ffmpeg("-i", path, "-ac 1 -f s16le -"), np.int16) / 32768
+    with open_source(path) as source:
+        (chunk,) = iter_samples(source, source.audio)
+    np.testing.assert_allclose(Downmixer(channels="downmix").mix(chunk), expected, atol=1e-4)
+    np.testing.assert_allclose(Downmixer(channels="right").mix(chunk), 0.02, atol=1e-4)

@@ -36,6 +36,14 @@ from . import completion
     help="Keep the first N frames of each row. Shorter rows are reported and get no file; nothing is padded.",
 )
 @click.option("--audio/--no-audio", default=True, help="Keep or drop the audio.  [default: keep]")
+@click.option(
+    "--audio-stream",
+    metavar="INDEX|LANGUAGE",
+    help="Audio stream to keep: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects]",
+)
+@click.option("--video-stream", metavar="INDEX|LANGUAGE", help="The same for video.")
+@click.option("--deinterlace", is_flag=True, help="Deinterlace with yadif.  [default: keep the fields and their order]")
+@click.option("--background", metavar="COLOR", help="Color behind transparent pixels, such as white or #rrggbb.")
 @click.option("--crf", type=float, metavar="CRF", help="Quality of x264, from 0 (lossless) to 51.  [default: 18]")
 @click.option("--preset", metavar="NAME", help="Speed of x264, from ultrafast to veryslow.  [default: veryfast]")
 @click.option("--overwrite", is_flag=True, help="Replace clips whose row, source or settings have changed.")

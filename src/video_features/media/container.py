@@ -14,6 +14,7 @@ import av
 import av.error
 
 from ..errors import MediaError
+from .audio.channel_layouts import detach_custom_layouts
 from .identity import Identity
 from .parsers.container_elements import iter_boxes
 from .source import SourceWarnings
@@ -52,6 +53,7 @@ class Container:
         self.warnings = warnings or SourceWarnings(identity.location)
         self._file = file
         self.handle = self._open(hwaccel)
+        self.custom_layouts = detach_custom_layouts(self.handle)  # {stream index: channel layout}
 
     @property
     def format(self) -> str:

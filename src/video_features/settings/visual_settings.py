@@ -94,7 +94,7 @@ class VisualSettings(FeatureSettings):
         super().__post_init__()
         check_stream_selector(self, "video_stream")
         if "background" not in self.shadowed_settings and self.background is not None:
-            _check_background(self.background)
+            check_background(self.background)
 
     @property
     def shadowed_settings(self) -> set[str]:
@@ -103,7 +103,7 @@ class VisualSettings(FeatureSettings):
         return {name for name in RENDERING_SETTINGS if self.__dataclass_fields__[name] is not shared[name]}
 
 
-def _check_background(color: str) -> None:
+def check_background(color: str) -> None:
     from PIL import ImageColor
 
     with suppress(ValueError):

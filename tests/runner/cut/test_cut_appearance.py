@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from support.cut_files import H264, cut_one, probe
+from support.cut_files import H264, cut_one, probe, read_audio
 from support.ffmpeg_cli import ffmpeg
 
 pytestmark = pytest.mark.slow
@@ -122,6 +122,114 @@ def test_other_pixel_formats_keep_their_colors(name: str, options: str, tmp_path
     assert np.abs(displayed(clip, "scale=1:1") - displayed(source, "scale=1:1")).max() <= 3
 
 
+def write_interlaced(path: Path, order: str, size: str = "96x64", options: str = "-c:v libx264") -> Path:
+    ffmpeg(f"-f lavfi -i testsrc=s={size}:r=50:d=0.4 -vf interlace=scan={order} -flags +ildct+ilme {options}", path)
+    return path
+
+
+def read_field_orders(path: Path) -> set[str]:
+    frames = probe(path, "-show_entries", "frame=interlaced_frame,top_field_first")["frames"]
+    return {("bff", "tff")[frame["top_field_first"]] if frame["interlaced_frame"] else "none" for frame in frames}
+
+
+@pytest.mark.parametrize("order", ["tff", "bff"])
+@pytest.mark.parametrize(
+    ("name", "size", "options"),
+    [("a.ts", "96x64", H264), ("a.mov", "96x66", "-c:v prores_ks -pix_fmt yuv422p10le")],
+)
+def test_interlaced_frames_keep_their_field_order(
+    order: str, name: str, size: str, options: str, tmp_path: Path
+) -> None:
+    source = write_interlaced(tmp_path / name, order, size, options)
+    clip = cut_one(source, tmp_path / "clips", crf=0)
+    assert read_field_orders(clip) == read_field_orders(source) == {order}
+    assert describe(clip, "field_order") != ("progressive",)
+    luma = "crop=96:64:0:0,extractplanes=y,setrange=full"
+    assert np.abs(displayed(clip, luma, "gray10le") - displayed(source, luma, "gray10le")).mean() < 2  # of 1023
+
+
+def test_resized_fields_cause_a_warning_unless_deinterlaced(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    source = write_interlaced(tmp_path / "a.mp4", "tff", options=H264)
+    clip = cut_one(source, tmp_path / "deinterlaced", 0.2, deinterlace=True, crf=0)
+    assert read_field_orders(clip) == {"none"}
+    assert np.array_equal(displayed(clip), displayed(source, "yadif,trim=start_frame=5"))
+    cut_one(source, tmp_path / "small", size=32, deinterlace=True)
+    assert "interlaced" not in caplog.text.replace(str(tmp_path), "")
+    assert read_field_orders(cut_one(source, tmp_path / "combed", size=32)) == {"none"}
+    assert "--deinterlace" in caplog.text
+
+
+HALF_TRANSPARENT = r"-f lavfi -i color=0xd04020:s=64x32:d=0.4,format=rgba,geq=r=208:g=64:b=32:a=255*lt(X\,32)"
+
+
+@pytest.mark.parametrize("decoder", ["libvpx", "libvpx-vp9"])
+def test_a_copy_keeps_the_alpha_of_webm(decoder: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    ffmpeg(HALF_TRANSPARENT, f"-c:v {decoder} -auto-alt-ref 0 -pix_fmt yuva420p -g 5", source := tmp_path / "a.webm")
+    clip = cut_one(source, tmp_path / "copies", 0.2, copy=True)
+    expected, found = (ffmpeg(f"-c:v {decoder} -i", file, "-f rawvideo -pix_fmt rgba -") for file in (source, clip))
+    assert found == expected[len(expected) // 2 :] and min(found[3::4]) < 5
+    assert "transparency" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [("a.webm", "-c:v libvpx-vp9 -pix_fmt yuva420p"), ("a.mov", "-c:v prores_ks -pix_fmt yuva444p10le")],
+)
+def test_a_background_fills_transparent_areas(
+    name: str, options: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    ffmpeg(HALF_TRANSPARENT, options, source := tmp_path / name)
+    pixels = displayed(cut_one(source, tmp_path / "white", 0.2, background="white")).reshape(32, 64, 3)
+    assert np.abs(pixels[16, [8, 56]] - [(208, 64, 32), (255, 255, 255)]).max() < 6
+    assert "transparency" not in caplog.text
+    cut_one(source, tmp_path / "plain")
+    assert "transparency" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "aspect"),
+    [
+        ("a.mp4", H264, "16:9"),
+        ("a.mkv", H264, "16:9"),
+        ("a.mkv", f"{H264} -c:a pcm_s16le", "16:9"),
+        ("a.mkv", f"{H264} -vf setsar=2 -c:a pcm_s16le", "3:2"),  # the container restores square pixels
+        ("a.mov", "-c:v prores_ks", "16:9"),
+        ("a.webm", "-c:v libvpx", "16:9"),
+    ],
+)
+def test_a_copy_keeps_the_aspect_ratio_of_the_container(name: str, options: str, aspect: str, tmp_path: Path) -> None:
+    ffmpeg(PATTERN, "-f lavfi -i sine=d=0.4", options, plain := tmp_path / f"plain_{name}")
+    ffmpeg("-i", plain, f"-c copy -aspect {aspect} -metadata:s:a language=fin", source := tmp_path / name)
+    clip = cut_one(source, tmp_path / "copies", copy=True)
+    assert describe(clip, "display_aspect_ratio") == describe(source, "display_aspect_ratio")
+    assert describe(clip, "display_aspect_ratio") != describe(plain, "display_aspect_ratio")
+    assert probe(clip)["streams"][1]["tags"]["language"] == "fin"
+    assert np.array_equal(displayed(clip), displayed(source))
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "suffix"),
+    [
+        ("a.mkv", f"{H264} -c:a pcm_alaw", ".mov"),
+        ("a.avi", "-s 720x576 -pix_fmt yuv420p -c:v dvvideo -c:a pcm_s16le", ".mov"),
+        ("a.mov", "-c:v prores_ks -pix_fmt yuva444p10le -c:a pcm_s24le", ".mov"),
+        ("a.avi", "-c:v huffyuv -c:a pcm_mulaw", ".avi"),
+        ("a.wmv", "-c:v wmv2 -c:a wmav2", ".wmv"),
+        ("a.m2ts", f"{H264} -c:a pcm_bluray", ".m2ts"),
+        ("a.mkv", "-c:v libvpx-vp9 -c:a pcm_alaw", ".nut"),
+    ],
+)
+def test_a_copy_finds_a_container_for_its_codecs(name: str, options: str, suffix: str, tmp_path: Path) -> None:
+    ffmpeg(PATTERN, "-f lavfi -i sine=d=0.4:r=48000", options, source := tmp_path / name)
+    clip = cut_one(source, tmp_path / "copies", copy=True)
+    expected, found = (
+        [(stream["codec_name"], stream.get("pix_fmt")) for stream in probe(file)["streams"]] for file in (source, clip)
+    )
+    assert (clip.suffix, found) == (suffix, expected)
+    assert np.array_equal(displayed(clip), displayed(source))
+    assert np.abs(np.fft.rfft(read_audio(clip)[:, 0], 48_000)).argmax() == 440
+
+
 PLAY = """async () => {
     const video = document.querySelector("video");
     video.muted = true;
@@ -143,12 +251,14 @@ def test_chromium_plays_the_clips(tmp_path: Path) -> None:
     inputs = "-f lavfi -i testsrc=s=96x64:r=25:d=2 -f lavfi -i sine=d=2"
     ffmpeg(inputs, f"{H264} -g 10 -bf 0 -sc_threshold 0", tmp_path / "plain.mp4")
     ffmpeg(inputs, "-c:v mpeg2video -vf setsar=2 -c:a ac3 -ac 6", tmp_path / "broadcast.mkv")
+    ffmpeg(inputs, f"{H264} -flags +ildct -top 1 -c:a pcm_s16le -ac 6", tmp_path / "studio.mkv")
     ffmpeg(inputs, f"-c:v libx264 -pix_fmt yuv420p10le {HDR} -an", tmp_path / "hdr.mp4")
     cases: list[tuple[str, dict[str, Any], list[Any]]] = [
         ("plain.mp4", {}, [96, 64, True]),
         ("plain.mp4", {"copy": True}, [96, 64, True]),
         ("plain.mp4", {"fps": 10, "size": "32x48"}, [32, 48, True]),
         ("broadcast.mkv", {}, [192, 64, True]),
+        ("studio.mkv", {}, [96, 64, True]),
         ("hdr.mp4", {}, [96, 64, False]),
     ]
     with playwright.sync_playwright() as started:

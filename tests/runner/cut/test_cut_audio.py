@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -76,6 +77,111 @@ def test_channels_stay_apart(layout: str, channels: int, tmp_path: Path) -> None
     ffmpeg(f"{inputs} {H264} -c:a flac", tmp_path / "a.mkv")
     samples = read_audio(cut_one(tmp_path / "a.mkv", tmp_path / "clips", 0.6, 1.6), channels)[:48_000]
     assert np.abs(np.fft.rfft(samples, axis=0)).argmax(axis=0).tolist() == hertz.tolist()
+
+
+def write_microphones(path: Path, channels: int, options: str, layout: str | None = None) -> list[int]:
+    """Write a tone for each channel, far above what an LFE channel carries, and return their frequencies."""
+    hertz = 1000 + 100 * np.arange(channels)
+    samples = (9000 * np.sin(2 * np.pi * hertz * np.arange(96_000)[:, None] / 48_000)).astype("<i2")
+    declared = f"-guess_layout_max 0 -ac {channels}" if layout is None else f"-ac {channels} -channel_layout {layout}"
+    video = "" if path.suffix == ".wav" else f"-f lavfi -i color=s=32x32:d=2 {H264}"
+    ffmpeg(f"-f s16le -ar 48000 {declared} -i - {video} {options}", path, stdin=samples.tobytes())
+    return [int(tone) for tone in hertz]
+
+
+@pytest.mark.parametrize(
+    ("name", "channels", "layout", "suffix"),
+    [
+        *(("a.mkv", channels, None, ".mp4") for channels in (3, 4, 6, 7, 8)),
+        ("a.mkv", 16, None, ".mov"),
+        ("a.mov", 3, "2.1", ".mp4"),
+        ("a.mov", 5, "5.0", ".mp4"),
+        ("a.mov", 6, "5.1", ".mp4"),
+        ("a.mov", 6, "hexagonal", ".mp4"),
+        ("a.mov", 7, "6.1", ".mp4"),  # MOV's order is not FFmpeg's, so this is a custom layout
+        ("a.mov", 8, "7.1", ".mp4"),
+        ("a.wav", 6, None, ".flac"),
+        ("a.wav", 10, None, ".wav"),
+    ],
+)
+def test_every_microphone_is_kept(name: str, channels: int, layout: str | None, suffix: str, tmp_path: Path) -> None:
+    hertz = write_microphones(source := tmp_path / name, channels, "-c:a pcm_s16le", layout)
+    clip = cut_one(source, tmp_path / "clips", 0.6, 1.6)
+    assert clip.suffix == suffix
+    for file in (clip, cut_one(source, tmp_path / "copies", 0.6, 1.6, copy=True)):
+        samples = np.frombuffer(ffmpeg("-i", file, "-vn -f f32le -"), np.float32).reshape(-1, channels)[:48_000]
+        assert np.abs(np.fft.rfft(samples, 48_000, axis=0)).argmax(axis=0).tolist() == hertz
+        assert samples.std(axis=0) == pytest.approx(9000 / 32768 / np.sqrt(2), rel=0.05)
+
+
+LOUD = "-f lavfi -i aevalsrc=1.6*sin(880*PI*t):d=2:s=48000"
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "suffix"),
+    [
+        ("a.wav", "-c:a pcm_f32le", ".wav"),
+        ("a.caf", "-c:a pcm_f64be", ".wav"),
+        ("a.wv", "", ".wav"),
+        ("a.ogg", "-c:a libvorbis", ".wav"),
+        ("a.mkv", f"-f lavfi -i color=s=32x32:d=2 {H264} -c:a pcm_f32le", ".mov"),
+    ],
+)
+def test_float_audio_keeps_its_peaks(name: str, options: str, suffix: str, tmp_path: Path) -> None:
+    ffmpeg(LOUD, options, source := tmp_path / name)
+    clip, expected = cut_one(source, tmp_path / "clips", 0, 1), read_audio(source)[:48_000]
+    assert clip.suffix == suffix and expected.max() > 1.5
+    np.testing.assert_allclose(read_audio(clip), expected, atol=1e-4)
+
+
+def test_peaks_that_aac_limits_cause_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    ffmpeg(f"{LOUD} -f lavfi -i color=s=32x32:d=2 {H264} -c:a libvorbis", source := tmp_path / "a.mkv")
+    cut_one(source, tmp_path / "clips", 0, 1)
+    assert "exceeds full scale" in caplog.text
+
+
+@pytest.mark.parametrize("copy", [False, True])
+def test_streams_can_be_selected(copy: bool, tmp_path: Path) -> None:
+    inputs = "".join(f"-f lavfi -i {name}:d=1 " for name in ("color=s=64x64", "sine=440", "sine=1000", "color=s=32x32"))
+    streams = "-map 0 -map 1 -map 2 -map 3 -metadata:s:2 language=deu"
+    ffmpeg(f"{inputs} {streams} {H264} -c:a aac", source := tmp_path / "a.mkv")
+    for selector, hertz in [(None, 440), (2, 1000), ("deu", 1000)]:
+        clip = cut_one(source, tmp_path / str(selector), copy=copy, audio_stream=selector, video_stream=3)
+        assert np.abs(np.fft.rfft(read_audio(clip)[:, 0], 48_000)).argmax() == hertz
+        assert probe(clip)["streams"][0]["width"] == 32
+    (changed,) = cut([SegmentRow(str(source))], into=tmp_path / "2", copy=copy, audio_stream=1, video_stream=3)
+    assert changed.status == "failed" and "audio_stream" in changed.reason
+    (missing,) = cut([SegmentRow(str(source))], into=tmp_path / "missing", copy=copy, audio_stream="fra")
+    assert missing.status == "failed" and "deu" in missing.reason
+
+
+def test_legacy_clips_are_cut_again_only_if_they_lost_something(tmp_path: Path) -> None:
+    write_microphones(tmp_path / "six.mkv", 6, "-c:a pcm_s16le")
+    write_microphones(tmp_path / "two.mkv", 2, "-c:a pcm_s16le")
+    rows = [SegmentRow(str(tmp_path / name), 0, 1) for name in ("six.mkv", "two.mkv")]
+    cut(rows, into=tmp_path / "clips")
+    journal = tmp_path / "clips" / ".cut.jsonl"
+    entries = [json.loads(line) for line in journal.read_text().splitlines()]
+    newer = ("revision", "audio_stream", "video_stream", "deinterlace", "background")
+    for entry in entries:
+        entry["inputs"] = {name: value for name, value in entry["inputs"].items() if not name.startswith(newer)}
+    journal.write_text("\n".join(map(json.dumps, entries)))
+    assert [clip.status for clip in cut(rows, into=tmp_path / "clips")] == ["done", "skipped"]
+    assert [clip.status for clip in cut(rows, into=tmp_path / "clips")] == ["skipped", "skipped"]
+
+
+@pytest.mark.parametrize(
+    ("name", "options"), [("a.mkv", {}), ("a.mkv", {"copy": True}), ("a.mkv", {"fps": 3}), ("a.wav", {})]
+)
+def test_a_row_beyond_the_end_causes_a_warning(
+    name: str, options: dict[str, Any], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    write_microphones(source := tmp_path / name, 1, "-c:a pcm_s16le")
+    for end in (1.01, 1.5, 2, 2.02, None):
+        cut_one(source, tmp_path / "clips", 0.3, end, **options)
+    assert "shorter" not in caplog.text
+    cut_one(source, tmp_path / "clips", 1, 2.5, **options)
+    assert "0.50 s shorter" in caplog.text
 
 
 def test_a_change_of_the_audio_format(tmp_path: Path) -> None:

@@ -55,6 +55,8 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         super().__init__(container, stream, options)
         self.rate: int = stream.codec_context.sample_rate  # Hz
         self.channels: int = stream.codec_context.channels
+        self._custom_layout = container.custom_layouts.get(stream.index)
+        self.layout: str = self._custom_layout or stream.codec_context.layout.name
         self._bit_rate: int = stream.bit_rate or 0  # the declared value, which the decoder may overwrite
         # For FLAC in Ogg, FFmpeg finds the timestamps only after the first page.
         is_ogg_flac = container.format == "ogg" and stream.codec_context.name == "flac"
@@ -199,6 +201,8 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
     def _to_samples(self, decoded: AudioFrame) -> Iterator[AudioChunk]:
         rate, layout = decoded.sample_rate, decoded.layout.name
+        if self._custom_layout is not None and decoded.layout.nb_channels == self.channels:
+            layout = self._custom_layout
         for converted in self._to_packed(decoded):
             samples = converted.to_ndarray().reshape(converted.samples, -1)  # (1, n · channels) → (n, channels)
             self._check_duration(decoded, Fraction(len(samples), rate))

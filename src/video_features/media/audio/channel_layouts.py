@@ -3,15 +3,39 @@
 from __future__ import annotations
 
 from functools import cache
+from typing import cast
 
 import numpy as np
 import numpy.typing as npt
 from av.audio.frame import AudioFrame
 from av.audio.layout import AudioLayout
-from av.audio.resampler import AudioResampler
+from av.container import InputContainer
 from av.error import FFmpegError
+from av.filter import Graph
 
 PROBE_SAMPLE_RATE = 48_000  # Hz; the weights do not depend on it
+
+
+def is_custom(layout: str) -> bool:
+    """Return whether a layout has no standard name, and lists its channels instead: "3 channels (FL+FC+FR)"."""
+    return " channels (" in layout
+
+
+def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
+    """Reduce the decoders' custom layouts to a channel count, and return them as {stream index: layout}.
+
+    PyAV 17 frees the channel map of such a layout with every object that refers to it, which aborts the process. So no
+    codec context, frame or resampler may have one, and they are passed around only by name.
+    """
+    names = {}
+    for stream in container.streams.audio:
+        if stream.codec_context is None:
+            continue
+        layout = stream.codec_context.layout  # in PyAV 17, the only owner of the map after the assignment below
+        if is_custom(layout.name):
+            stream.codec_context.layout = count = f"{layout.nb_channels} channels"
+            names[stream.index] = layout.name if layout.name.endswith(")") else count  # PyAV truncates long names
+    return names
 
 
 def get_channel_index(layout: str, name: str, *, default: int) -> int:
@@ -27,10 +51,19 @@ def downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float32] | Non
     They are measured by sending an impulse through each channel.
     """
     impulses = np.diag(np.full(channels, 1 << 30, np.int32)).reshape(1, -1)
+    unnamed = f"{channels} channels" if is_custom(layout) else layout  # see `detach_custom_layouts`
     try:
-        frame = AudioFrame.from_ndarray(impulses, format="s32", layout=layout)
+        frame = AudioFrame.from_ndarray(impulses, format="s32", layout=unnamed)
         frame.sample_rate = PROBE_SAMPLE_RATE
-        (mixed,) = AudioResampler(format="s32", layout="mono").resample(frame)
+        graph = Graph()
+        graph.threads = 1
+        filters = [graph.add("abuffer", f"sample_rate={PROBE_SAMPLE_RATE}:sample_fmt=s32:channel_layout={unnamed}")]
+        if is_custom(layout):
+            filters.append(graph.add("channelmap", map="|".join(map(str, range(channels))), channel_layout=layout))
+        filters += [graph.add("aformat", "sample_fmts=s32:channel_layouts=mono"), graph.add("abuffersink")]
+        graph.link_nodes(*filters).configure()
+        graph.push(frame)
+        mixed = cast(AudioFrame, graph.pull())
     except (FFmpegError, ValueError):
         return None
     return (mixed.to_ndarray()[0] / (1 << 30)).astype(np.float32)

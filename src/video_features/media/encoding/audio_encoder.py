@@ -1,4 +1,4 @@
-"""Encodes audio samples as AAC or FLAC."""
+"""Encodes audio samples as AAC, FLAC or PCM."""
 
 from __future__ import annotations
 
@@ -11,10 +11,19 @@ import numpy.typing as npt
 from av.audio.frame import AudioFrame
 from av.container import OutputContainer
 
+from ..audio.audio_track import MAX_OVERSHOOT, AudioFileTrack
+from ..audio.channel_layouts import is_custom
+
+AudioCodec = Literal["aac", "flac", "pcm_s24le", "pcm_f32le"]
+
 FALLBACK_SAMPLE_RATE = 48_000  # Hz, for audio at a rate that AAC does not support
 AAC_BITS_PER_CHANNEL = 96_000  # per second
-# AAC can describe variants such as 5.1(side) too, but few players read that description.
-STANDARD_LAYOUTS = {1: "mono", 2: "stereo", 5: "5.0", 6: "5.1", 8: "7.1"}
+AAC_LAYOUTS = {"3.0", "4.0", "quad", "5.0", "5.0(side)"}
+# AAC keeps only the bass of a channel that is labeled LFE. A multitrack recorder's fourth microphone often has that
+# label, so these layouts suit AAC only if the source's codec has the same limit.
+AAC_LFE_LAYOUTS = {"5.1", "5.1(side)", "7.1"}
+NARROW_LFE_CODECS = {"aac", "aac_latm", "ac3", "eac3"}
+MAX_FLAC_CHANNELS = 8
 
 
 def to_audio_frame(waveform: npt.NDArray[np.float32], rate: int, layout: str) -> AudioFrame:
@@ -24,29 +33,59 @@ def to_audio_frame(waveform: npt.NDArray[np.float32], rate: int, layout: str) ->
     return frame
 
 
+def choose_audio_codec(track: AudioFileTrack) -> AudioCodec:
+    """Return the most widely supported codec that keeps all channels of a track, and its levels above full scale."""
+    context = track.stream.codec_context
+    codec = context.codec.canonical_name
+    is_float = context.format is not None and context.format.name.startswith(("flt", "dbl"))
+    if is_float and (codec.startswith("pcm_") or codec == "wavpack"):  # lossy decoders return floats, too
+        return "pcm_f32le"
+    if track.channels > MAX_FLAC_CHANNELS:
+        return "pcm_f32le" if is_float else "pcm_s24le"
+    if track.channels <= 2 or track.layout in AAC_LAYOUTS:
+        return "aac"
+    return "aac" if track.layout in AAC_LFE_LAYOUTS and codec in NARROW_LFE_CODECS else "flac"
+
+
 class AudioEncoder:
     """An audio stream of an output container. The sample rate is kept if the codec supports it."""
 
-    def __init__(
-        self, container: OutputContainer, rate: int, layout: str, codec: Literal["aac", "flac"] = "aac"
-    ) -> None:
+    def __init__(self, container: OutputContainer, rate: int, layout: str, codec: AudioCodec = "aac") -> None:
         self._container = container
+        self._codec = codec
         channels = av.AudioLayout(layout).nb_channels
-        self._layout = STANDARD_LAYOUTS.get(channels, layout)
+        self._layout = _choose_layout(layout, channels, codec)
         rates = av.Codec(codec, "w").audio_rates
         self._stream: Any = container.add_stream(
             codec, rate=rate if not rates or rate in rates else FALLBACK_SAMPLE_RATE, layout=self._layout
         )
         if codec == "aac":
             self._stream.bit_rate = AAC_BITS_PER_CHANNEL * channels
-        else:
+        elif codec == "flac":
             self._stream.format = "s32"  # stored with 24 bits
+        self._values_over_full_scale = self._values_seen = 0
+
+    @property
+    def has_clipped(self) -> bool:
+        """Whether the codec has limited more peaks than lossy decoders normally add."""
+        return self._codec != "pcm_f32le" and self._values_over_full_scale > MAX_OVERSHOOT * self._values_seen
 
     def write(self, waveform: npt.NDArray[np.float32], position: int, rate: int) -> None:
         """Encode samples (n, channels) at `rate` Hz, which begin `position` samples after the start of the file."""
+        self._values_over_full_scale += int(np.count_nonzero(np.abs(waveform) > 1))
+        self._values_seen += waveform.size
         frame = to_audio_frame(waveform, rate, self._layout)
         frame.pts = position
         self._container.mux(self._stream.encode(frame))
 
     def finish(self) -> None:
         self._container.mux(self._stream.encode(None))
+
+
+def _choose_layout(layout: str, channels: int, codec: AudioCodec) -> str:
+    """Return the layout to declare. The channels are never mixed or reordered."""
+    if channels <= 2:
+        return "mono" if channels == 1 else "stereo"
+    if codec == "aac":
+        return layout.removesuffix("(side)")  # AAC can describe that variant too, but few players read the description
+    return f"{channels} channels" if is_custom(layout) else layout

@@ -16,43 +16,62 @@ Size = tuple[int, int]  # width, height
 # Matrix coefficients, as numbered in ITU-T H.273.
 BT601 = 6
 SCALER_MATRICES = {1, 4, 5, 6, 7, 9}
+INTERLACED_HEIGHT_STEP = 4  # each field of a 4:2:0 frame needs an even height
 
 
 class FrameFormatter:
     """Converts frames to the format that suits the `first` one. Frames of another shape are center-cropped to fit.
 
-    More than 8 bits per sample become 10 bits, so HDR stays HDR.
+    More than 8 bits per sample become 10 bits, so HDR stays HDR. Interlaced frames keep their fields unless their lines
+    are resampled or reordered.
 
     Args:
         size: The shorter side, or the width and height, with square pixels. By default, frames are not resampled: they
             keep their pixel aspect ratio, and an odd width or height loses its last pixel.
         pixel_aspect: The width of a stored pixel divided by its height, before rotation.
+        has_shifted_fields: A crop has removed an odd number of lines at the top, so the declared field order is wrong.
+        is_blended: Use the RGB frames, in which transparent pixels are blended with a background.
 
     Attributes:
         source_size: The size of the first frame after rotation.
         size: The size of the converted frames.
         pixel_aspect: Their pixel aspect ratio.
+        keeps_fields: Whether they are interlaced.
     """
 
-    def __init__(self, first: Frame, size: int | Size | None = None, pixel_aspect: Fraction = Fraction(1)) -> None:
-        decoded = _get_decoded(first)
+    def __init__(
+        self,
+        first: Frame,
+        size: int | Size | None = None,
+        pixel_aspect: Fraction = Fraction(1),
+        *,
+        has_shifted_fields: bool = False,
+        is_blended: bool = False,
+    ) -> None:
+        self._is_blended = is_blended
+        decoded = self._get_decoded(first)
         self.source_size = width, height = _upright_size(decoded)
-        self._source_aspect = 1 / pixel_aspect if decoded.is_transposed else pixel_aspect
+        self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._keeps_size = size is None
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
+        is_reordered = decoded.is_transposed or 0 in decoded.mirrored or has_shifted_fields
+        has_fields = bool(decoded.pixels.interlaced_frame) and not is_reordered
         if size is None:
-            size = max(2, width - width % 2), max(2, height - height % 2)
+            step = INTERLACED_HEIGHT_STEP if has_fields else 2
+            size = max(2, width - width % 2), max(2, height - height % step)
         elif isinstance(size, int):
             scale = size / min(width * self._source_aspect, Fraction(height))
             size = _round_to_even(width * self._source_aspect * scale), _round_to_even(height * scale)
         self.size = size
+        keeps_lines = self._keeps_size or (size[1] == height and size[0] <= _round_to_even(width * self._source_aspect))
+        self.keeps_fields = has_fields and keeps_lines and size[1] % INTERLACED_HEIGHT_STEP == 0
         self._format = "yuv420p10le" if decoded.pixels.format.components[0].bits > 8 else "yuv420p"
         self._colors = _choose_colors(decoded.pixels)
         self._graph: Graph | None = None
         self._input: tuple[object, ...] = ()  # what the graph was built for
 
     def convert(self, frame: Frame) -> VideoFrame:
-        decoded = _get_decoded(frame)
+        decoded = self._get_decoded(frame)
         pixels = decoded.pixels
         key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, *decoded[1:]
         if self._graph is None or key != self._input:
@@ -60,12 +79,19 @@ class FrameFormatter:
         self._graph.push(pixels)
         return cast(VideoFrame, self._graph.pull())
 
+    def _get_decoded(self, frame: Frame) -> DecodedFrame:
+        decoded = None if self._is_blended else frame.decoded()
+        return decoded or DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
+
     def _build_graph(self, decoded: DecodedFrame) -> Graph:
         pixels, (width, height) = decoded.pixels, self.size
         filters = [("transpose", "cclock_flip")] if decoded.is_transposed else []
         filters += [(("vflip", "hflip")[axis], "") for axis in decoded.mirrored]
         filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
-        filters.append(("scale", f"{width}:{height}:flags=bicubic+accurate_rnd:{self._colors}"))
+        if not self.keeps_fields:
+            filters.append(("setfield", "prog"))
+        # interl=-1 converts the chroma of each field separately if the frame is interlaced.
+        filters.append(("scale", f"{width}:{height}:interl=-1:flags=bicubic+accurate_rnd:{self._colors}"))
         filters.append(("format", self._format))
         graph = Graph()
         graph.threads = 1
@@ -83,10 +109,6 @@ class FrameFormatter:
             return f"{min(width, self.size[0])}:{min(height, self.size[1])}:0:0:exact=1"
         shape = Fraction(*self.size) * self.pixel_aspect / self._source_aspect  # in the source's pixels
         return f"{min(width, _round_to_even(height * shape))}:{min(height, _round_to_even(width / shape))}"
-
-
-def _get_decoded(frame: Frame) -> DecodedFrame:
-    return frame.decoded() or DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
 
 
 def _upright_size(decoded: DecodedFrame) -> Size:

@@ -18,18 +18,15 @@ from av.packet import Packet
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
-from ..container import MP4
 from ..file_track import MAX_MISSING_SECONDS, decode_track
 from ..seeking.packet_index import build_packet_index
 from ..timeline.frame_ranges import FrameRange
 from ..timeline.segments import Segment
 from ..video.video_track import VideoFileTrack
+from .copy_containers import REENCODE_HINT, add_streams, get_pixel_aspect, needs_display_size, write_display_size
 from .video_encoder import open_output
 
-MP4_CODECS = {"h264", "hevc", "av1", "vp9", "mpeg4", "aac", "mp3", "opus", "flac", "ac3", "eac3", "alac"}
-REENCODE_HINT = "remove copy (--copy) to re-encode it"
 CHECKED_FRAMES = 32
-MUXERS = {".mp4": "mp4", ".mov": "mov", ".mkv": "matroska"}
 
 
 @dataclass(frozen=True)
@@ -119,28 +116,18 @@ def _derive_dts(pts: list[int]) -> list[int]:
     return [ticks - delay for ticks in ascending]
 
 
-def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None) -> str:
-    """Return the suffix of a container that holds these codecs, preferring MP4."""
-    if {track.stream.codec_context.codec.canonical_name for track in (video, audio) if track} <= MP4_CODECS:
-        return ".mp4"
-    return ".mov" if video.container.format == MP4 else ".mkv"
-
-
 class Remuxer:
-    """Writes the packets of one range to a file, in which its first frame is at 0 s."""
+    """Writes the packets of one range to a file, in which its first frame is at 0 s. See `choose_suffix`."""
 
-    def __init__(self, path: Path, span: CopyRange, video: VideoFileTrack, audio: AudioFileTrack | None) -> None:
+    def __init__(
+        self, path: Path, suffix: str, span: CopyRange, video: VideoFileTrack, audio: AudioFileTrack | None
+    ) -> None:
+        self._path = path
         self._span = span
         self._source = video.container
-        suffix = choose_suffix(video, audio)
-        self._container = open_output(path, MUXERS[suffix])
-        self._streams: dict[str, Any] = {
-            track.kind: self._container.add_stream_from_template(track.stream, opaque=True)
-            for track in (video, audio)
-            if track is not None
-        }
-        if video.codec == "hevc" and suffix != ".mkv" and video.stream.codec_tag == "hvc1":
-            self._streams["video"].codec_tag = "hvc1"  # Apple's players reject FFmpeg's default
+        self._pixel_aspect = get_pixel_aspect(video) if needs_display_size(video, suffix) else None
+        self._container = open_output(path, suffix)
+        self._streams = add_streams(self._container, suffix, video, audio)
         self._last_pts = max(span.packets)
         self.missing_packets = len(span.packets)
 
@@ -163,6 +150,12 @@ class Remuxer:
         if self._span.start_seconds <= start + 2 * length and start < self._span.end_seconds:
             pts = round((start - self._span.start_seconds) / packet.time_base)
             self._write("audio", packet, pts, pts, packet.duration or 0)
+
+    def finish(self) -> None:
+        """Complete the file after the last packet."""
+        self.close()
+        if self._pixel_aspect is not None:
+            write_display_size(self._path, self._pixel_aspect)
 
     def close(self) -> None:
         self._container.close()

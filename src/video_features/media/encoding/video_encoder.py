@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterable, Mapping
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
 import av
+from av.codec.context import Flags
 from av.container import OutputContainer
 from av.packet import Packet
 from av.video.frame import PictureType, VideoFrame
@@ -18,11 +20,25 @@ COLOR_TAGS = ("colorspace", "color_range", "color_primaries", "color_trc")
 # The index comes first, so that playback can start during a download. Edit lists are in milliseconds by default, which
 # can hide a short last frame.
 MP4_OPTIONS = {"movflags": "faststart", "movie_timescale": str(MAX_TIMESCALE)}
+MUXERS = {
+    ".mkv": "matroska",
+    ".ts": "mpegts",
+    ".m2ts": "mpegts",
+    ".wmv": "asf",
+}  # the others are named after their suffix
+MUXER_OPTIONS = {
+    ".mp4": {**MP4_OPTIONS, "strict": "unofficial"},  # or 360°, 3D and Dolby Vision metadata are dropped
+    ".mov": MP4_OPTIONS,
+    ".mkv": {"write_crc32": "0"},  # `Remuxer` may edit the header
+    ".m2ts": {"mpegts_m2ts_mode": "1"},
+    ".wav": {"rf64": "auto"},  # for more than 4 GB
+}
+DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # every later file would fail too
 
 
-def open_output(path: Path, format: str = "mp4") -> OutputContainer:
-    """Create a file with one of FFmpeg's muxers. Add all streams before the first packet, which writes the header."""
-    options = dict(MP4_OPTIONS) if format in ("mp4", "mov") else {}
+def open_output(path: Path, suffix: str = ".mp4") -> OutputContainer:
+    """Create a file in the format of a suffix. Add all streams before the first packet, which writes the header."""
+    format, options = MUXERS.get(suffix, suffix.removeprefix(".")), dict(MUXER_OPTIONS.get(suffix, {}))
     return av.open(f"file:{path}", "w", format=format, container_options=options)
 
 
@@ -30,7 +46,7 @@ class VideoEncoder:
     """A video stream of an output container.
 
     Args:
-        like: A frame with the size, pixel format and color tags of all frames.
+        like: A frame with the size, pixel format, color tags and interlacing of all frames.
         fps: The nominal frame rate. Its multiples are stored exactly, and other times to about 20 µs.
         options: The codec's options, such as `crf`.
         pixel_aspect: The width of a pixel divided by its height.
@@ -54,6 +70,8 @@ class VideoEncoder:
         context.width, context.height, context.pix_fmt = like.width, like.height, like.format.name
         context.time_base, context.sample_aspect_ratio = self._time_base, pixel_aspect
         context.thread_type = "AUTO"  # PyAV's default splits each frame into slices, which is slower and larger
+        if like.interlaced_frame:  # x264 takes the field order from each frame
+            context.flags |= Flags.interlaced_dct | Flags.interlaced_me
         for tag in COLOR_TAGS:
             setattr(context, tag, getattr(like, tag))
         self._last_pts = -1

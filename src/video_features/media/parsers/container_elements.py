@@ -64,9 +64,9 @@ def find_mp4_track(file: IO[bytes], track_id: int) -> Element | None:
 
 
 def find_matroska_track(file: IO[bytes], index: int, *path: bytes) -> Element | None:
-    """Return the first element at a path of IDs in the `TrackEntry` of the stream with this index."""
+    """Return the first element at a path of IDs in the `TrackEntry` of the stream with this index, or that entry."""
     track = next(islice(_find(file, parse_ebml_element, MATROSKA_TRACKS, None), index, None), None)
-    return None if track is None else next(_find(file, parse_ebml_element, path, track), None)
+    return track if track is None or not path else next(_find(file, parse_ebml_element, path, track), None)
 
 
 def unpack_at(file: IO[bytes], position: int, layout: str) -> tuple[Any, ...]:

@@ -16,6 +16,7 @@ from av.audio.resampler import AudioResampler
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
+from ..audio.channel_layouts import is_custom
 from ..container import FFMPEG_ERRORS
 from ..encoding.audio_encoder import to_audio_frame
 from ..file_track import decode_track
@@ -35,7 +36,6 @@ class AudioReader:
 
     Attributes:
         rate: The sample rate in Hz.
-        layout: FFmpeg's name of the channel layout.
         end: The number of samples up to the end of the audio, or None until decoding has reached it.
     """
 
@@ -44,7 +44,7 @@ class AudioReader:
             raise MediaError(f"{track.container.location}: the audio stream declares no sample rate or no channels")
         self.track = track
         self.rate = track.rate
-        self.layout = _name_layout(track.stream.layout.name, track.channels)
+        self._layout = _name_layout(track.layout, track.channels)
         self.end: int | None = None
         self._can_seek = track.container.format in SEEKABLE_AUDIO_FORMATS
         self._chunks: Generator[Any, None, None] | None = None
@@ -122,15 +122,16 @@ class AudioReader:
         channels = chunk.waveform.shape[1]
         if (chunk.rate, channels) == (self.rate, self.track.channels):
             return chunk.waveform
-        resampler = AudioResampler("flt", self.layout, self.rate)
+        resampler = AudioResampler("flt", self._layout, self.rate)
         frame = to_audio_frame(chunk.waveform, chunk.rate, _name_layout(chunk.layout, channels))
         parts = [part.to_ndarray() for part in (*resampler.resample(frame), *resampler.resample(None))]
         return np.concatenate([np.zeros((1, 0)), *parts], axis=1, dtype=np.float32).reshape(-1, self.track.channels)
 
 
 def _name_layout(layout: str, channels: int) -> str:
-    """Replace a mere count, such as "3 channels", by FFmpeg's default layout for it, if there is one."""
-    if layout.endswith("channels"):
-        with suppress(ValueError):
-            return av.AudioLayout(f"{channels}c").name
-    return layout
+    """Replace a custom layout or a mere count, such as "3 channels", by FFmpeg's default layout, if there is one."""
+    if not (layout.endswith("channels") or is_custom(layout)):
+        return layout
+    with suppress(ValueError):
+        return av.AudioLayout(f"{channels}c").name
+    return f"{channels} channels"

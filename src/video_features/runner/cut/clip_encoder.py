@@ -1,4 +1,4 @@
-"""Encodes one clip: H.264 and AAC in MP4, or FLAC for a source without video."""
+"""Encodes one clip: H.264 and AAC in MP4, or FLAC for a source without video. Some audio needs another codec."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ from ...errors import MediaError
 from ...extraction.sampling.frame_sampler import FrameSampler
 from ...media import Frame, FrameTrack, MediaSource
 from ...media.container import FFMPEG_ERRORS
-from ...media.encoding.audio_encoder import AudioEncoder
+from ...media.encoding.audio_encoder import AudioCodec, AudioEncoder, choose_audio_codec
+from ...media.encoding.copy_containers import get_pixel_aspect
 from ...media.encoding.frame_formatter import FrameFormatter
 from ...media.encoding.video_encoder import VideoEncoder, open_output
+from ...media.rendering.container_crop import choose_crop
 from ...media.seeking.audio_reader import AudioReader
 from ...media.timeline.frame_ranges import ROUNDING_SECONDS, SLIDE_SECONDS
 from ...media.timeline.segments import Segment
@@ -23,6 +25,8 @@ from ...media.video.video_track import VideoFileTrack
 from ...settings import VisualSettings
 from .clip import TooShort, WrittenClip
 from .settings import CutSettings
+
+ALPHA_CHECK_INTERVAL = 25  # frames; a check converts the frame to RGB
 
 
 class VideoClipEncoder:
@@ -65,9 +69,13 @@ class VideoClipEncoder:
             self.discard()
             return TooShort(count)
         self._output.finish()
+        if self._output.has_clipped_audio:
+            self._source.warnings.add(
+                "the audio exceeds full scale, which a clip limits; copy (--copy) keeps its peaks"
+            )
         if any(self.sampler.warnings()):
             self._source.warnings.add("the video timestamps have a gap, during which a clip displays one frame")
-        return WrittenClip(self._path, ".mp4", float(self._output.start), float(self._output.end), count)
+        return WrittenClip(self._path, self._output.suffix, float(self._output.start), float(self._output.end), count)
 
     def discard(self) -> None:
         with suppress(*FFMPEG_ERRORS):
@@ -78,19 +86,46 @@ class VideoClipEncoder:
     def _write(self, frame: Frame) -> None:
         raise_if_stopped()
         if self._output is None:
-            formatter = FrameFormatter(frame, self._settings.frame_size, _get_pixel_aspect(self.sampler.track))
-            if self._settings.size is None and formatter.size != formatter.source_size:
-                sizes = ("{}×{}".format(*size) for size in (formatter.source_size, formatter.size))
-                self._source.warnings.add("H.264 needs an even size, so {} becomes {}".format(*sizes))
+            formatter = self._create_formatter(frame)
             self._output = _Output(self._path, frame, formatter, self.sampler.fps, self._settings, self._audio_reader)
+        self._warn_about_losses(frame, self._output)
         end, until = frame.end_seconds, self.sampler.segment.end
         if self._settings.fps is None and until is not None and frame.seconds < until <= end - SLIDE_SECONDS:
             end = until  # a slide stays on screen long after the range
         self._output.write(frame, end)
 
+    def _create_formatter(self, first: Frame) -> FrameFormatter:
+        track, pixel_aspect, cropped_lines, is_transparent = self.sampler.track, Fraction(1), 0, _has_alpha(first)
+        if isinstance(track, VideoFileTrack):
+            pixel_aspect = get_pixel_aspect(track)
+            margins = choose_crop(track.container, track.stream, apply=True) if is_interlaced(first) else None
+            cropped_lines = 0 if margins is None else margins.top
+            is_transparent |= track.container.is_heif  # its alpha is a separate stream
+        formatter = FrameFormatter(
+            first,
+            self._settings.frame_size,
+            pixel_aspect,
+            has_shifted_fields=cropped_lines % 2 == 1,
+            is_blended=is_transparent and self._settings.background is not None,
+        )
+        if self._settings.size is None and formatter.size != formatter.source_size:
+            old, new = ("{}×{}".format(*size) for size in (formatter.source_size, formatter.size))
+            unit = " for each field" if formatter.keeps_fields else ""
+            self._source.warnings.add(f"H.264 needs an even size{unit}, so {old} becomes {new}")
+        return formatter
+
+    def _warn_about_losses(self, frame: Frame, output: _Output) -> None:
+        if is_interlaced(frame) and not output.formatter.keeps_fields:
+            self._source.warnings.add(
+                "interlaced frames lose their field order in a clip that is resized, rotated, cropped or partly "
+                "progressive, so motion looks combed or blurred; deinterlace (--deinterlace) avoids that"
+            )
+        if output.frames % ALPHA_CHECK_INTERVAL == 0 and _has_alpha(frame):
+            _ = frame.rgb  # the conversion warns if it ignores transparency
+
 
 class _Output:
-    """An MP4 file whose time 0 is the start of its first frame. `start` and `end` are times in the source."""
+    """An MP4 or MOV file whose time 0 is the start of its first frame. `start` and `end` are times in the source."""
 
     def __init__(
         self,
@@ -102,15 +137,26 @@ class _Output:
         audio: AudioReader | None,
     ) -> None:
         self.start = self.end = first.seconds
-        self._formatter, self._fps = formatter, fps
+        self.frames = 0
+        self.formatter, self._fps = formatter, fps
         like, options = formatter.convert(first), {"crf": f"{settings.crf:g}", "preset": settings.preset}
-        self.container = open_output(path)
+        codec = "aac" if audio is None else choose_audio_codec(audio.track)
+        self.suffix = ".mov" if codec.startswith("pcm_") else ".mp4"  # few programs read PCM in MP4
+        self.container = open_output(path, self.suffix)
         self._video = VideoEncoder(self.container, like, fps, options, pixel_aspect=formatter.pixel_aspect)
-        self._audio = audio and _AudioWriter(audio, AudioEncoder(self.container, audio.rate, audio.layout), self.start)
+        self._audio: _AudioWriter | None = None
+        if audio is not None:
+            encoder = AudioEncoder(self.container, audio.rate, audio.track.layout, codec)
+            self._audio = _AudioWriter(audio, encoder, self.start)
+
+    @property
+    def has_clipped_audio(self) -> bool:
+        return self._audio is not None and self._audio.encoder.has_clipped
 
     def write(self, frame: Frame, end: Fraction) -> None:
-        self._video.write(self._formatter.convert(frame), self._to_clip_time(frame.seconds), self._to_clip_time(end))
+        self._video.write(self.formatter.convert(frame), self._to_clip_time(frame.seconds), self._to_clip_time(end))
         self.end = max(self.end, end)
+        self.frames += 1
         while self._audio and self._audio.write_step(self.end, partial=False):
             pass
 
@@ -150,10 +196,17 @@ class _AudioWriter:
 
 def encode_audio_clip(path: Path, segment: Segment, source: MediaSource, reader: AudioReader) -> WrittenClip:
     """Write exactly the samples of a segment. Raises MediaError if it has none."""
-    rate = reader.rate
+    codec = choose_audio_codec(reader.track)
+    return _encode_audio(path, segment, source, reader, "flac" if codec == "aac" else codec)
+
+
+def _encode_audio(
+    path: Path, segment: Segment, source: MediaSource, reader: AudioReader, codec: AudioCodec
+) -> WrittenClip:
+    rate, suffix = reader.rate, ".flac" if codec == "flac" else ".wav"
     first = position = math.ceil(max(segment.start, reader.track.start_seconds) * rate)
-    with open_output(path, "flac") as container:
-        encoder = AudioEncoder(container, rate, reader.layout, "flac")
+    with open_output(path, suffix) as container:
+        encoder = AudioEncoder(container, rate, reader.track.layout, codec)
         while True:
             raise_if_stopped()
             stop = position + rate if segment.end is None else min(position + rate, math.ceil(segment.end * rate))
@@ -167,7 +220,9 @@ def encode_audio_clip(path: Path, segment: Segment, source: MediaSource, reader:
         if position == first:
             raise empty_range_error(source, "audio", reader.track.end_seconds)
         encoder.finish()
-    return WrittenClip(path, ".flac", first / rate, position / rate)
+    if encoder.has_clipped:  # lossy codecs can exceed full scale, too
+        return _encode_audio(path, segment, source, reader, "pcm_f32le")
+    return WrittenClip(path, suffix, first / rate, position / rate)
 
 
 def empty_range_error(source: MediaSource, noun: str, end: Fraction | None) -> MediaError:
@@ -175,7 +230,14 @@ def empty_range_error(source: MediaSource, noun: str, end: Fraction | None) -> M
     return MediaError(f"{source.location}: no {noun} lies in this range{length}; correct or remove the row")
 
 
-def _get_pixel_aspect(track: FrameTrack) -> Fraction:
-    if not isinstance(track, VideoFileTrack):
-        return Fraction(1)
-    return Fraction(track.stream.sample_aspect_ratio or track.stream.codec_context.sample_aspect_ratio or 1)
+def is_interlaced(frame: Frame) -> bool:
+    decoded = frame.decoded()
+    return decoded is not None and bool(decoded.pixels.interlaced_frame)
+
+
+def _has_alpha(frame: Frame) -> bool:
+    decoded = frame.decoded()
+    if decoded is None:
+        return False
+    format = decoded.pixels.format
+    return format.has_palette or any(component.is_alpha for component in format.components)

@@ -17,7 +17,8 @@ from ...errors import MediaError
 from ...media import MediaSource
 from ...media.audio.audio_track import AudioFileTrack
 from ...media.container import FFMPEG_ERRORS, ffmpeg_error_text, iter_packets
-from ...media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
+from ...media.encoding.copy_containers import REENCODE_HINT, choose_suffix
+from ...media.encoding.remuxing import CopyPlanner, CopyRange, Remuxer
 from ...media.parsers.nal_units import NalParser
 from ...media.seeking.keyframes import can_start_at
 from ...media.seeking.seek import DELIVERY_CODECS, is_seekable
@@ -39,23 +40,27 @@ class _Copy:
 
 
 class CopyingPass:
-    """Copies ranges of a source. Raises MediaError if its packets cannot be indexed."""
+    """Copies ranges of a source. Raises MediaError if its packets cannot be indexed, or no container holds them."""
 
-    def __init__(self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None) -> None:
+    def __init__(
+        self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None, create_path: Callable[[], Path]
+    ) -> None:
         self._source, self._video, self._audio = source, video, audio
         self._planner = CopyPlanner(video)
+        self._create_path = create_path
+        self._suffix = choose_suffix(video, audio, create_path())
         self._waiting: deque[_Copy] = deque()
         self._active: list[_Copy] = []
         self._video_until = Fraction(0)  # how far each stream has been read
         self._audio_until = Fraction(0) if audio is None else audio.start_seconds
 
-    def run(self, tasks: Sequence[ClipTask], create_path: Callable[[], Path]) -> Iterator[CutResult]:
+    def run(self, tasks: Sequence[ClipTask]) -> Iterator[CutResult]:
         """Yield each clip when it is finished. `tasks` are sorted by start."""
         for task in tasks:
             try:
                 if (span := self._planner.plan(task.segment)) is None:
                     raise empty_range_error(self._source, "frame", self._video.end_seconds)
-                self._waiting.append(_Copy(task, span, create_path()))
+                self._waiting.append(_Copy(task, span, self._create_path()))
             except MediaError as error:
                 yield task, error
         try:
@@ -100,7 +105,8 @@ class CopyingPass:
     def _advance(self, copy: _Copy, packet: Packet[Any] | None) -> Iterator[CutResult]:
         """Give a clip the next packet, or None after the last one, and yield its result if it has ended."""
         try:
-            remuxer = copy.remuxer = copy.remuxer or Remuxer(copy.path, copy.span, self._video, self._audio)
+            remuxer = copy.remuxer or Remuxer(copy.path, self._suffix, copy.span, self._video, self._audio)
+            copy.remuxer = remuxer
             if packet is not None:
                 self._write(remuxer, copy.span, packet)
                 if remuxer.missing_packets or not self._has_all_audio(copy.span):
@@ -140,8 +146,8 @@ class CopyingPass:
     def _finish(self, copy: _Copy, remuxer: Remuxer) -> WrittenClip:
         if remuxer.missing_packets:
             raise self._error("some packets of this range were not found")
-        remuxer.close()
-        span, suffix = copy.span, choose_suffix(self._video, self._audio)
+        remuxer.finish()
+        span, suffix = copy.span, self._suffix
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
         return WrittenClip(copy.path, suffix, float(span.start_seconds), float(span.end_seconds), span.frames, widened)
 

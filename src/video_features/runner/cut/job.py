@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import logging
 import os
 from collections import defaultdict
@@ -21,12 +20,14 @@ from ...errors import (
     OutputError,
     SettingsError,
     WriteError,
+    escape_unprintable,
     failure_reason,
     pluralize,
 )
 from ...inputs.videos import Task
 from ...media import identify
 from ...media.container import ffmpeg_error_text
+from ...media.encoding.video_encoder import DISK_ERRNOS
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
 from ...results import Outcome
@@ -47,7 +48,7 @@ log = logging.getLogger(__name__)
 IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the table
 
 WORKER = "cut"
-DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # every later clip would fail too
+REVISION = {"revision": 1}  # in `FileEntry.inputs`. Clips without it may have faults that were corrected since.
 
 
 def cut(
@@ -61,6 +62,10 @@ def cut(
     crf: float = DEFAULT_CRF,
     preset: str = DEFAULT_PRESET,
     audio: bool = True,
+    audio_stream: int | str | None = None,
+    video_stream: int | str | None = None,
+    deinterlace: bool = False,
+    background: str | None = None,
     overwrite: bool = False,
     source_fps: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
@@ -69,8 +74,9 @@ def cut(
     """Write a file for each row of a segment table, and a `metadata.csv` that lists the files with the other columns.
 
     A clip has exactly the frames that `extract` selects for its row, as H.264 with AAC audio in MP4. A source without
-    video gives FLAC files. Files are named after the `id` column, or else the source and the times. Finished clips are
-    skipped, and a source that fails does not stop the others.
+    video gives FLAC files. Multichannel and float audio get a codec that keeps them, which may need MOV or WAV.
+    Files are named after the `id` column, or else the source and the times. Finished clips are skipped, and a source
+    that fails does not stop the others.
 
     Args:
         table: The path or URL of a table, a `SegmentTable`, or rows such as the hits of `search`.
@@ -82,6 +88,11 @@ def cut(
         crf: The quality of x264, from 0 (lossless) to 51.
         preset: The speed of x264, from "ultrafast" to "veryslow". Slower presets give smaller files.
         audio: Keep the audio.
+        audio_stream: The audio stream to keep: its index in ffprobe, or its language, such as "eng". By default, the
+            one that ffmpeg selects.
+        video_stream: The same for video.
+        deinterlace: Deinterlace with FFmpeg's yadif filter. By default, interlaced frames keep their fields.
+        background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb".
         overwrite: Replace clips that were cut from another source or range, or with other settings. Files that `cut`
             did not write are never replaced.
         source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
@@ -96,7 +107,18 @@ def cut(
         OutputError: The folder cannot be written, or has a `metadata.csv` that `cut` did not write.
     """
     settings = CutSettings(
-        copy=copy, fps=fps, size=size, frames=frames, crf=crf, preset=preset, audio=audio, source_fps=source_fps
+        copy=copy,
+        fps=fps,
+        size=size,
+        frames=frames,
+        crf=crf,
+        preset=preset,
+        audio=audio,
+        source_fps=source_fps,
+        audio_stream=audio_stream,
+        video_stream=video_stream,
+        deinterlace=deinterlace,
+        background=background,
     )
     job = CutJob(table, into, settings, overwrite=overwrite, video_root=video_root)
     clips = dict(job.run(ProgressObserver(job.num_sources) if progress else Observer()))
@@ -152,7 +174,7 @@ class CutJob:
                 folder.save()
 
     def _cut_source(self, tasks: Sequence[ClipTask], folder: ClipFolder, observer: Observer) -> IndexedClips:
-        pending = []
+        pending, finished = [], {}
         for task in tasks:
             try:
                 entry = self._find_finished(task, folder)
@@ -162,8 +184,15 @@ class CutJob:
             if entry is None:
                 pending.append(task)
             else:
-                folder.clips[entry.key] = replace(entry, rows=_list_columns(task))
-                yield from _report_file(task, "skipped", folder, entry)
+                finished[task] = entry
+        legacy = [task for task, entry in finished.items() if "revision" not in entry.inputs]
+        if legacy and self._needs_correction(legacy, folder):
+            for task in legacy:
+                pending.append(task)
+                del finished[task]
+        for task, entry in finished.items():
+            folder.clips[entry.key] = replace(entry, inputs={**entry.inputs, **REVISION}, rows=_list_columns(task))
+            yield from _report_file(task, "skipped", folder, entry)
         source, finished_seconds = Task(Video(tasks[0].video.shown), 0, ""), 0.0
 
         def show_progress(seconds: float) -> None:
@@ -180,6 +209,17 @@ class CutJob:
         observer.idle(WORKER)
         observer.ended([Outcome("", WORKER, "done" if pending else "skipped", video_seconds=finished_seconds)])
 
+    def _needs_correction(self, tasks: Sequence[ClipTask], folder: ClipFolder) -> bool:
+        """Return whether legacy clips of one source have a known fault, and warn if so."""
+        try:
+            lost = SourceCutter(tasks, self._settings, folder.create_temporary_path, lambda _: None).find_legacy_fault()
+        except MediaError:  # they could not be cut again either
+            return False
+        if lost is not None:
+            text = "%s: cutting %s again, because an older version did not keep the %s"
+            log.warning(text, escape_unprintable(tasks[0].video.shown), pluralize(len(tasks), "clip"), lost)
+        return lost is not None
+
     def _find_finished(self, task: ClipTask, folder: ClipFolder) -> FileEntry | None:
         """Return a task's clip if it is up to date. Raises OutputError if another file is in the way."""
         if (entry := folder.clips.get(fold_name(task.name))) is None:
@@ -187,7 +227,8 @@ class CutJob:
                 folder.check_writable(f"{task.name}.mp4")
             return None
         inputs = self._describe_inputs(task)
-        changes = [name for name, value in inputs.items() if entry.inputs.get(name) != value]
+        stored = {**_describe_settings(CutSettings()), **entry.inputs}  # a setting may be newer than the clip
+        changes = [name for name, value in inputs.items() if stored.get(name) != value]
         if entry.origin != task.origin:
             changes = ["source or time range"]
         if not changes:
@@ -203,7 +244,7 @@ class CutJob:
     def _describe_inputs(self, task: ClipTask) -> dict[str, Any]:
         version = {SOURCE_VERSION: [task.identity.size_bytes, task.identity.modified_ns]}
         settings = self._settings if task.identity.is_stills else replace(self._settings, source_fps=None)
-        return {**{f"{name} setting": value for name, value in asdict(settings).items()}, **version}
+        return {**_describe_settings(settings), **version}
 
     def _store(self, task: ClipTask, result: WrittenClip | TooShort | Exception, folder: ClipFolder) -> IndexedClips:
         if isinstance(result, OSError) and result.errno in DISK_ERRNOS:
@@ -224,7 +265,7 @@ class CutJob:
             entry = FileEntry(
                 task.name + result.suffix,
                 origin=task.origin,
-                inputs=self._describe_inputs(task),
+                inputs={**self._describe_inputs(task), **REVISION},
                 content=content,
                 rows=_list_columns(task),
             )
@@ -233,6 +274,10 @@ class CutJob:
             raise
         except OutputError as error:
             return _report_problem(task, "failed", error)
+
+
+def _describe_settings(settings: CutSettings) -> dict[str, Any]:
+    return {f"{name} setting": value for name, value in asdict(settings).items()}
 
 
 def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> tuple[list[ClipTask], dict[int, Clip]]:

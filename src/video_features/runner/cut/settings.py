@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from numbers import Integral, Real
 
 from ...errors import SettingsError, short_repr
+from ...media.source import PLAYBACK_READ_OPTIONS, ReadOptions
 from ...settings.bounds import FPS_BOUNDS
+from ...settings.feature_settings import check_stream_selector
+from ...settings.visual_settings import check_background
 
 PRESETS = ("ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow", "slower", "veryslow")
 DEFAULT_CRF, DEFAULT_PRESET = 18, "veryfast"
@@ -27,6 +30,10 @@ class CutSettings:
     preset: str = DEFAULT_PRESET
     audio: bool = True
     source_fps: float | None = None
+    audio_stream: int | str | None = None
+    video_stream: int | str | None = None
+    deinterlace: bool = False
+    background: str | None = None
 
     def __post_init__(self) -> None:
         for name in ("fps", "source_fps"):
@@ -41,7 +48,15 @@ class CutSettings:
             object.__setattr__(self, "size", _check_size(self.size))
         if self.preset not in PRESETS:
             raise SettingsError(f"preset must be one of {', '.join(PRESETS)}, got {short_repr(self.preset)}")
-        encoding = ("fps", "size", "frames", "crf", "preset")
+        for name in ("audio_stream", "video_stream"):
+            if getattr(self, name) is not None:
+                object.__setattr__(self, name, str(getattr(self, name)))
+            check_stream_selector(self, name)
+        if self.audio_stream is not None and not self.audio:
+            raise SettingsError("audio_stream selects audio that audio=False (--no-audio) drops; remove one")
+        if self.background is not None:
+            check_background(str(self.background))
+        encoding = ("fps", "size", "frames", "crf", "preset", "deinterlace", "background")
         if self.copy and (changed := [name for name in encoding if getattr(self, name) != getattr(CutSettings, name)]):
             raise SettingsError(f"copy does not re-encode, so it cannot apply {' or '.join(changed)}; remove one")
 
@@ -58,6 +73,17 @@ class CutSettings:
             return None
         width, _, height = str(self.size).partition("x")
         return (int(width), int(height)) if height else int(width)
+
+    @property
+    def read_options(self) -> ReadOptions:
+        return replace(
+            PLAYBACK_READ_OPTIONS,
+            audio_stream=None if self.audio_stream is None else str(self.audio_stream),
+            video_stream=None if self.video_stream is None else str(self.video_stream),
+            deinterlace=self.deinterlace,
+            background=self.background,
+            colours="bt601" if self.background is None else "tagged",  # only blending goes through RGB
+        )
 
     @property
     def needs_video(self) -> bool:

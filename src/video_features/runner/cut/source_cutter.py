@@ -5,29 +5,35 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
+from fractions import Fraction
 from pathlib import Path
 
 from ...errors import MediaError, NotApplicableError
 from ...extraction.range_warnings import warn_if_beyond_end
 from ...media import FrameTrack, MediaSource, open_source
 from ...media.audio.audio_track import AudioFileTrack
-from ...media.encoding.remuxing import REENCODE_HINT
+from ...media.container import MATROSKA
+from ...media.encoding.audio_encoder import choose_audio_codec
+from ...media.encoding.copy_containers import REENCODE_HINT, has_container_aspect
 from ...media.formats.playlists import SNIFF_BYTES
+from ...media.media_file import MediaFile
 from ...media.remote_files import MAX_COPY_BYTES, open_remote
+from ...media.rendering.alpha import has_webm_alpha
 from ...media.seeking.audio_reader import AudioReader
 from ...media.seeking.frame_reader import FrameReader
-from ...media.source import PLAYBACK_READ_OPTIONS
+from ...media.source import iter_samples
 from ...media.video.video_track import VideoFileTrack
 from ...storage.locations import is_remote
-from .clip import ClipTask, CutResult
-from .clip_encoder import VideoClipEncoder, encode_audio_clip
+from .clip import ClipTask, CutResult, WrittenClip
+from .clip_encoder import VideoClipEncoder, encode_audio_clip, is_interlaced
 from .copying import CopyingPass
 from .settings import CutSettings
 from .transcoding import TranscodingPass
 
 # Roughly what range requests for a clip would transfer. A smaller remote file is downloaded once instead.
 BYTES_PER_CLIP, BYTES_PER_SECOND = 32 << 20, 1 << 20
-MAX_AUDIO_CHANNELS = 8
+END_TOLERANCE_SECONDS = 0.05  # tables round their times, and audio often outlasts the video by a frame
 
 
 class SourceCutter:
@@ -53,6 +59,7 @@ class SourceCutter:
         self._settings = settings
         self._create_path = create_path
         self._on_progress = on_progress
+        self._declared_end: Fraction | None = None  # of the video, once it is open
         self._location = tasks[0].video.path
         self._identity = tasks[0].identity
 
@@ -61,25 +68,74 @@ class SourceCutter:
         unfinished = dict.fromkeys(self._tasks)
         try:
             with ExitStack() as stack:
-                for task, result in self._cut(stack):
+                if is_remote(self._location) and self._is_worth_downloading():
+                    self._download(stack)
+                source = stack.enter_context(self._open())
+                for task, result in self._cut(source, stack):
                     del unfinished[task]
+                    if isinstance(result, WrittenClip):
+                        self._warn_if_shortened(source, task, result)
                     yield task, result
         except Exception as error:  # any error fails this source only
             for task in unfinished:
                 yield task, error
 
-    def _cut(self, stack: ExitStack) -> Iterator[CutResult]:
-        if is_remote(self._location) and self._is_worth_downloading():
-            self._download(stack)
-        source = stack.enter_context(self._open())
+    def find_legacy_fault(self) -> str | None:
+        """Return what legacy clips of this source have lost, or None. Raises MediaError if it is unreadable."""
+        with self._open() as source:
+            try:
+                video = self._select_video(source)
+            except NotApplicableError:
+                video = None
+            if self._settings.copy and isinstance(video, VideoFileTrack):
+                if has_webm_alpha(video.container, video.stream):
+                    return "transparency"
+                return "aspect ratio" if has_container_aspect(video) else None
+            audio = self._find_audio(source)
+            codec = "aac" if audio is None else choose_audio_codec(audio)
+            if codec == "pcm_f32le":
+                return "audio levels above full scale"
+            if video is None:
+                return None
+            if codec != "aac":
+                return "audio channels"
+            first = next(iter_samples(source, video), None)
+            return "field order" if first is not None and is_interlaced(first) else None
+
+    def _warn_if_shortened(self, source: MediaSource, task: ClipTask, clip: WrittenClip) -> None:
+        end = task.segment.end
+        if end is None or self._settings.frames is not None:  # with `frames`, every clip has the requested length
+            return
+        if end - clip.end_seconds > self._get_end_tolerance(end, clip):
+            kind = "audio" if clip.frames is None else "video"
+            source.warnings.add(
+                f"the clip {task.name} is {end - clip.end_seconds:.2f} s shorter than its row, which ends at "
+                f"{float(end):.2f} s, after the end of the {kind} at {clip.end_seconds:.2f} s"
+            )
+
+    def _get_end_tolerance(self, end: Fraction, clip: WrittenClip) -> float:
+        """Return how much earlier than its row a clip may end. Within the source, rounding can cost part of a frame."""
+        is_within_source = self._declared_end is not None and end <= self._declared_end + END_TOLERANCE_SECONDS
+        if is_within_source and clip.frames:
+            return max(END_TOLERANCE_SECONDS, (clip.end_seconds - clip.start_seconds) / clip.frames)
+        return END_TOLERANCE_SECONDS
+
+    def _select_video(self, source: MediaSource) -> FrameTrack:
+        options = self._settings.read_options
+        if self._settings.copy and isinstance(source, MediaFile) and source.container.format == MATROSKA:
+            options = replace(options, background="black")  # a copy keeps WebM's alpha, so do not warn about it
+        return source.frame_track(options)
+
+    def _cut(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
         try:
-            video = source.frame_track(PLAYBACK_READ_OPTIONS)
+            video = self._select_video(source)
         except NotApplicableError as error:
             if self._settings.needs_video or not self._settings.audio:
                 raise MediaError(f"{error}; to cut audio, remove fps, size, frames and --no-audio") from None
             yield from self._cut_audio(source, stack)
             return
         warn_if_beyond_end(source, video, [task.segment for task in self._tasks])
+        self._declared_end = video.end_seconds
         if end := video.end_seconds:
             ranges = (task.segment.overlap(video.start_seconds, end) for task in self._tasks)
             self.total_seconds = float(sum(until - since for since, until in ranges))
@@ -87,7 +143,7 @@ class SourceCutter:
         if not self._settings.copy:
             yield from self._transcode(source, video, None if audio is None else self._open_audio_reader(stack))
         elif isinstance(video, VideoFileTrack):
-            yield from CopyingPass(source, video, audio).run(self._tasks, self._create_path)
+            yield from CopyingPass(source, video, audio, self._create_path).run(self._tasks)
         else:
             raise MediaError(f"{source.location}: images have no video stream to copy; {REENCODE_HINT}")
 
@@ -102,7 +158,7 @@ class SourceCutter:
             tasks = transcoding.deferred
 
     def _cut_audio(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
-        reader = stack.enter_context(closing(_create_audio_reader(source, "downmix it first")))
+        reader = stack.enter_context(closing(self._create_audio_reader(source)))
         warn_if_beyond_end(source, reader.track, [task.segment for task in self._tasks])
         for task in self._tasks:
             try:
@@ -116,7 +172,7 @@ class SourceCutter:
 
     def _find_audio(self, source: MediaSource) -> AudioFileTrack | None:
         try:
-            track = source.audio if self._settings.audio else None
+            track = source.sound_track(self._settings.read_options) if self._settings.audio else None
         except NotApplicableError:
             return None
         except MediaError as error:
@@ -126,7 +182,12 @@ class SourceCutter:
     def _open_audio_reader(self, stack: ExitStack) -> AudioReader:
         """Open the source a second time, so that audio and video advance independently, however they are stored."""
         source = stack.enter_context(self._open())
-        return stack.enter_context(closing(_create_audio_reader(source, "use --copy or --no-audio")))
+        return stack.enter_context(closing(self._create_audio_reader(source)))
+
+    def _create_audio_reader(self, source: MediaSource) -> AudioReader:
+        track = source.sound_track(self._settings.read_options)
+        assert isinstance(track, AudioFileTrack)
+        return AudioReader(track)
 
     def _is_worth_downloading(self) -> bool:
         size = self._identity.size_bytes
@@ -149,16 +210,6 @@ class SourceCutter:
                 file.write(head)
                 shutil.copyfileobj(remote, file)
         self._location = str(path)
-
-
-def _create_audio_reader(source: MediaSource, hint: str) -> AudioReader:
-    track = source.audio
-    assert isinstance(track, AudioFileTrack)
-    if track.channels > MAX_AUDIO_CHANNELS:
-        raise MediaError(
-            f"{source.location}: {track.channels} audio channels, and at most {MAX_AUDIO_CHANNELS} are encoded; {hint}"
-        )
-    return AudioReader(track)
 
 
 def _remove(path: Path) -> None:
