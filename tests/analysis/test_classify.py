@@ -192,6 +192,17 @@ def test_labels_as_excel_saves_them_on_another_machine(events, header, path, lab
     assert [row.label for row in classify("out", "labels.csv").predictions][-2:] == expected
 
 
+@pytest.mark.parametrize("format", ["csv", "json"])
+def test_missing_labels_are_no_classes(events, format):
+    rows = [*events, *(("v0.mp4", 0, 2, marker) for marker in ("#N/A", "N/A", "NULL", "<NA>"))]
+    records = [dict(zip(("path", "start", "end", "label"), row, strict=True)) for row in rows]
+    lines = [",".join(map(str, cells)) for cells in (records[0], *rows)]
+    Path(f"labels.{format}").write_text(json.dumps(records) if format == "json" else "\n".join(lines))
+    result = classify("out", f"labels.{format}")
+    assert set(result.evaluations[0].support) == {"A", "B"}
+    assert "4 rows" in result.warnings[0] and "#N/A" in result.warnings[0]
+
+
 def test_label_files_of_single_videos_are_combined(events):
     for video in range(3):
         Path(f"v{video}.txt").write_text("2.000000\t6.000000\tA\n8.000000\t12.000000\tB\n")

@@ -10,6 +10,7 @@ from typing import Any
 
 import fsspec
 import numpy as np
+import pandas as pd
 import pytest
 from click.testing import CliRunner
 
@@ -220,6 +221,73 @@ def test_similarity_is_the_mean_cosine(run: Path, fake_models: None) -> None:
 )
 def test_conditions(run: Path, where: str, count: int) -> None:
     assert len(table(run, per="shot", where=where)) == count
+
+
+SCORES = """video_id,start,end,score,take,keep,note,post
+a,0,1,0.95,007,TRUE,0.5,1234567890123456789
+a,1,2,NA,12,FALSE,high,1234567890123456788
+a,2,3,1E-3,3,TRUE,#N/A,1
+a,3,4,0.10,4,FALSE,2,2
+"""
+
+
+@pytest.mark.parametrize("format", ["csv", "json", "parquet", "xlsx"])
+@pytest.mark.parametrize(
+    ("where", "query"),
+    [
+        ("score > 0.9", "score > 0.9"),
+        ("score < 0.5", "score < 0.5"),
+        ("take / 2 > 3 and take like '0%'", "take == 7"),
+        ("take in (3, 7) or segments.take between 10 and 20", "take != 4"),
+        ("score = 'NA' or note is null", "score.isna() or note.isna()"),
+        ("keep = 'TRUE' and keep", "keep"),
+        ("post = 1234567890123456789", "post == 1234567890123456789"),
+        ("note in ('high', '2') and length(note) > 1", "note == 'high'"),
+        ("cast(note as real) > 1 and (note = 'x') + 1 = 1", "note == '2'"),
+        ("case note when 'high' then 1 else 0 end > 0", "note == 'high'"),
+    ],
+)
+def test_conditions_on_given_columns_agree_with_pandas(run: Path, format: str, where: str, query: str) -> None:
+    (file := run.parent / "scores.csv").write_text(SCORES)
+    expected = pd.read_csv(file).query(query, engine="python")["start"].tolist()
+    texts, file = pd.read_csv(file, dtype=str, keep_default_na=False), file.with_suffix(f".{format}")
+    if format == "json":
+        texts.assign(keep=texts["keep"] == "TRUE").to_json(file, orient="records")
+    elif format == "parquet":
+        texts.assign(keep=texts["keep"] == "TRUE").to_parquet(file)
+    elif format == "xlsx":
+        texts.to_excel(file, index=False)
+    assert column(table(run, segments=file, where=where), "start_seconds") == expected
+
+
+@pytest.mark.parametrize(
+    "where",
+    [
+        "note > 0.9",
+        '-1 < "NOTE"',
+        "note not in ('a', 1)",
+        "seconds > 0 and note not between 0 and 1",
+        "2 * note > 1",
+        "abs(note) < 1",
+        "note > sharpness",
+        "coalesce(note, 0) >= 1e-3",
+        "trim(note) = 2",
+        "not note",
+        "note is true",
+        "case note when 2 then 1 end",
+        "seconds > (select avg(note) from segments)",
+        "seconds in (select note from segments where take > 1)",
+    ],
+)
+def test_text_used_as_a_number_names_the_cell(run: Path, where: str) -> None:
+    (file := run.parent / "scores.csv").write_text(SCORES)
+    with pytest.raises(SettingsError, match=r"note is used as a number.* row 2 .*a\.mp4.* 'high'"):
+        table(run, segments=file, where=where)
+
+
+def test_numpy_values_compare_as_numbers(run: Path) -> None:
+    rows = [SegmentRow("a", 0, 1, {"x": value}) for value in (np.float32(0.1), np.int64(10), np.nan)]
+    assert column(table(run, segments=rows, where="x > 0.1"), "x") == [10]
 
 
 @pytest.mark.parametrize(

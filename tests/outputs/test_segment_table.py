@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from opentimelineio import adapters
+from pandas._libs.parsers import STR_NA_VALUES
 
 from support.media_files import gray_frames, write_video
 from video_features import SegmentRow, SegmentTable, SettingsError, Video, read_list, read_segment_table
@@ -66,6 +67,78 @@ def test_names_are_escaped_only_where_they_are_formulas(tmp_path):
     ]
     assert read_segment_table(tmp_path / "table.csv") == table
     assert read_list(tmp_path / "table.csv") == [row.to_video() for row in table]
+
+
+def write_column(path, name, cells):
+    path.write_text(f"path,start,end,{name}\n" + "".join(f"a.mp4,0,1,{cell}\n" for cell in cells))
+    return path
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        *sorted(STR_NA_VALUES),
+        *[
+            "1E-3",
+            "0.10",
+            "+5",
+            ".5",
+            "5.",
+            "-0",
+            "1e5",
+            "00.5",
+            "inf",
+            "-Infinity",
+            "TRUE",
+            "false",
+            "none",
+            "Na",
+            "-",
+            "1_0",
+            "0x1",
+            "1e",
+            "٣",
+        ],
+    ],
+)
+@pytest.mark.parametrize("other", ["0.1", "2", "True", "walk"])
+def test_columns_are_typed_as_by_pandas(cell, other, tmp_path):
+    path = write_column(tmp_path / "table.csv", "x", [other, cell])
+    expected = [None if pd.isna(value) else value for value in pd.read_csv(path)["x"].tolist()]
+    assert [row.x for row in read_segment_table(path)] == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "cells"),
+    [("take", ["007", "12"]), ("video_id", ["NA", "1e5"]), ("post", ["12345678901234567890123", "1"])],
+)
+def test_names_and_codes_stay_text(name, cells, tmp_path):
+    assert [row.columns[name] for row in read_segment_table(write_column(tmp_path / "t.csv", name, cells))] == cells
+
+
+def test_video_named_like_a_missing_value(tmp_path):
+    (tmp_path / "t.csv").write_text("path,id\nNA,NA\na.mp4,NA\na.mp4,'NA\n")
+    table = read_segment_table(tmp_path / "t.csv")
+    assert [(row.path, row.id) for row in table] == [("NA", "NA"), ("a.mp4", None), ("a.mp4", "NA")]
+    table.save(tmp_path / "again.csv")
+    assert read_segment_table(tmp_path / "again.csv") == table
+
+
+@pytest.mark.parametrize("cells", [["1.10", "1.1", "2", "1E-3", "#N/A", "-inf"], ["TRUE", "NA"], ["walk", "None"]])
+def test_csv_keeps_the_spelling_of_cells(cells, tmp_path):
+    read_segment_table(write_column(tmp_path / "t.csv", "x", cells)).save(tmp_path / "again.csv")
+    with (tmp_path / "again.csv").open(newline="") as file:
+        assert [row["x"] for row in csv.DictReader(file)] == cells
+
+
+def test_parquet_keeps_infinity(tmp_path):
+    read_segment_table(write_column(tmp_path / "t.csv", "x", ["-inf", "1"])).save(tmp_path / "t.parquet")
+    assert pd.read_parquet(tmp_path / "t.parquet")["x"].tolist() == [-np.inf, 1]
+
+
+def test_strings_among_the_numbers_of_json_are_converted(tmp_path):
+    (tmp_path / "t.json").write_text(json.dumps([{"path": "a.mp4", "x": x} for x in (0.5, "NA", "1E-3", np.nan)]))
+    assert [row.x for row in read_segment_table(tmp_path / "t.json")] == [0.5, None, 0.001, None]
 
 
 def test_other_programs_read_numpy_values_and_missing_ones(tmp_path):

@@ -278,7 +278,7 @@ FORMS: dict[str, Form] = {
     ),
     "Charades": text(
         "id,subject,scene,quality,actions,length\n3ABCD,X1Y2,Kitchen,6,c077 12.1 18.0,30.4\n",
-        [Video("videos/3ABCD.mp4")],
+        [Video("videos/3ABCD.mp4", 12.1, 18)],
         "videos/{id}.mp4",
     ),
     "Charades-STA": text(

@@ -1,23 +1,30 @@
-"""Reads a segment table with all of its columns, from any file that `--from-list` accepts."""
+"""Reads a segment table with all of its columns, from any file that `--from-list` accepts, and types the columns.
+
+Types are those of `pandas.read_csv`, except that names are never changed:
+
+    score    take    label    video_id
+    0.10     007     walk     NA
+    1E-3     12      NA       1e5
+    NA       NA      3        x
+
+    float    text    text     text, including NA
+"""
 
 from __future__ import annotations
 
+import math
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
-from ..outputs.segments import SegmentRow, SegmentTable
-from .tables.cells import TextCell
+from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
+from .tables.cells import TextCell, cell_text
+from .tables.columns import PATH_ROLES, column_role
 from .tables.path_resolution import decode_cp1252
 from .video_lists import iter_annotated_videos
 
-INTEGER = r"-?(0|[1-9]\d{0,17})"  # `007` stays text
-CELL_PARSERS: dict[str, Callable[[str], Any]] = {
-    INTEGER: int,
-    rf"{INTEGER}(\.\d+(e[+-]\d+)?|e[+-]\d+)?": float,
-    "True|False": "True".__eq__,
-}
+ZERO_PADDED = re.compile(r"\s*0\d+\s*")
 
 
 def read_segment_table(
@@ -29,8 +36,8 @@ def read_segment_table(
 ) -> SegmentTable:
     """Read a table of time ranges with its further columns: CSV, JSON, Parquet, .xlsx, EDL, subtitles or labels.
 
-    Column names such as `video`, `start` and `duration` are recognized, as by `read_list`. In CSV and .xlsx, a column
-    of numbers is read as numbers, with None for empty cells.
+    Column names such as `video`, `start` and `duration` are recognized, as by `read_list`. Columns of CSV and .xlsx
+    are typed as by pandas, with None for empty cells and markers such as `NA`. IDs and codes such as `007` stay text.
 
     Args:
         file: The path or URL of the table, or `-` for standard input.
@@ -42,21 +49,80 @@ def read_segment_table(
         SettingsError: The table cannot be read or is ambiguous. The message names the line.
     """
     entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names))
-    untyped = [row.cells for _, row in entries if row.separator]
-    for name in untyped[0].keys() - {"id"} if untyped else ():
-        for cells, value in zip(untyped, parse_column([cells[name] for cells in untyped]), strict=True):
-            cells[name] = value
+    is_untyped = any(row.separator for _, row in entries)
+    records = [row.cells for _, row in entries]
+    spellings: list[dict[str, str]] = [{} for _ in records]
+    for name in {name for record in records for name in record} - {"id"}:
+        cells = [record.get(name) for record in records]
+        values = _type_text_column(name, cells) if is_untyped else _type_mixed_column(name, cells)
+        for record, written_as, cell, value in zip(records, spellings, cells, values, strict=True):
+            if name in record:
+                record[name] = value
+            if isinstance(cell, str) and not isinstance(value, str) and cell.strip() != _format_value(value):
+                written_as[name] = cell.strip()
     return SegmentTable(
-        SegmentRow(video.path, video.start_seconds, video.end_seconds, row.cells) for video, row in entries
+        SegmentRow(video.path, video.start_seconds, video.end_seconds, record, written_as=written_as)
+        for (video, _), record, written_as in zip(entries, records, spellings, strict=True)
     )
 
 
-def parse_column(cells: Sequence[str]) -> list[Any]:
-    """Convert a column to the first type that fits all of its cells."""
-    decimals = {cell for cell in cells if re.fullmatch(r"\d+\.\d+", cell)}
-    are_codes = len(set(map(float, decimals))) < len(decimals)  # such as 1.1 and 1.10
-    if not are_codes and not any(isinstance(cell, TextCell) for cell in cells):
-        for pattern, parse in CELL_PARSERS.items():
-            if all(re.fullmatch(pattern, cell, re.ASCII) for cell in cells if cell):
-                return [parse(cell) if cell else None for cell in cells]
-    return [decode_cp1252(str(cell)) for cell in cells]  # Excel on Windows saves CSV in that encoding
+def is_missing_cell(column: str, value: Any) -> bool:
+    """Return whether a cell has no value. In a column of paths or IDs, `NA` is a name."""
+    if isinstance(value, str) and _holds_names(column):
+        return not value.strip()
+    return is_missing(value)
+
+
+def parse_names(names: Sequence[str]) -> list[Any]:
+    """Convert IDs or class names to numbers or booleans, unless that would change how one of them is written."""
+    values = _parse_uniform(names)
+    if values is not None and all(cell_text(value) == name for value, name in zip(values, names, strict=True)):
+        return values
+    return [_to_text(name) if name else None for name in names]
+
+
+def _holds_names(column: str) -> bool:
+    return column_role(column) in PATH_ROLES
+
+
+def _type_text_column(name: str, cells: Sequence[Any]) -> list[Any]:
+    """Type a column of CSV or .xlsx, in which every cell is a string."""
+    if _holds_names(name):
+        return parse_names(cells)
+    if (values := _parse_uniform(cells)) is not None:
+        return values
+    return [None if is_missing(cell) and not isinstance(cell, TextCell) else _to_text(cell) for cell in cells]
+
+
+def _type_mixed_column(name: str, cells: Sequence[Any]) -> list[Any]:
+    """Type a column of JSON or Parquet. Strings stay strings, except among numbers, as in `[0.5, "NA", "1e-3"]`."""
+    cells = [None if isinstance(cell, float) and is_missing(cell) else cell for cell in cells]
+    types = set(map(type, cells))
+    if str in types and types & {int, float, bool} and not _holds_names(name):
+        return _parse_uniform(cells) or cells
+    return cells
+
+
+def _parse_uniform(cells: Sequence[Any]) -> list[Any] | None:
+    """Return the values of a column of only numbers or only booleans, or None for any other column."""
+    values = []
+    for cell in cells:
+        value = parse_cell(cell) if isinstance(cell, str) else cell
+        if isinstance(cell, TextCell) or isinstance(value, str):
+            return None
+        values.append(value)
+    types = {type(value) for value in values if value is not None}
+    if types == {int} and any(isinstance(cell, str) and ZERO_PADDED.fullmatch(cell) for cell in cells):
+        return None
+    if types == {int, float}:
+        return [None if value is None else float(value) for value in values]
+    return values if len(types) <= 1 else None
+
+
+def _to_text(cell: str) -> str:
+    return decode_cp1252(str(cell))  # Excel on Windows saves CSV in that encoding
+
+
+def _format_value(value: Any) -> str:
+    """Return the text that writers give a value. JSON has no infinity, so neither has `cut`'s journal."""
+    return "" if value in (None, math.inf, -math.inf) else str(value)

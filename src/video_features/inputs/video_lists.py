@@ -21,12 +21,14 @@ from typing import Any, NamedTuple
 
 from ..errors import MediaError, OutputError, SettingsError, escape_unprintable, short_repr
 from ..media.video_spec import Video
-from ..outputs.segments import SEGMENT_COLUMNS
+from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..storage import open_storage
 from ..storage.locations import EMPTY_PATH_MESSAGE, NOT_UTF8, URL_PREFIX, display_location, is_remote, split_location
 from ..storage.text_files import open_as_text
+from .tables.boris import BorisConverter
 from .tables.cells import (
     TableRow,
+    TextCell,
     cell_text,
     cell_value,
     has_media_suffix,
@@ -39,6 +41,7 @@ from .tables.cells import (
 )
 from .tables.columns import (
     PATH_ROLES,
+    VIDEO_PAGE_URL,
     assign_columns,
     check_units,
     column_role,
@@ -49,13 +52,13 @@ from .tables.columns import (
     is_label_table,
 )
 from .tables.label_files import CONVERT_HINT, video_stems
+from .tables.packed_ranges import unpack_ranges
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
 from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbook_rows
 from .tables.timecode_origins import TimecodeOrigins
 
 log = logging.getLogger(__name__)
 
-VIDEO_PAGE_URL = re.compile(r"https?://(www\.|m\.)?(youtube\.com|youtu\.be|vimeo\.com)/", re.IGNORECASE)
 TIME_ROLES = {"start", "end", "length"}
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
 UNSUPPORTED_SIGNATURES = {
@@ -116,7 +119,7 @@ def iter_annotated_videos(
 
 def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
     """Return the rows of a `segments` file, and whether it is a label file. Tables with unusable times are rejected."""
-    reader = _ListReader(file, None, source_fps, needs_times=True)
+    reader = _ListReader(file, None, source_fps, needs_times=True, allow_names=True)
     return [entry.video for entry in _read(file, reader, f"segments={display_location(file)}")], reader.is_label_file
 
 
@@ -210,13 +213,12 @@ class _ListReader:
         return False
 
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
+        boris = BorisConverter(lambda row, column: self._resolve_path({"path": column}, row.cells), self._warn)
+        rows = unpack_ranges(boris.convert(self._skip_repeated_headers(rows)), self._warn)
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample = list(islice(group, 1 if len(names) == 1 else SAMPLE_ROWS))
             columns = None
             for row in chain(sample, group):
-                if row.separator and all(cell_text(cell) == name for name, cell in row.cells.items()):
-                    self._warn("skipped rows that repeat the header")
-                    continue
                 try:
                     if (nested := find_nested_column(row.cells)) and self._needs_times:
                         raise SettingsError(f"time ranges nested in {nested!r} are not supported; {CONVERT_HINT}")
@@ -231,6 +233,13 @@ class _ListReader:
                 if nested:  # as in ActivityNet's annotations, whose features cover entire videos
                     self._warn(f"ignoring the time ranges nested in {nested!r}; to use them, {CONVERT_HINT}")
                 yield _Entry(video, row, columns)
+
+    def _skip_repeated_headers(self, rows: Iterable[TableRow]) -> Iterator[TableRow]:
+        for row in rows:
+            if row.separator and all(cell_text(cell) == name for name, cell in row.cells.items()):
+                self._warn("skipped rows that repeat the header")
+            else:
+                yield row
 
     def _find_labeled_video(self, names: Iterable[str]) -> str:
         """Return the video of a table without a path column: the one with the same stem."""
@@ -276,7 +285,7 @@ class _ListReader:
 
     def _to_video(self, columns: dict[str, str], row: TableRow) -> Video:
         path = self._resolve_path(columns, row.cells)
-        name = cell_value(row.cells[columns["id"]]) if "id" in columns else ""
+        name = _read_id(row, columns["id"], path) if "id" in columns else ""
         if not (path + name).isascii():
             original, path, name = path + name, match_spelling_on_disk(path), decode_cp1252(name)
             if NOT_UTF8.search(original) and original != path + name:
@@ -357,6 +366,13 @@ class _ListReader:
             raise SettingsError(f"{name}={cell}: {error}") from None
         except (ValueError, ArithmeticError):
             raise SettingsError(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
+
+
+def _read_id(row: TableRow, column: str, path: str) -> str:
+    """Return a row's output name. In CSV, a marker such as `NA` is one only if it is escaped or the video's name."""
+    cell = row.cells[column]
+    is_marker = row.separator and is_missing(cell) and not isinstance(cell, TextCell)
+    return "" if is_marker and cell_text(cell) != Path(path).stem else cell_text(cell)
 
 
 def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:

@@ -8,11 +8,10 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import PurePath
-from typing import Any
 
 from ..analysis.search.catalog_items import CatalogVideo
 from ..errors import escape_unprintable, pluralize
-from ..inputs.segment_tables import read_segment_table
+from ..inputs.segment_tables import is_missing_cell, read_segment_table
 from ..outputs.segments import SegmentRow
 from ..storage.locations import canonical_location, display_location
 
@@ -44,7 +43,7 @@ class SegmentLane:
     """The rows of a table, looked up by video. Raises SettingsError if the file cannot be read."""
 
     def __init__(self, file: str | os.PathLike[str]) -> None:
-        table = read_segment_table(file)
+        table = read_segment_table(file, allow_names=True)
         self.title = escape_unprintable(PurePath(display_location(os.fspath(file))).name)
         self._label_column = next((name for name in LABEL_COLUMNS if name in table.columns), "")
         self._colors = {label: number for number, label in enumerate(dict.fromkeys(map(self._get_label, table)))}
@@ -67,12 +66,12 @@ class SegmentLane:
             start, end = row.start_seconds or 0, video_seconds if row.end_seconds is None else row.end_seconds
             layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
             layer_ends[layer], label = end, self._get_label(row)
-            others = {name: value for name, value in row.columns.items() if name != self._label_column}
-            details = ", ".join(f"{name} {text}" for name, value in others.items() if (text := _format_cell(value)))
+            others = [name for name in row.columns if name != self._label_column]
+            details = ", ".join(f"{name} {text}" for name in others if (text := _format_cell(row, name)))
             yield LabeledRange(start, end, label, details, self._colors[label], layer)
 
     def _get_label(self, row: SegmentRow) -> str:
-        return _format_cell(row.columns.get(self._label_column))
+        return _format_cell(row, self._label_column)
 
 
 def _list_names(video: CatalogVideo) -> list[str]:
@@ -81,5 +80,10 @@ def _list_names(video: CatalogVideo) -> list[str]:
     return list(dict.fromkeys((display_location(video.key), path.name, path.stem)))
 
 
-def _format_cell(value: Any) -> str:
-    return "" if value is None else str(round(value, 3) if isinstance(value, float) else value)
+def _format_cell(row: SegmentRow, column: str) -> str:
+    value = row.columns.get(column)
+    if is_missing_cell(column, value):
+        return ""
+    if column in LABEL_COLUMNS and column in row.written_as:
+        return row.written_as[column]
+    return str(round(value, 3) if isinstance(value, float) else value)

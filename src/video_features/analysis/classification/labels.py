@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
 from ...errors import SettingsError, pluralize
-from ...inputs.segment_tables import read_segment_table
+from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
 from ...outputs.readers.base import SavedOutput
-from ...outputs.segments import SegmentTable
+from ...outputs.segments import SegmentRow, SegmentTable
 from ...settings import unknown_name_message
 from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from .video_finder import VideoFinder, to_posix
 
 LabelSource = str | os.PathLike[str] | SegmentTable
-MISSING_LABELS = ("", "NA", "NaN", "nan")  # as R and pandas write them
 
 
 @dataclass(frozen=True)
@@ -137,19 +137,33 @@ def _add_table(
         raise SettingsError(f"{name}: has no rows")
     label_column = _find_column(table, label_column, name, "--label-column")
     group_column = group_column and _find_column(table, group_column, name, "--group")
-    empty = 0
+    missing = []
     for row in table:
-        label, group = (cell_text(row.columns.get(column or "")) for column in (label_column, group_column))
-        if label in MISSING_LABELS:
-            empty += 1
-        elif group_column and not group:
-            raise SettingsError(f"{name}: a row of {row.path} has no {group_column}; fill it in, or omit --group")
+        label, group = _get_name(row, label_column), _get_name(row, group_column or "")
+        if is_missing_cell(label_column, label):
+            missing.append(label)
+        elif group_column and is_missing_cell(group_column, group):
+            raise SettingsError(
+                f"{name}: a row of {row.path} has no {group_column} (the cell is {group or 'empty'}); "
+                "fill it in, or omit --group"
+            )
         elif (video := finder.find(row.path)) is not None:
             start = -math.inf if row.start_seconds is None else row.start_seconds
             end = math.inf if row.end_seconds is None else row.end_seconds
             labels.add(video, LabeledRange(label, start, end), group if group_column else None)
-    if empty:
-        labels.warnings.append(f"{name}: ignored {pluralize(empty, 'row')} with an empty {label_column}")
+    if missing:
+        warning = f"{name}: ignored {pluralize(len(missing), 'row')} with an empty {label_column}"
+        if markers := sorted(set(missing) - {""}):
+            warning += f" or {', '.join(markers)}, which marks a missing value; if it is a class, rename it"
+        labels.warnings.append(warning)
+
+
+def _get_name(row: SegmentRow, column: str) -> str:
+    """Return a class or a group as it was written: 1.1 and 1.10 differ, but pandas writes the class 1 as 1.0."""
+    spelling = row.get_spellings().get(column)
+    if spelling is None or re.fullmatch(r"-?\d+\.0+", spelling):
+        return cell_text(row.columns.get(column))
+    return spelling
 
 
 def _find_column(table: SegmentTable, column: str, name: str, option: str) -> str:

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import numpy as np
 
-from ...inputs.segment_tables import parse_column
+from ...inputs.segment_tables import parse_names
 from ...outputs.readers.base import SavedOutput
 from ...outputs.segments import SegmentRow, SegmentTable
 from .base import Probabilities
@@ -30,7 +30,7 @@ def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: 
     joined = np.flatnonzero(is_joined)
     ends[joined] = starts[joined + 1] = (ends[joined] + starts[joined + 1]) / 2
     changes = np.flatnonzero((best[1:] != best[:-1]) | ~is_joined) + 1
-    labels = parse_column(classifier.classes)  # numbers stay numbers
+    labels = parse_names(classifier.classes)  # numbers stay numbers
     for first, stop in pairwise([0, *changes.tolist(), len(best)]):
         if classifier.classes[target := best[first]] != classifier.background:
             confidence = round(float(probabilities[first:stop, target].mean()), 4)

@@ -4,34 +4,34 @@ from __future__ import annotations
 
 import math
 import pickle
-import re
 import sqlite3
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
+from decimal import Decimal
 from itertools import islice
 from typing import Any
 
+import numpy as np
+
 from ...errors import OutputError, SettingsError, escape_unprintable, one_line_message, short_repr
-from ...outputs.segments import Header, SegmentRow
+from ...inputs.segment_tables import is_missing_cell
+from ...outputs.segments import Header, SegmentRow, parse_cell
 from ...settings.choices import find_close_names
-from ...storage.locations import NOT_UTF8
+from ...storage.locations import NOT_UTF8, display_location
+from .condition import ColumnContent, TypeChecker, quote_name, reject_python_syntax, requote_names
 
 BATCH_ROWS = 1024
 PERCENTILES = {"min": 0, "p5": 5, "p25": 25, "p50": 50, "p75": 75, "p95": 95, "max": 100}
 READ_ONLY_ACTIONS = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION)
-NUMBER_TYPES = (int, float, bool)
-QUOTED = re.compile(r"""'[^']*'|`[^`]*`|"((?:[^"]|"")*)\"""")
-
-TOKEN = re.compile(rf"{QUOTED.pattern}|\[.*?]|--[^\n]*|/\*.*?\*/|\w+|->>?|[<>=!]+|\S", re.DOTALL)
-COMPARISONS = {"<", "<=", ">", ">=", "=", "==", "!=", "<>"}
-SEPARATORS = {"and", "or", ",", "case", "when", "then", "else", "end", "from", "where", "having", "by", "select"}
+MAX_EXACT_INTEGER = 1 << 53  # in a float
 
 
 class RowStore:
     """Call `fill` once, then read the matching rows or their summary, then `close`.
 
     Args:
-        where: The condition. The constructor raises SettingsError if it is invalid.
+        where: The condition. The constructor raises SettingsError if it is invalid, and `fill` if it uses a
+            text column as a number.
         hints: For columns that the table could have, how to get them.
     """
 
@@ -40,14 +40,14 @@ class RowStore:
         self._header, self._where, self._hints = Header(columns), where, hints
         # SQL ignores case, so only the first of `label` and `Label` can be a column.
         self._names = [name for name in self._header.types if name == self._find_column(name)]
+        self._given_names = {name for name, kind in columns.items() if kind is None}
         self._spool = tempfile.TemporaryFile()  # noqa: SIM115  # keeps the types that SQLite lacks
         self._database = sqlite3.connect("")  # a temporary file
-        # As REAL, `width / height` is not an integer division, and a quoted number still compares as a number.
-        fields = [_quote(name) + " REAL" * (columns.get(name, float) in NUMBER_TYPES) for name in self._names[1:]]
-        self._database.execute(f"CREATE TABLE segments (path, {', '.join(fields)})")
+        self._contents = {name: ColumnContent() for name in self._names}
+        self._create_table()
         try:
-            list(self._select_matches())
-            _reject_python_syntax(where or "")
+            list(self._select_matches(where or "1"))
+            reject_python_syntax(where or "")
         except BaseException:
             self.close()
             raise
@@ -59,27 +59,60 @@ class RowStore:
     def _find_column(self, name: str) -> str:
         return next(column for column in self._header.types if column.lower() == name.lower())
 
+    def _create_table(self) -> None:
+        fields = (f"{quote_name(name)} {_choose_affinity(content)}" for name, content in self._contents.items())
+        self._database.execute("DROP TABLE IF EXISTS segments")
+        self._database.execute(f"CREATE TABLE segments ({', '.join(fields)})")
+
     def fill(self, rows: Iterable[SegmentRow]) -> None:
-        insert, rows = f"INSERT INTO segments VALUES ({', '.join('?' * len(self._names))})", iter(rows)
+        rows = iter(rows)
         try:
             while batch := list(islice(rows, BATCH_ROWS)):
-                self._database.executemany(insert, map(self._to_record, batch))
+                for row in batch:
+                    self.num_rows += 1
+                    self._inspect(row)
                 pickle.dump(batch, self._spool)
-                self.num_rows += len(batch)
+            condition = TypeChecker(self._where or "1", self._contents).rewrite()
+            self._create_table()  # the types of the columns are only known now
+            insert = f"INSERT INTO segments VALUES ({', '.join('?' * len(self._names))})"
+            self._database.executemany(insert, map(self._to_record, self._iter_spooled()))
             self._database.execute("CREATE TABLE matches (number INTEGER PRIMARY KEY)")
-            self._database.executemany("INSERT INTO matches VALUES (?)", self._select_matches())
+            self._database.executemany("INSERT INTO matches VALUES (?)", self._select_matches(condition))
         except (OSError, sqlite3.OperationalError) as error:
             reason = one_line_message(error)
             raise OutputError(f"the table does not fit into {tempfile.gettempdir()} ({reason}); set TMPDIR") from error
 
     def _to_record(self, row: SegmentRow) -> list[Any]:
         cells = {"path": row.path, "start_seconds": row.start_seconds, "end_seconds": row.end_seconds, **row.columns}
+        for name in self._given_names:
+            if is_missing_cell(name, cells.get(name)):
+                cells[name] = None
         return [_to_sql(cells.get(name)) for name in self._names]
 
-    def _select_matches(self) -> Iterator[tuple[int]]:
+    def _inspect(self, row: SegmentRow) -> None:
+        """Note what the cells of the latest row hold."""
+        for (name, content), value in zip(self._contents.items(), self._to_record(row), strict=True):
+            if value is None:
+                if name in self._given_names:
+                    content.markers.add(row.written_as.get(name) or str(row.columns.get(name) or "").strip())
+                continue
+            if content.first_word:
+                continue
+            number = value
+            if isinstance(value, str):
+                number = parse_cell(value)
+                cell = f"row {self.num_rows} ({escape_unprintable(display_location(row.path))}) has {short_repr(value)}"
+                content.first_text = content.first_text or cell
+                if type(number) not in (int, float):
+                    content.first_word = cell
+            else:
+                content.has_numbers = True
+                content.has_booleans |= isinstance(value, bool)
+            content.has_large_integers |= isinstance(number, int) and abs(number) > MAX_EXACT_INTEGER
+
+    def _select_matches(self, where: str) -> Iterator[tuple[int]]:
         """Yield the numbers of the matching rows, from 1."""
-        # SQLite reads an unknown "name" as a string, so a typo would silently match. It never does so for `name`.
-        condition = QUOTED.sub(lambda m: m[0] if m[1] is None else _quote(m[1].replace('""', '"')), self._where or "1")
+        condition = requote_names(where)
         try:
             self._database.set_authorizer(_allow_reading)
             try:
@@ -125,12 +158,12 @@ class RowStore:
         """Return the `count` and the percentiles of a column's numbers in the matching rows, or None without any."""
         if name not in self._names:
             return None
-        is_number = f"AND typeof({_quote(name)}) IN ('integer', 'real')"
+        is_number = f"AND typeof({quote_name(name)}) IN ('integer', 'real')"
         (count,) = self._query("count(*)", is_number).fetchone()
         if not count:
             return None
         ranks = {key: (count - 1) * percent / 100 for key, percent in PERCENTILES.items()}
-        cursor, values, position = self._query(_quote(name), f"{is_number} ORDER BY 1"), {}, 0
+        cursor, values, position = self._query(quote_name(name), f"{is_number} ORDER BY 1"), {}, 0
         for rank in sorted({bound(rank) for rank in ranks.values() for bound in (math.floor, math.ceil)}):
             (values[rank],), position = next(islice(cursor, rank - position, None)), rank + 1
         percentiles = {
@@ -141,40 +174,26 @@ class RowStore:
 
     def count_most_common(self, name: str, limit: int) -> dict[str, int]:
         """Return the most common texts of a column in the matching rows, with their counts."""
-        rest = f"AND typeof({_quote(name)}) = 'text' GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}"
-        return dict(self._query(f"{_quote(name)}, count(*)", rest)) if name in self._names else {}
+        rest = f"AND typeof({quote_name(name)}) = 'text' GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}"
+        return dict(self._query(f"{quote_name(name)}, count(*)", rest)) if name in self._names else {}
 
 
-def _reject_python_syntax(where: str) -> None:
-    """Raise SettingsError for idioms of Python and pandas that are valid SQL, but select other rows.
-
-    SQL reads `0.1 < x < 0.9` as `(0.1 < x) < 0.9`, and `x > 1 & y > 2` as `(x > (1 & y)) > 2`.
-    `~(x > 1)` is always true.
-    """
-    has_comparison = [False]  # for each open parenthesis
-    for token in (match[0].lower() for match in TOKEN.finditer(where)):
-        if token == "~" or (token in COMPARISONS and has_comparison[-1]):
-            raise SettingsError(
-                f"--where {short_repr(where)}: chained comparisons, &, | and ~ mean something else in SQL than in "
-                'Python; use and, or, not and between, as in "brightness between 0.1 and 0.9 and seconds > 2"'
-            )
-        if token == "(":
-            has_comparison.append(False)
-        elif token == ")" and len(has_comparison) > 1:
-            has_comparison.pop()
-        elif token in COMPARISONS | SEPARATORS:
-            has_comparison[-1] = token in COMPARISONS
+def _choose_affinity(content: ColumnContent) -> str:
+    """As REAL, `width / height` is not an integer division, and a quoted number still compares as a number."""
+    if content.first_text:
+        return ""
+    return "INTEGER" if content.has_large_integers else "REAL"
 
 
 def _allow_reading(action: int, *details: str | None) -> int:
     return sqlite3.SQLITE_OK if action in READ_ONLY_ACTIONS else sqlite3.SQLITE_DENY
 
 
-def _quote(name: str) -> str:
-    return f"`{name.replace('`', '``')}`"
-
-
 def _to_sql(value: Any) -> float | str | None:
+    if isinstance(value, np.floating | Decimal):
+        value = float(str(value))  # float32 0.1 is 0.1, as it is saved
+    elif isinstance(value, np.generic):
+        value = value.item()
     if value is None or isinstance(value, float) or (isinstance(value, int) and abs(value) < 1 << 63):
         return value
     text = str(value)

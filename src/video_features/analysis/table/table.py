@@ -150,7 +150,7 @@ def prepare_table(
     if not all(isinstance(one, str) and one.strip() for one in texts):
         raise SettingsError(f"--text needs words to compare with, got {short_repr(text)}")
     if isinstance(segments, str | os.PathLike):
-        segments = read_segment_table(segments, source_fps, video_root)
+        segments = read_segment_table(segments, source_fps, video_root, allow_names=True)
     elif segments is not None and not isinstance(segments, SegmentTable):
         segments = SegmentTable(segments)
     pairs_file = None if duplicates is None else os.fspath(duplicates)

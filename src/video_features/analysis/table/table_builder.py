@@ -145,8 +145,7 @@ class TableBuilder:
 
     def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
         """Add the columns to the user's rows. These keep their order, although each video is read only once."""
-        names = self._given_names
-        rows = [replace(row, columns={names[name]: cell for name, cell in row.columns.items()}) for row in segments]
+        rows = [_rename_columns(row, self._given_names) for row in segments]
         for index, numbers in with_progress_bar(match_rows(self._run, rows).items(), "Videos", progress):
             annotated = self._annotate(LoadedVideo(self._run.videos[index]), [rows[number] for number in numbers])
             for number, row in zip(numbers, annotated, strict=True):
@@ -165,6 +164,11 @@ class TableBuilder:
         for group in self._groups:
             columns |= dict.fromkeys(group.types, [None] * len(ranges.starts)) | group.compute(video, ranges)
         return (dict(zip(columns, cells, strict=True)) for cells in zip(*columns.values(), strict=True))
+
+
+def _rename_columns(row: SegmentRow, names: dict[str, str]) -> SegmentRow:
+    columns = {names[name]: cell for name, cell in row.columns.items()}
+    return replace(row, columns=columns, written_as={names[name]: text for name, text in row.get_spellings().items()})
 
 
 def _rename_taken(given: Sequence[str], computed: Sequence[str]) -> dict[str, str]:

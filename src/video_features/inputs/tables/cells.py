@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from ...errors import SettingsError
 from ...media.timeline.frame_ranges import frame_number_to_seconds
 from ...media.timeline.timecodes import Timecode
+from ...outputs.segments import is_missing
 from ...storage.locations import URL_PREFIX
 
 # Unambiguous video and audio extensions, which distinguish a path from a title or a label. Other files are read, too.
@@ -29,7 +30,8 @@ TIMECODE = re.compile(r"\d+[:;]\d+[:;]\d+[:;]\d+")  # with `;`, it is drop-frame
 WITH_UNIT = rf"({NUMBER}) ?(ms|[hms]|d(?=t))(?:ours?|rs?|in(?:ute)?s?|ec(?:ond)?s?)?[t ]?"
 WITH_UNITS = re.compile(rf"p?t?(?:{WITH_UNIT})+", re.IGNORECASE)  # also ISO 8601: PT1M2.5S, P0DT0H1M2.5S
 SECONDS_PER_UNIT: dict[str, Decimal | int] = {"d": 86400, "h": 3600, "m": 60, "s": 1, "ms": Decimal("0.001")}
-MISSING_VALUES = frozenset(("", "-", "na", "n/a", "<na>", "nan", "nat", "none", "null"))  # from R, pandas and BIDS
+# A time is never text, so these also mean that there is none, in any case.
+NO_TIME_WORDS = frozenset(("-", "na", "n/a", "<na>", "nan", "nat", "none", "null"))
 # Two times in one cell: [1.5, 4], [1.5 4. ] or 00:00:01,500 --> 00:00:04,000.
 BRACKETED_TIME = r"['\"]?(\d[\d:.]*|\.\d+)['\"]?"
 DASHED_TIME = r"(\d[\d:.]*(?:,\d+)? ?[a-z]{0,7}|\.\d+)"
@@ -58,13 +60,13 @@ def cell_text(cell: Any) -> str:
     """Return a cell as a stripped string. Spreadsheets may store the name 12 as 12.0."""
     if isinstance(cell, float) and cell.is_integer():
         cell = int(cell)
-    return "" if cell is None else str(cell).strip()
+    return "" if cell is None or (isinstance(cell, float) and is_missing(cell)) else str(cell).strip()
 
 
 def cell_value(cell: Any) -> str:
-    """Like `cell_text`, but missing-value markers such as NA become ""."""
+    """Like `cell_text`, for a time: a missing value becomes ""."""
     text = cell_text(cell)
-    return "" if text.lower() in MISSING_VALUES else text
+    return "" if is_missing(text) or text.lower() in NO_TIME_WORDS else text
 
 
 def parse_time_pair(cell: Any) -> tuple[str, str] | None:

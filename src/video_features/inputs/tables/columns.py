@@ -71,6 +71,9 @@ DESCRIPTION_COLUMN = re.compile(
     r"(?i)^(unnamed.*|index|)$|label|class|categor|text|caption|sentence|word|title|descri|note|comment|annotat|"
     r"action|event|type|speaker|score|conf|prob|scene|shot|chapter"
 )
+VIDEO_PAGE_URL = re.compile(
+    r"(?i)https?://(www\.|m\.|music\.)?(youtube(-nocookie)?\.com|youtu\.be|(vimeo|dailymotion|bilibili|tiktok)\.com)/"
+)
 # Time ranges within a cell: [{"start": 1, …}], [{"segment": [1, 2]}] or [[1, 2], [3, 4]].
 NESTED_RANGES = re.compile(
     r"""(?i)["'](\w*(start|begin|onset)\w*|segments?|timestamps?)["']\s*:\s*["'\[]*\d|\[\s*[\[(][\d.]+,\s*[\d.]+[\])]"""
@@ -153,6 +156,9 @@ def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict
     by_role: dict[str, list[str]] = {}
     # PySceneDetect repeats each time in seconds as a frame number, which counts from 1.
     names = [name for name in rows[0] if "Scene Number" not in rows[0] or column_unit(name) != "frames"]
+    pages = [name for name in names if any(VIDEO_PAGE_URL.match(cell_text(row[name])) for row in rows)]
+    if any(column_role(name) in PATH_ROLES for name in names if name not in pages):
+        names = [name for name in names if name not in pages]  # they only say where the videos were downloaded from
     for name in sorted(names, key=lambda name: list(UNIT_WORDS).index(column_unit(name))):
         by_role.setdefault(column_role(name), []).append(name)
 

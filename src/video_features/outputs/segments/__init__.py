@@ -4,6 +4,7 @@ Each public module is one format, named after its file suffix, with a function `
 that needs an optional library names it and its extra in `REQUIRES`. `inputs/segment_tables.py` reads the files.
 """
 
+from ._cells import is_missing, parse_cell
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 from ._table import SegmentTable, protect_inputs
 from ._writing import (
@@ -21,7 +22,9 @@ __all__ = [
     "SegmentRow",
     "SegmentTable",
     "check_segment_path",
+    "is_missing",
     "list_segment_formats",
+    "parse_cell",
     "peek_table",
     "protect_inputs",
     "render_segments",

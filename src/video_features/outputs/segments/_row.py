@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 
 from ...media.video_spec import Video
+from ._cells import parse_cell
 
 SEGMENT_COLUMNS = ("path", "start_seconds", "end_seconds")
 
@@ -24,6 +25,8 @@ class SegmentRow:
         end_seconds: The end of the range, exclusive. None is the end of the video.
         columns: The further columns, as `{name: value}`.
         fps: The frame rate of the source, if the times are those of its frames. CSV then has milliseconds.
+        written_as: The original text of cells that were read as numbers, booleans or None, such as `0.10` or `NA`.
+            CSV keeps it.
     """
 
     path: str
@@ -31,12 +34,18 @@ class SegmentRow:
     end_seconds: float | None = None
     columns: Mapping[str, Any] = field(default_factory=dict, hash=False)
     fps: float | None = field(default=None, repr=False, compare=False)
+    written_as: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
 
     def __getattr__(self, name: str) -> Any:
         columns = vars(self).get("columns", {})  # unset during unpickling
         if name not in columns:
             raise AttributeError(f"no column {name!r}; this row has {', '.join([*SEGMENT_COLUMNS, *columns])}")
         return columns[name]
+
+    def get_spellings(self) -> dict[str, str]:
+        """Return `written_as`, without the cells whose values have been replaced since they were read."""
+        spellings = self.written_as.items()
+        return {name: text for name, text in spellings if parse_cell(text) == self.columns.get(name, text)}
 
     def to_video(self) -> Video:
         """Return the time range as an input of `extract`, named after the `id` column if there is one."""

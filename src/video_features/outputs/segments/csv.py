@@ -1,7 +1,7 @@
 """CSV in UTF-8, which is safe to open in a spreadsheet.
 
-A spreadsheet would run `=A1` as a formula, and turn `007` or `1-2` into a number or a date. Such text gets a leading
-apostrophe, which our reader removes:
+A spreadsheet would run `=A1` as a formula, and turn `007` or `1-2` into a number or a date, and `NA` would be read as
+a missing value. Such text gets a leading apostrophe, which our reader removes:
 
     =A1 → '=A1      007 → '007      '=A1 → ''=A1      'tis → 'tis
 """
@@ -16,6 +16,7 @@ import re
 from collections.abc import Iterable
 from typing import IO, Any
 
+from ._cells import is_missing, parse_cell
 from ._row import Header, SegmentRow
 
 FORMULA = re.compile(r"'*[=+\-@\s].*", re.DOTALL)  # leading whitespace may be trimmed
@@ -37,19 +38,28 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     for row in rows:
         (_, path), (_, start), (_, end), *cells = header.to_dict(row).items()
         times = (_format_seconds(seconds, row.fps) for seconds in (start, end))
-        others = (_format_cell(value, is_name=name == "id") for name, value in cells)
+        spellings = row.get_spellings()
+        others = (
+            spellings.get(name) or _format_cell(value, is_name=name == "id" and not is_missing(value))
+            for name, value in cells
+        )
         writer.writerow([_format_cell(path, is_name=True), *times, *others])
     text.detach()
 
 
 def is_escaped(cell: str) -> bool:
     """Return whether a cell starts with the apostrophe that marks it as text."""
-    return cell.startswith("'") and bool(FORMULA.fullmatch(cell) or VALUE.fullmatch(cell))
+    return cell.startswith("'") and bool(FORMULA.fullmatch(cell) or _resembles_value(cell))
 
 
 def escape_formula(text: str) -> str:
     """Escape only text that a spreadsheet would run, for files whose other readers would keep the apostrophe."""
     return f"'{text}" if ACTIVE_FORMULA.fullmatch(text) or is_escaped(text) else text
+
+
+def _resembles_value(text: str) -> bool:
+    bare = text.lstrip("'")
+    return bool(VALUE.fullmatch(text)) or (bool(bare) and not isinstance(parse_cell(bare), str))
 
 
 def _format_cell(value: Any, *, is_name: bool) -> Any:
@@ -58,7 +68,7 @@ def _format_cell(value: Any, *, is_name: bool) -> Any:
         value = json.dumps(value, ensure_ascii=False, default=str)
     if not isinstance(value, str):
         return value
-    needs_escape = FORMULA.fullmatch(value) or is_escaped(value) or (not is_name and VALUE.fullmatch(value))
+    needs_escape = FORMULA.fullmatch(value) or is_escaped(value) or (not is_name and _resembles_value(value))
     return f"'{value}" if needs_escape else value
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import tempfile
 from collections.abc import Iterable
 from itertools import islice
@@ -40,8 +41,12 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
 
 
 def _to_record(row: SegmentRow, header: Header) -> dict[str, Any]:
-    """Parquet strings must be UTF-8, unlike file names."""
+    """Parquet strings must be UTF-8, unlike file names. Its floats may be infinite, unlike those of JSON."""
+    record = header.to_dict(row)
+    for name, value in row.columns.items():
+        if name in record and isinstance(value, float) and math.isinf(value):
+            record[name] = value
     return {
         name: escape_unprintable(value) if isinstance(value, str) and NOT_UTF8.search(value) else value
-        for name, value in header.to_dict(row).items()
+        for name, value in record.items()
     }

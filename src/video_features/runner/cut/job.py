@@ -308,7 +308,7 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> 
 
 
 def _to_cells(row: SegmentRow) -> dict[str, Any]:
-    cells = Header(dict.fromkeys(row.columns)).to_dict(row)
+    cells = Header(dict.fromkeys(row.columns)).to_dict(row) | row.get_spellings()
     return {name: value for name, value in cells.items() if name not in SEGMENT_COLUMNS}
 
 

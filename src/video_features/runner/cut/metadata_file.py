@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ...outputs.segments import SEGMENT_COLUMNS
+from ...outputs.segments import SEGMENT_COLUMNS, parse_cell
 from ...outputs.segments.csv import escape_formula
 
 METADATA_NAME = "metadata.csv"
@@ -37,6 +37,6 @@ def _rename(column: str) -> str:
 
 
 def _format(value: Any) -> Any:
-    if isinstance(value, str):
+    if isinstance(value, str) and isinstance(parse_cell(value), str):  # -1E3 is no formula
         return escape_formula(value)
     return json.dumps(value, ensure_ascii=False) if isinstance(value, list | dict) else value

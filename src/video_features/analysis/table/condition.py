@@ -1,0 +1,298 @@
+"""Checks the SQL of `--where` for what SQLite accepts, but answers differently than its author expects.
+
+SQLite sorts any text after any number, so `score > 0.9` holds for every row of a text column. `TypeChecker` splits a
+valid condition at its operators, from the weakest to the strongest, to find out what each column is compared with:
+
+    abs(score) > 0.9 and label in ('a', 'b')
+    └──────┬───────┘     └────────┬────────┘     and
+    abs(score)   0.9     label    ('a', 'b')     comparisons
+        score                                    arithmetic and functions: must be a number
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import product
+from typing import Literal
+
+from ...errors import SettingsError, short_repr
+from ...outputs.segments import parse_cell
+
+QUOTED = re.compile(r"""'(?:[^']|'')*'|`(?:[^`]|``)*`|"((?:[^"]|"")*)\"""")
+NUMBER = r"0[xX][\da-fA-F]+|(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?"
+TOKEN = re.compile(rf"{QUOTED.pattern}|\[.*?]|--[^\n]*|/\*.*?\*/|{NUMBER}|\w+|->>?|\|\||[<>=!]+|\S", re.DOTALL)
+
+
+def _words(text: str) -> frozenset[str]:
+    return frozenset(text.split())
+
+
+COMPARISONS = _words("< <= > >= = == != <>")
+SEPARATORS = _words("and or , case when then else end from where having by select")
+CLAUSES = _words("select from where group having order partition limit union except intersect join on")
+MEMBERSHIP_TESTS = _words("is in between and")  # `and` is that of `between`
+TEXT_TESTS = _words("like glob regexp match escape isnull notnull")
+ARITHMETIC = _words("+ - * / % & | << >>")
+NUMERIC_FUNCTIONS = _words("abs round sign ceil ceiling floor trunc sqrt pow power exp ln log log2 log10 mod")
+NUMERIC_FUNCTIONS |= _words("sin cos tan asin acos atan atan2 degrees radians avg sum total")
+COUNTING_FUNCTIONS = _words("count length instr unicode")
+CHOOSING_FUNCTIONS = _words("coalesce ifnull nullif min max")  # these return one of their arguments
+TEXT_FUNCTIONS = _words("lower upper trim ltrim rtrim replace substr substring")
+
+
+@dataclass
+class ColumnContent:
+    """What the cells of a column hold.
+
+    Attributes:
+        first_text: Describes the first cell with text, and its row.
+        first_word: The same for text that is not a number, unlike `007`.
+        markers: The markers of missing values that occur, such as `NA`.
+    """
+
+    has_numbers: bool = False
+    has_booleans: bool = False
+    has_large_integers: bool = False  # which a float would round
+    first_text: str = ""
+    first_word: str = ""
+    markers: set[str] = field(default_factory=set)
+
+
+@dataclass(frozen=True)
+class _Node:
+    """A token, or a bracket (`(` or `case`) with its content."""
+
+    text: str
+    span: tuple[int, int]
+    children: Sequence[_Node] = ()
+
+    @property
+    def word(self) -> str:
+        return self.text.lower()
+
+
+@dataclass(frozen=True)
+class _Operand:
+    """One of the values that an expression may have. `node` is the column or the literal that it comes from."""
+
+    kind: Literal["number", "text", "literal"]
+    node: _Node | None = None
+    column: str = ""
+    is_derived: bool = False  # computed from the column by a text function
+
+
+A_NUMBER = _Operand("number")
+
+
+def quote_name(name: str) -> str:
+    return f"`{name.replace('`', '``')}`"
+
+
+def requote_names(where: str) -> str:
+    """SQLite reads an unknown "name" as a string, so a typo would silently match. It never does so for `name`."""
+    return QUOTED.sub(lambda match: match[0] if match[1] is None else quote_name(match[1].replace('""', '"')), where)
+
+
+def reject_python_syntax(where: str) -> None:
+    """Raise SettingsError for idioms of Python and pandas that are valid SQL, but select other rows.
+
+    SQL reads `0.1 < x < 0.9` as `(0.1 < x) < 0.9`, and `x > 1 & y > 2` as `(x > (1 & y)) > 2`.
+    `~(x > 1)` is always true.
+    """
+    has_comparison = [False]  # for each open parenthesis
+    for token in (match[0].lower() for match in TOKEN.finditer(where)):
+        if token == "~" or (token in COMPARISONS and has_comparison[-1]):
+            raise SettingsError(
+                f"--where {short_repr(where)}: chained comparisons, &, | and ~ mean something else in SQL than in "
+                'Python; use and, or, not and between, as in "brightness between 0.1 and 0.9 and seconds > 2"'
+            )
+        if token == "(":
+            has_comparison.append(False)
+        elif token == ")" and len(has_comparison) > 1:
+            has_comparison.pop()
+        elif token in COMPARISONS | SEPARATORS:
+            has_comparison[-1] = token in COMPARISONS
+
+
+class TypeChecker:
+    """Fits a valid condition to the content of the columns."""
+
+    def __init__(self, where: str, columns: Mapping[str, ColumnContent]) -> None:
+        self._where, self._columns = where, columns
+        self._names = {name.lower(): name for name in columns}
+        self._edits: dict[tuple[int, int], str] = {}
+
+    def rewrite(self) -> str:
+        """Return a condition in which `take > 5` works for `007`, `score = 'NA'` for nulls, and `ok = 'TRUE'` for 1.
+
+        Raises:
+            SettingsError: A column with other text is used as a number.
+        """
+        self._require_number(self._check(self._parse(TOKEN.finditer(self._where))))
+        condition = self._where
+        for (start, end), text in sorted(self._edits.items(), reverse=True):
+            condition = f"{condition[:start]} {text} {condition[end:]}"
+        return condition
+
+    def _parse(self, tokens: Iterator[re.Match[str]], closing: str = "") -> list[_Node]:
+        nodes: list[_Node] = []
+        for token in tokens:
+            word = token[0].lower()
+            if word == closing:
+                break
+            if word in ("(", "case"):
+                nodes.append(_Node(word, token.span(), self._parse(tokens, ")" if word == "(" else "end")))
+            elif len(nodes) > 1 and nodes[-1].text == ".":  # segments.score
+                nodes[-2:] = [_Node(token[0], (nodes[-2].span[0], token.end()))]
+            elif word == "from" and nodes and nodes[-1].word == "distinct":  # `is distinct from` is like `is`
+                nodes.pop()
+            elif not word.startswith(("--", "/*")):
+                nodes.append(_Node(token[0], token.span()))
+        return nodes
+
+    def _check(self, nodes: Sequence[_Node]) -> list[_Operand]:
+        """Check an expression, a list or a subquery, and return the values that it may have."""
+        if len(nodes) == 1:  # which may be a column that is named like a keyword, such as `match`
+            return self._check_term(nodes)
+        if nodes and nodes[0].word in ("select", "where", "partition", "order"):
+            _, selected, *_ = [self._check(part) for part in _split(nodes, CLAUSES)]
+            return selected
+        if parts := _split(nodes, {","}):
+            return [value for part in parts for value in self._check(part)]
+        if parts := _split(nodes, {"and", "or"}):
+            return self._check_numbers(parts)
+        if nodes and nodes[0].word == "not":
+            return self._check_numbers([nodes[1:]])
+        nodes = [node for node in nodes if node.word not in ("not", "distinct")]
+        if parts := _split(nodes, COMPARISONS | MEMBERSHIP_TESTS, is_comparison=True):
+            left, *others = map(self._check, parts)
+            for right in others:
+                self._compare(left, right)
+            return [A_NUMBER]
+        if parts := _split(nodes, TEXT_TESTS):
+            for part in parts:
+                self._check(part)
+            return [A_NUMBER]
+        if parts := _split(nodes, ARITHMETIC):
+            return self._check_numbers(parts)
+        if parts := _split(nodes, {"||"}):
+            return _derive_text([value for part in parts for value in self._check(part)])
+        if _split(nodes, {"->", "->>"}):  # a JSON member has any type
+            return []
+        return self._check_term(nodes) if nodes else []
+
+    def _check_term(self, nodes: Sequence[_Node]) -> list[_Operand]:
+        first, *rest = nodes
+        if first.word == "(":
+            return self._check(first.children)
+        if first.word == "case":
+            return self._check_case(first.children)
+        if rest and rest[0].word == "(":
+            return self._check_call(first.word, rest[0].children)
+        if first.text.startswith("'"):
+            return [_Operand("literal", first)]
+        if re.fullmatch(NUMBER, first.text):
+            return [A_NUMBER]
+        name = self._names.get(_unquote(first.text).lower())
+        if name is None:
+            return [A_NUMBER] if first.word in ("true", "false") else []
+        content = self._columns[name]
+        is_number = content.has_numbers and not content.first_text
+        return [_Operand("number" if is_number else "text", first, name)]
+
+    def _check_call(self, function: str, nodes: Sequence[_Node]) -> list[_Operand]:
+        parts = _split(nodes, {",", "as"}) or [list(nodes)]
+        if function in NUMERIC_FUNCTIONS:
+            return self._check_numbers(parts)
+        first, *others = map(self._check, parts)
+        if function in CHOOSING_FUNCTIONS:
+            if function in ("min", "max", "nullif"):
+                self._compare(first, [value for values in others for value in values])
+            return [value for values in (first, *others) for value in values]
+        if function == "iif":
+            self._require_number(first)
+            return [value for values in others for value in values]
+        if function in TEXT_FUNCTIONS or (function == "cast" and nodes[-1].word == "text"):
+            return _derive_text(first)
+        return [A_NUMBER] if function in COUNTING_FUNCTIONS or function == "cast" else []
+
+    def _check_case(self, nodes: Sequence[_Node]) -> list[_Operand]:
+        keywords = [node.word for node in nodes if node.word in ("when", "then", "else")]
+        subject, *branches = map(self._check, _split(nodes, keywords))
+        results = []
+        for keyword, values in zip(keywords, branches, strict=True):
+            if keyword != "when":
+                results += values
+            elif nodes[0].word == "when":
+                self._require_number(values)
+            else:
+                self._compare(subject, values)
+        return results
+
+    def _check_numbers(self, parts: Sequence[Sequence[_Node]]) -> list[_Operand]:
+        for part in parts:
+            self._require_number(self._check(part))
+        return [A_NUMBER]
+
+    def _compare(self, left: Sequence[_Operand], right: Sequence[_Operand]) -> None:
+        for one, other in [*product(left, right), *product(right, left)]:
+            if other.kind == "number":
+                self._require_number([one])
+            elif other.kind == "literal" and one.column and not one.is_derived:
+                self._fit_literal(one, other)
+
+    def _fit_literal(self, column: _Operand, literal: _Operand) -> None:
+        """Let a quoted marker or boolean match the cells that were written that way."""
+        assert column.node is not None and literal.node is not None
+        content, text = self._columns[column.column], _unquote(literal.node.text)
+        if text in content.markers:
+            self._edits[column.node.span] = f"coalesce({self._get_source(column.node)}, {literal.node.text})"
+        elif content.has_booleans and not content.first_text and isinstance(parse_cell(text), bool):
+            self._edits[literal.node.span] = "1" if parse_cell(text) else "0"
+
+    def _require_number(self, values: Sequence[_Operand]) -> None:
+        for value in values:
+            if value.kind != "text" or value.node is None:
+                continue
+            content = self._columns[value.column]
+            if content.first_word or (value.is_derived and content.first_text):
+                raise SettingsError(
+                    f"--where {short_repr(self._where)}: {value.column} is used as a number, but is text: "
+                    f"{content.first_word or content.first_text}; compare it with a text in single quotes, or replace "
+                    "such cells with numbers or leave them empty"
+                )
+            if content.first_text:
+                kind = "NUMERIC" if content.has_large_integers else "REAL"
+                self._edits[value.node.span] = f"CAST({self._get_source(value.node)} AS {kind})"
+
+    def _get_source(self, node: _Node) -> str:
+        return self._where[slice(*node.span)]
+
+
+def _split(nodes: Sequence[_Node], operators: Collection[str], *, is_comparison: bool = False) -> list[list[_Node]]:
+    """Return the parts between the operators, or [] if there is none. Only a comparison splits `between x and y`."""
+    parts: list[list[_Node]] = [[]]
+    is_in_between = False
+    for node in nodes:
+        is_operator = node.word in operators
+        if node.word == "between":
+            is_in_between = True
+        elif node.word == "and" and is_in_between:
+            is_in_between, is_operator = False, is_comparison
+        if is_operator:
+            parts.append([])
+        else:
+            parts[-1].append(node)
+    return parts if len(parts) > 1 else []
+
+
+def _derive_text(values: Sequence[_Operand]) -> list[_Operand]:
+    return [replace(value, is_derived=True) for value in values if value.kind == "text"]
+
+
+def _unquote(token: str) -> str:
+    if token[0] == "[":
+        return token[1:-1]
+    return token[1:-1].replace(2 * token[0], token[0]) if token[0] in "'`\"" else token

@@ -1,0 +1,205 @@
+"""Converting the aggregated events of BORIS from the time of an observation to the time in each file.
+
+An observation plays its files one after another, and an event may continue into the next file:
+
+    observation   0       2                  8
+    files         |-a.mp4-|------b.mp4-------|
+    event              1.5===3        →  a.mp4 1.5–2 and b.mp4 0–1
+
+What an export reveals about the files depends on the version of BORIS:
+
+    7             `Media file` is the file in which an event starts, and `Total length` covers all files
+    early 8       `Source` is `player #1: a.mp4; b.mp4; `
+    later 8, 9    `Source` is `player #1:a.mp4;b.mp4|player #2:c.mp4`, and `Media duration (s)` is `2.000;6.000|8.000`
+    late 8, 9     `Time offset (s)` has been added to all times
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from decimal import Decimal
+from itertools import chain, islice
+from pathlib import PureWindowsPath
+from typing import NamedTuple
+
+from ...errors import MediaError, SettingsError, pluralize
+from ...media.open_source import open_source
+from .cells import TableRow, cell_text, cell_value, try_parse_time
+from .columns import column_words
+
+OBSERVATION, START, STOP, DURATION = "Observation id", "Start (s)", "Stop (s)", "Duration (s)"
+OTHER_COLUMNS = ("Source", "Media file", "Media file name", "Total length", "Media duration (s)", "Time offset (s)")
+# R and spreadsheets respell the names, as in `Start..s.` or `observation_id`.
+COLUMNS_BY_WORDS = {column_words(name): name for name in (OBSERVATION, START, STOP, DURATION, *OTHER_COLUMNS)}
+FIRST_PLAYER = re.compile(r"player #1:(.*?)(?:\|?player #\d.*)?", re.DOTALL)
+LENGTH_TOLERANCE_SECONDS = Decimal("0.5")  # players disagree on a file's duration by a few frames
+UNLIMITED = Decimal("Infinity")
+
+
+class _File(NamedTuple):
+    name: str
+    start: Decimal  # in the observation
+    end: Decimal
+
+
+class BorisConverter:
+    """Rewrites the rows of a BORIS export, and passes on those of any other table.
+
+    Args:
+        resolve_path: Returns the path to open, given a row and its column with the file's name.
+    """
+
+    def __init__(self, resolve_path: Callable[[TableRow, str], str], warn: Callable[[str], None]) -> None:
+        self._resolve_path, self._warn = resolve_path, warn
+
+    def convert(self, rows: Iterator[TableRow]) -> Iterator[TableRow]:
+        head = list(islice(rows, 1))
+        names = {name for row in head for name in row.cells}
+        if {"Time", "Behavior"} <= names and names & {OBSERVATION, "Media file path"}:
+            raise SettingsError("BORIS's tabular events have separate start and stop rows; export aggregated events")
+        standard = {name: COLUMNS_BY_WORDS.get(column_words(name), name) for name in names}
+        original = {new: name for name, new in standard.items()}
+        is_boris = OBSERVATION in names or "Media duration (s)" in original or "Total length" in original
+        if not (is_boris and {OBSERVATION, START, STOP} <= original.keys()):
+            return chain(head, rows)
+        events = self._convert_events([_rename(row, standard) for row in chain(head, rows)])
+        return (_rename(row, original) for row in events)
+
+    def _convert_events(self, rows: list[TableRow]) -> Iterator[TableRow]:
+        observations = defaultdict[str, list[TableRow]](list)
+        for row in rows:
+            observations[cell_text(row.cells.get(OBSERVATION))].append(row)
+        playlists = {name: self._find_playlist(events) for name, events in observations.items()}
+        points = 0
+        for row in rows:
+            start, stop = _get_time(row, START), _get_time(row, STOP)
+            playlist = playlists[cell_text(row.cells.get(OBSERVATION))]
+            if start is not None and start == stop:
+                points += 1
+            elif playlist:
+                yield from _split_event(row, playlist)
+            else:
+                yield row
+        if points:
+            self._warn(f"skipped {pluralize(points, 'point event')}; to use one, give it a later {STOP!r}")
+
+    def _find_playlist(self, events: list[TableRow]) -> list[_File]:
+        """Return the files of an observation in order, or [] if it has none, as a live observation."""
+        row = events[0]
+        match = FIRST_PLAYER.fullmatch(cell_text(row.cells.get("Source")))
+        names = [name.strip() for name in match[1].split(";") if name.strip()] if match else _list_named_files(events)
+        if not names:
+            return []
+        durations = cell_text(row.cells.get("Media duration (s)")).partition("|")[0].split(";")
+        lengths = list(map(try_parse_time, durations))
+        if match and len(lengths) == 1 and lengths[0] is not None:
+            names = [match[1].strip()]  # which may contain a semicolon
+        # A pattern such as {Observation id}.mp4 names one file for the entire observation.
+        is_joined = len(names) > 1 and len({self._locate(row, name) for name in names}) == 1
+        if is_joined or (match and len(names) == 1):
+            names, lengths = names[:1], [UNLIMITED]
+        elif not match:
+            lengths = [*self._measure_named_files(row, names)]
+        elif len(lengths) != len(names) or None in lengths:
+            lengths = [*self._measure(row, names[:-1]), UNLIMITED]
+        playlist, start = [], _get_time(row, "Time offset (s)") or Decimal(0)
+        for name, length in zip(names, lengths, strict=True):
+            assert length is not None
+            playlist.append(_File(name, start, start + length))
+            start += length
+        return playlist
+
+    def _measure_named_files(self, row: TableRow, names: list[str]) -> list[Decimal]:
+        """Return the durations of the files that have events, after checking that the observation has no others."""
+        total = _get_time(row, "Total length")
+        if len(names) == 1:
+            if total is None:
+                return [UNLIMITED]
+            length = self._probe(row, names[0])
+            if length is None:
+                self._warn("a video cannot be read, so its BORIS observation is assumed to have no earlier files")
+            if length is None or length > total - LENGTH_TOLERANCE_SECONDS:
+                return [UNLIMITED]
+        if total is None:
+            raise _unknown_times_error(row, "it has several files, but no 'Source' or 'Total length'")
+        lengths = self._measure(row, names)
+        if abs(total - sum(lengths)) > LENGTH_TOLERANCE_SECONDS:
+            raise _unknown_times_error(row, f"it lasts {total} s, but the files with events last {sum(lengths)} s")
+        return lengths
+
+    def _measure(self, row: TableRow, names: list[str]) -> list[Decimal]:
+        lengths = []
+        for name in names:
+            if (length := self._probe(row, name)) is None:
+                raise _unknown_times_error(row, f"the duration of {self._locate(row, name)} cannot be read")
+            lengths.append(length)
+        return lengths
+
+    def _probe(self, row: TableRow, name: str) -> Decimal | None:
+        """Return a file's declared duration. It may have been moved from another machine into `video_root`."""
+        from ...media.media_file import MediaFile  # imports the FFmpeg libraries
+
+        for candidate in dict.fromkeys((name, PureWindowsPath(name).name)):
+            try:
+                with open_source(self._locate(row, candidate), fps=1) as source:
+                    seconds = source.container.end_seconds if isinstance(source, MediaFile) else None
+            except MediaError:
+                continue
+            return None if seconds is None else Decimal(f"{float(seconds):.3f}")
+        return None
+
+    def _locate(self, row: TableRow, name: str) -> str:
+        column = _get_file_column(row)
+        return self._resolve_path(row._replace(cells={**row.cells, column: name}), column)
+
+
+def _rename(row: TableRow, names: dict[str, str]) -> TableRow:
+    return row._replace(cells={names.get(name, name): cell for name, cell in row.cells.items()})
+
+
+def _get_file_column(row: TableRow) -> str:
+    return "Media file" if "Media file" in row.cells else "Media file name"
+
+
+def _get_time(row: TableRow, column: str) -> Decimal | None:
+    return try_parse_time(row.cells.get(column))
+
+
+def _list_named_files(events: list[TableRow]) -> list[str]:
+    """Return the files in which events start, in the order of the observation."""
+    ordered = sorted(events, key=lambda row: _get_time(row, START) or 0)
+    names = dict.fromkeys(cell_value(row.cells.get(_get_file_column(row))) for row in ordered)
+    return [name for name in names if name not in ("", "LIVE", "Not found")]
+
+
+def _split_event(row: TableRow, playlist: list[_File]) -> Iterator[TableRow]:
+    """Yield a row for each file that an event overlaps."""
+    column = _get_file_column(row)
+    if len(playlist) == 1 and not playlist[0].start:
+        name = cell_text(row.cells.get(column))
+        yield row._replace(cells={**row.cells, column: playlist[0].name if name in ("", "Not found") else name})
+        return
+    start, stop = _get_time(row, START), _get_time(row, STOP)
+    if start is None or stop is None or stop < start:
+        raise SettingsError(f"{row.place}: expected a time in {START!r} and a later one in {STOP!r}; correct the row")
+    files = [file for file in playlist if start < file.end and stop > file.start]
+    if not files:
+        raise SettingsError(
+            f"{row.place}: {start}–{stop} s is outside the files of its BORIS observation; correct or remove the row"
+        )
+    for file in files:
+        first, last = max(start, file.start) - file.start, min(stop, file.end) - file.start
+        times = {START: first, STOP: last, DURATION: last - first}
+        as_cell = str if row.separator else float
+        cells = {name: as_cell(time) for name, time in times.items() if name in row.cells}
+        yield row._replace(cells={**row.cells, **cells, column: file.name})
+
+
+def _unknown_times_error(row: TableRow, reason: str) -> SettingsError:
+    return SettingsError(
+        f"{row.place}: BORIS counts time from the start of the observation {cell_text(row.cells.get(OBSERVATION))!r}, "
+        f"and where its files start is unknown: {reason}; export it again with BORIS 9, or rename the column "
+        f"{OBSERVATION!r} to 'session' if the times already count from the start of each file"
+    )
