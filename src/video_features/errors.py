@@ -37,7 +37,9 @@ class OutputError(VideoFeaturesError):
 class DamagedError(OutputError):
     """Output files are missing, truncated or corrupt."""
 
-    REPAIR_HINT = "; the command that wrote it repairs it when rerun with --verify (verify=True)"
+    REPAIR_HINT = (
+        "; to repair it, rerun the command that wrote it as `extract --verify` or `convert --verify` (verify=True)"
+    )
 
     @classmethod
     def at(cls, where: object, cause: str) -> "DamagedError":

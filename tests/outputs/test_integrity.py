@@ -253,7 +253,7 @@ def test_advice_of_load_features_repairs(damage: Damage, root: Path | str) -> No
     extracted(given := videos(3), root, "numpy")
     for name in ("v2_colour.npy", "v2_fps.npy", "v2_colour.json"):
         damage_file(root, name, damage)
-        with pytest.raises(OutputError, match="rerun with --verify"):
+        with pytest.raises(OutputError, match="extract --verify"):
             load_features(f"{root}/colour/{name}").values["colour"]
         assert extracted(given, root, "numpy", verify=True) == ONLY_V2
         check(iter_features(root), given)

@@ -7,10 +7,12 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
+from dataclasses import replace
 
 import click
 from tqdm.contrib.logging import logging_redirect_tqdm
 
+from .._utils.hints import fit_hints
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import escape_unprintable, pluralize
 from ..runner.cut.clip import Clip
@@ -29,7 +31,8 @@ def cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     clips: list[Clip] = []
     try:
         with logging_redirect_tqdm(), closing(job.run(observer)) as outcomes:
-            for _, clip in outcomes:
+            for _, outcome in outcomes:
+                clip = replace(outcome, reason=fit_hints(outcome.reason))
                 clips.append(clip)
                 with progress_bar_hidden():
                     if as_json:

@@ -15,12 +15,14 @@ from typing import Any
 
 import click
 
+from .._utils.hints import CommandOptions, fit_hints, running_command
 from .._utils.option_names import ALIASES
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import SettingsError, VideoFeaturesError, escape_unprintable, redact_urls
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
+from .option_groups import POSITIONS
 
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 # Options of similar tools, for which the closest spelling would be the wrong advice.
@@ -40,12 +42,12 @@ class _TextFormatter(logging.Formatter):
 
 class _JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        return json.dumps({"event": record.levelname.lower(), "message": redact_urls(record.getMessage())})
+        return json.dumps({"event": record.levelname.lower(), "message": fit_hints(redact_urls(record.getMessage()))})
 
 
 def sanitize_message(message: str) -> str:
-    """Redact URLs and escape unprintable characters, except for line breaks."""
-    return "\n".join(escape_unprintable(line) for line in redact_urls(message).split("\n"))
+    """Fit hints to the running command, redact URLs, and escape unprintable characters except for line breaks."""
+    return "\n".join(escape_unprintable(line) for line in fit_hints(redact_urls(message)).split("\n"))
 
 
 @contextmanager
@@ -65,7 +67,7 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
         yield
     except VideoFeaturesError as error:
         if as_json:
-            click.echo(json.dumps({"event": "error", "message": str(error)}), err=True)
+            click.echo(json.dumps({"event": "error", "message": fit_hints(str(error))}), err=True)
         else:
             click.secho(sanitize_message(f"Error: {error}"), fg="red", err=True)
         sys.exit(EXIT_USAGE if isinstance(error, SettingsError) else EXIT_FAILED)
@@ -84,6 +86,8 @@ class RootGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
+        if name in self.commands and not ctx.resilient_parsing:
+            ctx.with_resource(running_command(get_command_options(self.commands[name])))
         if name in self.commands or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
         # Only a model or a path has a digit, a dot or a slash. `extract` tells them apart.
@@ -107,6 +111,15 @@ class RootGroup(click.Group):
         # Catch Ctrl-C before click does, which would print an extra blank line.
         with handle_errors(as_json="--log-json" in sys.argv):
             return super().invoke(ctx)
+
+
+def get_command_options(command: click.Command) -> CommandOptions | None:
+    """Return what a command's hints may name. None for `extract`, for which the hints of shared code are written."""
+    if command.name == "extract":
+        return None
+    commands = [command, *command.commands.values()] if isinstance(command, click.Group) else [command]
+    options = {name for one in commands for param in one.params for name in (*param.opts, *param.secondary_opts)}
+    return CommandOptions(frozenset({*options, "--help"}), frozenset({*POSITIONS, *ALIASES}))
 
 
 def check_not_a_path(word: str) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from .._utils.hints import fit_hints
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import VideoFeaturesError, escape_unprintable, pluralize
 from ..inputs.similar_files import FileSuggester
@@ -194,7 +195,7 @@ def _print_plan(plan: Plan) -> None:
 
 
 def _print_problem(status: str, feature: str, reason: str) -> None:
-    line = escape_unprintable(f"{status}: {feature}: {reason}")
+    line = escape_unprintable(f"{status}: {feature}: {fit_hints(reason)}")
     click.echo(line if status == NOT_APPLICABLE else click.style(line, fg="red"), err=True)
 
 

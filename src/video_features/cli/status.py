@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from .._utils.hints import fit_hints
 from ..errors import escape_unprintable, pluralize
 from ..results import NOT_APPLICABLE
 from .completion import output_path_argument
@@ -56,9 +57,11 @@ def _print_status(state: Status, latest: Status) -> None:
         click.echo(f"{reasons.total():8} {label}")
         for reason, count in reasons.most_common():
             click.echo(f"{'':10}{count:8} {escape_unprintable(reason)}")
+    if any(fit_hints(reason) != reason for reason in (*state.failed, *state.conflicting)):
+        click.echo(f"{'':10}These are the messages of `video-features extract`, and name its options.")
     if state.not_applicable:
         click.echo(f"{state.not_applicable:8} {NOT_APPLICABLE}")
     for note in (*state.notes, *(f"damaged: {problem}" for problem in state.damaged)):
         click.secho(f"  {escape_unprintable(note)}", fg="red")
     if state.damaged:
-        click.echo("  To recompute damaged outputs, rerun the command that wrote them with --verify.")
+        click.echo("  To recompute damaged outputs, rerun `extract --verify` or `convert --verify`.")

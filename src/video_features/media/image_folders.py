@@ -81,8 +81,8 @@ def list_images(folder: Path, location: str) -> FolderImages:
         )
     if not images:
         raise MediaError(
-            f"{location}: a folder with no images in it (for the videos or audio files in it, pass a pattern, as in "
-            f"--pattern '{_suggest_pattern(folder)}')"
+            f"{location}: a folder with no images in it; for the videos or audio files in it, pass a pattern, as in "
+            f"--pattern '{_suggest_pattern(folder)}'"
         )
     sizes = [_image_file_size(path) for path in images]
     count = max((k for k, size in enumerate(sizes, 1) if size), default=0)

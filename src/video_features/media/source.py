@@ -211,7 +211,7 @@ class SourceWarnings:
         if bits is not None:
             self.add(
                 f"the 16-bit frames use only their lower {bits} bits, so they are read as nearly black; "
-                f"bit_depth={bits} (--bit-depth {bits}), or the camera's bit depth, scales them to the full range"
+                f"bit_depth={bits} (--bit-depth {bits}) or the camera's bit depth scales them to the full range"
             )
 
     def texts(self) -> tuple[str, ...]:

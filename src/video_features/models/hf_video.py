@@ -226,7 +226,7 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
     size = settings.stack_size or declared_frames
     if size is None:
         raise SettingsError(
-            f"{name} does not declare a number of frames. If it is a video encoder, give stack_size (--stack-size N)"
+            f"{name} does not declare a number of frames; if it is a video encoder, give stack_size (--stack-size N)"
         )
     fps = settings.extraction_fps or (traits.fps and traits.fps(max(2, size)))
     if fps is None:

@@ -30,5 +30,5 @@ def check_timestamps(start_seconds: Times, end_seconds: Times, label: str) -> No
     if np.isnan(start_seconds).any() or np.isnan(end_seconds).any():
         raise SettingsError(
             f"{label} has no start or end times, like all outputs of v-iashin/video_features; "
-            "extract the video again with --overwrite"
+            "extract the video again with `extract --overwrite`"
         )

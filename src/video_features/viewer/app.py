@@ -15,6 +15,7 @@ from starlette.responses import FileResponse, Response, StreamingResponse
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
+from .._utils.hints import fit_hints
 from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
 from .access_guard import AccessGuard
@@ -122,7 +123,9 @@ def _route(path: str, handler: Callable[..., object], methods: list[str] | None 
             result = handler(request, **request.path_params)
             return result if isinstance(result, Response) else _json(result)
         except (VideoFeaturesError, ValueError, KeyError, TypeError) as error:
-            return _json({"error": f"{error} is missing" if isinstance(error, KeyError) else str(error)}, 400)
+            return _json(
+                {"error": f"{error} is missing" if isinstance(error, KeyError) else fit_hints(str(error))}, 400
+            )
 
     async def endpoint(request: Request) -> Response:
         request.state.body = await _read_body(request) if request.method == "POST" else b""

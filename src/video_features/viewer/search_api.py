@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from .._utils.hints import fit_hints
 from ..analysis.search import queries
 from ..analysis.search.catalog_items import CatalogFeatures
 from ..analysis.search.class_search import search_by_class
@@ -84,7 +85,7 @@ class SearchApi:
             try:
                 hits += find_phrase(saved, pattern, self._watcher.cache)
             except OutputError as error:
-                problems.append(str(error))
+                problems.append(fit_hints(str(error)))
             if len(hits) > MAX_HITS:
                 break
         spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]

@@ -12,6 +12,7 @@ from typing import Any
 
 import av
 
+from .._utils.hints import fit_hints
 from .._utils.signals import raise_if_stopped, set_stop_condition
 from ..errors import MediaError, VideoFeaturesError, one_line_message
 from ..media import AudioChunk, Frame, iter_samples, open_source
@@ -140,6 +141,6 @@ class PreviewTranscoder:
             write_preview(location, preview.path, lambda fraction: setattr(preview, "progress", fraction))
             preview.is_ready = True
         except VideoFeaturesError as error:
-            preview.error = str(error)
+            preview.error = fit_hints(str(error))
         except KeyboardInterrupt:  # raised by the stop condition on exit
             pass

@@ -95,7 +95,7 @@ def collect_samples(
         warnings.append(
             f"{name}: no time step falls in {pluralize(len(unused), 'labeled range')}, such as "
             f"{unused[0][1].describe()} in {unused[0][0]}; "
-            "check that the times are seconds, or extract more frames (--fps)"
+            "check that the times are seconds, or extract more frames with `extract --fps`"
         )
     return Samples(name, feature_set, key, np.concatenate(vectors), np.array(names, str), groups, videos, warnings)
 

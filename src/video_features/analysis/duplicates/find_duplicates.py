@@ -178,7 +178,7 @@ def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos:
         root = display_location(against.root)
         yield f"failed or unfinished in {root}, and so not checked against: {pluralize(missing, 'video')}"
     if checked.provenance.settings.get("keyframes") is True:
-        yield "re-encoded copies have other keyframes, and may be missed; extract with --fps instead of --keyframes"
+        yield "re-encoded copies have other keyframes, and may be missed; use `extract --fps` without keyframes"
     if any(video.saved.source == video.saved.name for video in videos):
         yield "some outputs have no metadata, so they are listed by output name instead of video path"
 

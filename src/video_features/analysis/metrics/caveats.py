@@ -22,7 +22,7 @@ def collect_caveats(
     if any(has_uneven_steps(provenance.settings) for side in sets for provenance in side.metadata.made_by):
         yield (
             "with keyframes or min_change, embeddings cover unequal times but count equally, so the values depend on "
-            "the encoding and the amount of motion: extract with --fps alone"
+            "the encoding and the amount of motion: use `extract --fps` alone"
         )
     if any(metric.is_distance for metric in metrics):
         yield from _distance_caveats(sets[0], sets[1], metrics, with_baseline)

@@ -53,7 +53,8 @@ def list_outputs(root: Location, cache: IndexCache | None = None) -> list[Catalo
 def select_transcripts(root: Location, outputs: Sequence[CatalogFeatures]) -> list[CatalogFeatures]:
     if transcripts := [saved for saved in outputs if saved.output.feature == SPEECH]:
         return transcripts
-    raise SettingsError(f"{display_location(root)} has no transcripts; {_suggest_extraction(root, SPEECH)}")
+    advice = _suggest_extraction(root, f"video-features extract {SPEECH}")
+    raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
 
 
 def select_embeddings(
@@ -75,7 +76,7 @@ def select_embeddings(
     if not fitting:
         kinds = {TextQuery: "a text", ImageQuery: "an image"}
         needs = " and ".join(name for kind, name in kinds.items() if any(isinstance(one, kind) for one in wanted))
-        advice = _suggest_extraction(root, "siglip --fps 1")
+        advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
         raise SettingsError(f"{folder}: none of its models ({', '.join(models)}) can embed {needs}; {advice}")
     if len(models) > 1:
         choices = " or ".join(f'--feature "{model}"' for model in models)
@@ -98,9 +99,9 @@ def _explain_missing_embeddings(root: Location, outputs: Sequence[CatalogFeature
         return f"{folder} has no embeddings of {feature!r}; use {choices}"
     features = sorted({saved.output.feature for saved in outputs})
     spoken = "use --said to find spoken words, or " if SPEECH in features else ""
-    advice = _suggest_extraction(root, "siglip --fps 1")
+    advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
     return f"{folder} has no embeddings, only {' and '.join(features)}; {spoken}{advice}"
 
 
-def _suggest_extraction(root: Location, arguments: str) -> str:
-    return f"first run `video-features extract {arguments} VIDEOS -o {shlex.quote(display_location(root))}`"
+def _suggest_extraction(root: Location, command: str) -> str:
+    return f"first run `{command} VIDEOS -o {shlex.quote(display_location(root))}`"

@@ -25,7 +25,7 @@ def warn_about_stale_sources(outputs: Iterable[CatalogFeatures]) -> None:
         advice = "if it was moved, use `cut --video-root`; otherwise delete its outputs or extract into a new folder"
         log.warning("%s: not found; %s", _describe_paths(missing), advice)
     if changed:
-        advice = "extract it again with --overwrite"
+        advice = "extract it again with `extract --overwrite`"
         log.warning("%s: changed since extraction, so its hits may be wrong; %s", _describe_paths(changed), advice)
 
 

@@ -77,7 +77,7 @@ class SavedRun:
             if output.stored_metadata is None:
                 raise OutputError(
                     f"{display_location(output.files[0])}: has no metadata that names its video, like all outputs of "
-                    "v-iashin/video_features; extract the video again with --overwrite"
+                    "v-iashin/video_features; extract the video again with `extract --overwrite`"
                 )
             key, provenance = (output.source, output.metadata.source.segment), output.metadata.provenance
             first = videos.setdefault(key, SavedVideo(*key)).outputs.setdefault(provenance.model_label, output)

@@ -97,7 +97,7 @@ def find_feature_sets(path: str | PathLike[str], feature: str | None = None) -> 
         raise OutputError(f"{location}: no outputs of {feature!r}, only of {', '.join(models)}")
     raise OutputError(
         f"{location}: no saved features with embeddings; if these are videos, first run "
-        "`video-features extract` on them (for FVD with --recipe fvd), and pass its output folder here"
+        "`video-features extract` on them (for FVD, `extract --recipe fvd`), and pass its output folder here"
     )
 
 

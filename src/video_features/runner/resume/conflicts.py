@@ -37,7 +37,7 @@ def _find_source_conflict(sidecar: Location, stored: SourceMetadata, current: So
     if path != current.path and (old != new or None in new or _are_different_files(path, current.path)):
         return (
             f"the outputs of this name belong to another video, {path} (see {sidecar}); choose another "
-            "output_path, mirror the input folders (--layout mirror --input-root DIR), or set overwrite "
+            "output_path, or mirror the input folders (--layout mirror --input-root DIR), or set overwrite "
             "(--overwrite) to replace them"
         )
     if segment_as_json(stored.segment) != segment_as_json(current.segment):  # compared as stored, as floats
