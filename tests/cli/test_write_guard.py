@@ -54,7 +54,7 @@ NOT_DESTINATIONS = {
     "embed-text": "feature texts model_name weights modality truncate_dim queries",
     "table": "output_path segments where text feature duplicates video_root",
     "classify": "output_path labels background group feature classifier key label_column video_root",
-    "cut": "table size preset video_root audio_stream",
+    "cut": "table size preset video_root audio_stream video_stream background",
     "compare": "reference generated scores texts feature key",
     "duplicates": "output_path against prefer feature key format",
     "convert": "output_path",
