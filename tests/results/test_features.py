@@ -15,6 +15,8 @@ import torch
 from support.packed_datasets import extracted
 from video_features import Features, SettingsError, Video, convert, extract, iter_features, load, load_features
 from video_features.results import ClassScore, Prediction
+from video_features.results.lazy_arrays import DeferredArray, LazyArrays
+from video_features.results.lazy_features import LazyFeatures
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -134,3 +136,38 @@ def test_missing_pandas_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "pandas", None)
     with pytest.raises(ImportError, match="pip install pandas"):
         make_two_streams().to_pandas()
+
+
+def test_features_are_indexed_like_their_embeddings() -> None:
+    features = load("colour", device="cpu").extract(FRAMES, source_fps=1)
+    np.testing.assert_allclose(np.asarray(features), COLORS, rtol=1e-5)
+    assert np.array(features, np.float64).dtype == np.float64
+    for index in (slice(1, 3), slice(None, None, -2), slice(5, 2), [], [0, 2, 1, 3], np.arange(10) > 6):
+        np.testing.assert_allclose(features[index].embeddings, COLORS[index], rtol=1e-5)
+        assert features[index].start_seconds.tolist() == np.arange(10)[index].tolist()
+    for index in (0, -1, np.int64(4), (slice(None), 2)):
+        np.testing.assert_allclose(features[index], COLORS[index], rtol=1e-5)
+    with pytest.raises(IndexError):
+        features[10]
+    last = make_two_streams()[2:]
+    assert last.read_float32("flow").tolist() == [[60]] and last.predictions["rgb"][0].start_seconds == 2
+
+
+def test_equality_compares_the_arrays() -> None:
+    features = make_two_streams()
+    assert features == make_two_streams() and features in [None, np.zeros(3), features[:2], features[:]]
+    assert features != replace(features, start_seconds=features.start_seconds + 1)
+    assert features != features.select("rgb") and features[:1] != features[1:2]
+    assert "rgb" in features and "audio" not in features and np.zeros(3) not in features
+
+
+def test_equality_and_membership_download_nothing() -> None:
+    def download() -> None:
+        pytest.fail("downloaded")
+
+    record = {"feature": "clip", "source": {"path": "a.mp4"}, "shapes": {"clip": [3, 2]}}
+    lazy, other = LazyFeatures(download, record), LazyFeatures(download, {**record, "source": {"path": "b.mp4"}})
+    values = LazyArrays({"clip": DeferredArray((3, 2), download)})
+    remote = Features(values, np.arange(3.0), np.arange(3.0) + 1, 1, record=record)
+    assert lazy == LazyFeatures(download, dict(record)) == remote and lazy not in [other, make_two_streams()]
+    assert "clip" in lazy and "clip" in remote and "clip" in remote.values and "rgb" not in lazy

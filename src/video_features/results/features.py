@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from numbers import Real
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, SupportsIndex, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -29,9 +30,12 @@ TEXTS_KEY = "texts"  # the key under which `Features.texts` is saved
 NOT_APPLICABLE: Final = "not applicable"  # an `Outcome.status`
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Features:
     """One feature of one video, as a sequence of N time steps. Axis 0 of every array is the time step.
+
+    `np.asarray(features)` is `embeddings`, `features[2]` one embedding, and `features[1:3]` the `Features` of those
+    steps. `==` compares the arrays, timestamps and texts, or only the metadata if the arrays are loaded lazily.
 
     Attributes:
         values: `{key: (N, …)}` as stored: float32 by default, and memory-mapped if loaded from `.npy` files. For a
@@ -61,6 +65,8 @@ class Features:
     texts: list[str] | None = field(default=None, kw_only=True)
     output_name: str = field(default="", kw_only=True, compare=False)  # see `name`; old pickles lack it
 
+    __array_priority__ = 1  # `array == features` then calls our `__eq__`, and does not read the embeddings
+
     def __post_init__(self) -> None:
         lengths = {key: shape[0] for key, shape in self.shapes.items()}
         lengths |= {"start_seconds": len(self.start_seconds), "end_seconds": len(self.end_seconds)}
@@ -77,6 +83,42 @@ class Features:
     def __len__(self) -> int:
         """Return the number of time steps."""
         return len(self.start_seconds)
+
+    def __array__(self, dtype: npt.DTypeLike | None = None, copy: bool | None = None) -> npt.NDArray[Any]:
+        embeddings = np.asarray(self.embeddings, dtype)
+        return embeddings.copy() if copy else embeddings
+
+    @overload
+    def __getitem__(self, index: slice | list[int] | npt.NDArray[Any]) -> Features: ...  # type: ignore[overload-overlap]
+    @overload
+    def __getitem__(self, index: SupportsIndex | str | tuple[Any, ...]) -> npt.NDArray[Any]: ...
+    def __getitem__(self, index: Any) -> Features | npt.NDArray[Any]:
+        """Return the `Features` of a slice, a list of steps or a mask, one step's embedding, or an array by its key."""
+        if isinstance(index, str):
+            return self.values[index]
+        if isinstance(index, tuple):
+            return self.embeddings[index]
+        steps = np.arange(len(self))[index]
+        features = self._take(list(self.values), steps.reshape(-1))
+        return features if steps.ndim else features.embeddings[0]
+
+    def __contains__(self, key: object) -> bool:
+        """Return whether `values` has an array with this key."""
+        return isinstance(key, str) and key in self.values
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, Features):
+            return False if isinstance(other, np.ndarray) else NotImplemented  # NumPy would read the embeddings
+        if self is other:
+            return True
+        if not self._may_download and not other._may_download:
+            with suppress(OutputError):  # a file was changed or removed
+                return _are_arrays_equal(self.arrays(), other.arrays())
+        return bool(self.record) and self.record == other.record
+
+    @property
+    def _may_download(self) -> bool:
+        return isinstance(self.values, LazyArrays) and self.values.is_remote
 
     def __repr__(self) -> str:
         parts = {"name": self.name, "feature": self.feature, "model_name": self.model_name}
@@ -190,8 +232,8 @@ class Features:
         return self._take([key], np.arange(len(self)))
 
     def _take(self, keys: Sequence[str], indices: npt.NDArray[np.intp]) -> Features:
-        """Return some arrays at ascending time steps. Consecutive steps of a large file stay memory-mapped."""
-        is_consecutive = len(indices) and indices[-1] - indices[0] == len(indices) - 1
+        """Return some arrays at these time steps. Consecutive steps of a large file stay memory-mapped."""
+        is_consecutive = len(indices) and (np.diff(indices) == 1).all()
         steps = slice(indices[0], indices[-1] + 1) if is_consecutive else indices
         values = LazyArrays.wrap(self.values)
         arrays = {key: values.read(key, steps) for key in keys}
@@ -264,6 +306,13 @@ def quantize_int8(embedding: npt.NDArray[np.floating[Any]]) -> tuple[npt.NDArray
     """Quantize symmetrically to int8. Returns the levels and their scale; the error is at most half the scale."""
     scale = float(np.abs(embedding).max(initial=0)) / 127 or 1.0
     return np.rint(embedding / scale).astype(np.int8), scale
+
+
+def _are_arrays_equal(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:
+    """Compare arrays by key. NaN equals NaN: it stands for missing timestamps and measures."""
+    if first.keys() != second.keys():
+        return False
+    return all(np.array_equal(first[key], second[key], equal_nan=key != TEXTS_KEY) for key in first)
 
 
 def _format_repr(class_name: str, attributes: Mapping[str, object]) -> str:

@@ -115,6 +115,14 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
             self._layouts[path] = {"dtype": view.dtype, "offset": view.offset, "shape": view.shape, "order": order}
         return view
 
+    def __contains__(self, key: object) -> bool:
+        return key in self._keys
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether reading an array may download it."""
+        return bool(self._deferred)
+
     def __iter__(self) -> Iterator[str]:
         return iter(self._keys)
 

@@ -81,6 +81,13 @@ class LazyFeatures(Features):
             return self._loaded.shapes
         return {key: tuple(shape) for key, shape in self.record["shapes"].items()}
 
+    def __contains__(self, key: object) -> bool:
+        return isinstance(key, str) and key in self.shapes
+
+    @property
+    def _may_download(self) -> bool:
+        return True
+
     def __len__(self) -> int:
         return next(iter(self.shapes.values()))[0]
 
