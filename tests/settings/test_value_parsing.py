@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from video_features.cli import config
 from video_features.cli.dotlist import parse_dotlist
 from video_features.cli.reference import dotlist_to_request
 from video_features.runner.request import Request
+from video_features.settings.parsing import parse_settings
 
 Resolved = tuple[Any, Any]  # the settings of the run, and of the feature
 
@@ -183,3 +185,21 @@ def test_merge_keys_and_tags_keep_their_yaml_meaning(tmp_path: Path) -> None:
         "resnet.extraction_fps": None,
         "resnet.model_name": "resnet18",
     }
+
+
+@dataclass
+class PluginSettings:
+    scales: tuple[float, ...] = (1.0,)
+    sizes: dict[str, int] | None = None
+
+
+def test_list_of_numbers() -> None:
+    for given in ("[0.5, 1/4, 2]", [0.5, 0.25, 2]):
+        assert parse_settings(PluginSettings, {"scales": given}, owner="mine").scales == (0.5, 0.25, 2.0)
+    with pytest.raises(SettingsError, match="scales must be a list of numbers"):
+        parse_settings(PluginSettings, {"scales": "[big]"}, owner="mine")
+
+
+def test_unsupported_type_is_named() -> None:
+    with pytest.raises(SettingsError, match=r"sizes has the type dict\[str, int\]"):
+        parse_settings(PluginSettings, {"sizes": {"a": 1}}, owner="mine")

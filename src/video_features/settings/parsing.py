@@ -8,7 +8,7 @@ import logging
 import os
 import re
 import typing
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from fractions import Fraction
 from pathlib import Path
 from typing import Any, TypeVar
@@ -48,6 +48,9 @@ def coerce(name: str, value: Any, annotation: Any) -> Any:
         if type(None) in options:
             return None
         raise SettingsError(f"{name} needs a value")
+    if target not in _CONVERTERS:
+        supported = "int, float, bool, str, Path, a Literal, or tuple[X, ...] of int, float or str"
+        raise SettingsError(f"{name} has the type {target}, which a setting cannot have: declare it as {supported}")
     if target is float and name.endswith("_seconds"):
         value = _parse_time(value)
     try:
@@ -166,10 +169,10 @@ def parse_list(text: str) -> list[Any]:
     return items
 
 
-def _to_ints(value: Any) -> tuple[int, ...]:
+def _to_numbers(convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
     if isinstance(value, str) and not value.lstrip().startswith("["):
         raise ValueError
-    return tuple(map(_to_int, _to_strings(value)))
+    return tuple(map(convert, _to_strings(value)))
 
 
 def _to_path(value: Any) -> Path:
@@ -196,7 +199,8 @@ _CONVERTERS: dict[Any, Any] = {
     str: str,
     Path: _to_path,
     tuple[str, ...]: _to_strings,
-    tuple[int, ...]: _to_ints,
+    tuple[int, ...]: functools.partial(_to_numbers, _to_int),
+    tuple[float, ...]: functools.partial(_to_numbers, _to_float),
 }
 STRING_TYPES = (Location, str, Path, tuple[str, ...])
 _DESCRIPTIONS: dict[Any, str] = {
@@ -209,6 +213,7 @@ _DESCRIPTIONS: dict[Any, str] = {
     Path: "a path",
     tuple[str, ...]: 'a list, such as "[a dog, a cat]"',
     tuple[int, ...]: "a list of whole numbers, such as [4, 0, 1]",
+    tuple[float, ...]: "a list of numbers, such as [0.5, 1, 2]",
 }
 
 
