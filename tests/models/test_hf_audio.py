@@ -154,17 +154,17 @@ def test_numpy_preprocessing_matches_library(name: str) -> None:
     _, config, make_extractor = MODELS[name]
     extractor = make_extractor()
     description = describe_audio_processor(extractor, config().model_type)
-    assert not isinstance(description, str)
+    transform = build_audio_transform(**description["fields"])
     for seconds in (0.5, 7.01, 10):
         samples = tones(seconds, extractor.sampling_rate)[:, 0] / np.float32(32768)
         expected = extractor(samples, sampling_rate=extractor.sampling_rate, return_tensors="np")
         expected = expected[extractor.model_input_names[0]][0]
-        assert np.abs(build_audio_transform(*description)(samples) - expected).max() <= 1e-4 * np.abs(expected).max()
+        assert np.abs(transform(samples) - expected).max() <= 1e-4 * np.abs(expected).max()
 
 
 def test_unsupported_preprocessing_falls_back_to_library() -> None:
-    assert isinstance(describe_audio_processor(transformers.ClapFeatureExtractor(padding="repeat"), "clap"), str)
-    assert isinstance(describe_audio_processor(transformers.WhisperFeatureExtractor(dither=0.1), "whisper"), str)
+    assert describe_audio_processor(transformers.ClapFeatureExtractor(padding="repeat"), "clap")["error"]
+    assert describe_audio_processor(transformers.WhisperFeatureExtractor(dither=0.1), "whisper")["error"]
 
 
 @pytest.mark.parametrize(

@@ -177,8 +177,7 @@ def test_features_match_library(
 @pytest.mark.parametrize("name", ["vjepa2", "videomae", "vivit"])
 def test_preprocessing_matches_processor(name: str) -> None:
     processor = MODELS[name][2]()
-    fields = describe_image_processor(processor)
-    assert isinstance(fields, dict)
+    fields = describe_image_processor(processor)["fields"]
     ours = ImageTransform(**fields)
     one_level = np.abs(np.diff(np.array(fields["values"]), axis=1)).max()
     for size in ((61, 93), (200, 51), (36, 36), (720, 1279), (20, 31)):  # odd, tall, as it is, large, too small

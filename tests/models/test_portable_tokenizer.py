@@ -40,5 +40,5 @@ def test_truncation_is_detected_from_the_first_lost_token(
 
 def test_tokenizer_that_behaves_differently_is_not_used() -> None:
     original = SimpleTokenizer(context_length=8, reduction_mask="shuffle")
-    reason = describe_tokenizer(lambda: convert_open_clip_tokenizer(original), lambda text: original([text]).tolist())
-    assert reason == "its tokenizer could not be reproduced on test texts"
+    found = describe_tokenizer(lambda: convert_open_clip_tokenizer(original), lambda text: original([text]).tolist())
+    assert found["error"] == "its tokenizer could not be reproduced on test texts"

@@ -425,6 +425,14 @@ def test_invalid_settings(
         load("speech", model_name=str(folder), **settings)
 
 
+def test_unsupported_feature_extractor_is_refused(tiny_folder: Path, tmp_path: Path) -> None:
+    folder = shutil.copytree(tiny_folder, tmp_path / "tuned", ignore=shutil.ignore_patterns("*.safetensors"))
+    (folder / "model.safetensors").touch()
+    transformers.WhisperFeatureExtractor(dither=0.1).save_pretrained(folder)
+    with pytest.raises(SettingsError, match="WhisperFeatureExtractor could not be reproduced"):
+        load("speech", model_name=str(folder))
+
+
 def test_size_in_place_of_a_repository() -> None:
     with pytest.raises(SettingsError, match=r"did you mean openai/whisper-base\.en"):
         load("speech", model_name="base.en")

@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from ..errors import SettingsError, one_line_message
 from ..extraction import RGB, ImageTransform, from_pil
-from ..runtimes.fallbacks import report_fallback
+from ..runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 from ..settings import ResizeSettings, check_covers
 
 TRANSFORM_LIBRARIES = ("torchvision", "timm", "open_clip")
@@ -22,27 +22,26 @@ TRANSFORM_LIBRARIES = ("torchvision", "timm", "open_clip")
 PROBE_SIZES = ((301, 517), (640, 333), (20, 31))
 STEP_ORDER = ("resize", "crop", "to_tensor", "normalize")
 
-# The JSON fields of an `ImageTransform`, or the reason why a library's transform has no equivalent.
-TransformDescription = dict[str, Any] | str
-
 
 def build_image_transform(
-    fields: TransformDescription,
+    conversion: Conversion,
     build_fallback: Callable[[], Callable[[RGB], npt.NDArray[Any]]],
     settings: ResizeSettings | None = None,
 ) -> Callable[[RGB], npt.NDArray[Any]]:
     """Build a frame transform from the result of `describe_transform`.
 
     Args:
-        fields: The fields of the `ImageTransform`, or the reason why the library's transform could not be converted.
+        conversion: The outcome of converting the library's transform to an `ImageTransform`.
         build_fallback: Builds the library's own transform, which needs PyTorch.
         settings: The user's resize and crop overrides. With the fallback, they raise `SettingsError`.
     """
-    if isinstance(fields, str):
+    try:
+        fields = unwrap_conversion(conversion)
+    except ConversionError as error:
         for name in ("crops", "resize", "crop_size"):
             if settings is not None and (value := getattr(settings, name)) not in (None, 1):
-                raise SettingsError(f"{name}={value}: the preprocessing of this model cannot be changed")
-        report_fallback(f"{fields}; preprocessing with PyTorch, which takes seconds to import")
+                raise SettingsError(f"{name}={value}: the preprocessing of this model cannot be changed") from error
+        report_fallback(f"{error}; preprocessing with PyTorch, which takes seconds to import")
         return build_fallback()
     transform = ImageTransform(**{name: _lists_to_tuples(value) for name, value in fields.items()})
     if settings is None:
@@ -62,15 +61,16 @@ def _lists_to_tuples(value: Any) -> Any:
     return tuple(map(_lists_to_tuples, value)) if isinstance(value, list) else value
 
 
-def describe_transform(transform: Any) -> TransformDescription:
+@cacheable_conversion
+def describe_transform(transform: Any) -> dict[str, Any]:
     """Describe the `ImageTransform` that equals a library's transform bit for bit."""
     try:
         fields = _parse_transform(transform)
     except (AttributeError, LookupError, TypeError, ValueError) as error:
-        return f"the model's image transform is not supported ({one_line_message(error)})"
+        raise ConversionError(f"the model's image transform is not supported ({one_line_message(error)})") from error
     converted = ImageTransform(**fields)
     if fields.get("interpolation") != "" and not _outputs_match(converted, transform):
-        return "the model's image transform could not be reproduced on test images"
+        raise ConversionError("the model's image transform could not be reproduced on test images")
     return asdict(converted)
 
 

@@ -3,12 +3,47 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import wraps
+from typing import Any, ParamSpec, TypedDict
 
 log = logging.getLogger(__name__)
 
+P = ParamSpec("P")
+
 _recordings: dict[object, list[str]] = {}
+
+
+class ConversionError(Exception):
+    """A library's preprocessing or tokenizer has no equivalent that runs without PyTorch."""
+
+
+class Conversion(TypedDict):
+    """The outcome of a conversion as JSON, for the disk cache. Read it with `unwrap_conversion`."""
+
+    fields: dict[str, Any]
+    error: str | None
+
+
+def cacheable_conversion(convert: Callable[P, dict[str, Any]]) -> Callable[P, Conversion]:
+    """Store the result or the ConversionError of a function: finding out again would take importing PyTorch."""
+
+    @wraps(convert)
+    def record(*arguments: P.args, **options: P.kwargs) -> Conversion:
+        try:
+            return {"fields": convert(*arguments, **options), "error": None}
+        except ConversionError as error:
+            return {"fields": {}, "error": str(error)}
+
+    return record
+
+
+def unwrap_conversion(conversion: Conversion) -> dict[str, Any]:
+    """Return the result of a conversion, or raise its ConversionError."""
+    if conversion["error"] is not None:
+        raise ConversionError(conversion["error"])
+    return conversion["fields"]
 
 
 def report_fallback(message: str) -> None:

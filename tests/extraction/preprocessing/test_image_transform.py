@@ -148,7 +148,7 @@ def test_video_classifiers_differ_in_few_values_by_one_level() -> None:
 )
 def test_unrecognized_transform_is_applied_by_the_library(steps: list[Any]) -> None:
     library = transforms.Compose(steps)
-    assert isinstance(describe_transform(library), str)
+    assert describe_transform(library)["error"]
     if isinstance(steps[-1], transforms.Normalize):
         (rgb,) = random_images([(20, 30)])
         found = build_image_transform(describe_transform(library), lambda: from_pil(library))(rgb)
@@ -157,7 +157,7 @@ def test_unrecognized_transform_is_applied_by_the_library(steps: list[Any]) -> N
 
 def test_step_with_unexpected_behavior_is_detected() -> None:
     library = transforms.Compose([transforms.Resize(32), *TO_FLOATS])
-    assert isinstance(describe_transform(library), dict)
+    assert describe_transform(library)["error"] is None
     library.transforms[1] = type(library.transforms[1])()
     library.transforms[0].forward = lambda image: image.rotate(90)
-    assert isinstance(describe_transform(library), str)
+    assert describe_transform(library)["error"]

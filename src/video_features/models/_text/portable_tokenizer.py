@@ -11,6 +11,7 @@ from functools import cached_property, reduce
 from typing import Any, Literal
 
 from ...errors import one_line_message
+from ...runtimes.fallbacks import ConversionError, cacheable_conversion
 
 Tokens = list[list[int]]  # the token IDs of one text, followed by their attention mask if the model takes one
 
@@ -97,16 +98,15 @@ class PortableTokenizer:
         return Tokenizer.from_str(self.model)
 
 
-def describe_tokenizer(
-    convert: Callable[[], PortableTokenizer], original: Callable[[str], Tokens]
-) -> dict[str, Any] | str:
-    """Return the fields of the converted tokenizer if it matches `original` on test texts, or else the reason."""
+@cacheable_conversion
+def describe_tokenizer(convert: Callable[[], PortableTokenizer], original: Callable[[str], Tokens]) -> dict[str, Any]:
+    """Return the fields of the converted tokenizer if it matches `original` on test texts."""
     try:
         converted = convert()
     except (AttributeError, LookupError) as error:
-        return f"its tokenizer is not supported ({one_line_message(error)})"
+        raise ConversionError(f"its tokenizer is not supported ({one_line_message(error)})") from error
     if any(converted.tokenize(text) != original(text) for text in PROBE_TEXTS):
-        return "its tokenizer could not be reproduced on test texts"
+        raise ConversionError("its tokenizer could not be reproduced on test texts")
     return asdict(converted)
 
 

@@ -14,11 +14,9 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import one_line_message
-from ...runtimes.fallbacks import report_fallback
+from ...runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 
 Floats = npt.NDArray[np.floating[Any]]
-# The JSON arguments of `build_audio_transform`, or the reason why a feature extractor has no equivalent.
-AudioDescription = tuple[str, dict[str, Any]] | str
 
 MIN_POWER = 1e-10  # anything quieter counts as silence
 TOLERANCE = 1e-4  # relative to the largest value; a feature extractor may compute in float32, with PyTorch
@@ -31,16 +29,18 @@ def build_audio_transform(name: str, options: Mapping[str, Any]) -> Callable[[Fl
 
 
 def build_extractor_transform(
-    description: AudioDescription, load_extractor: Callable[[], Any]
+    conversion: Conversion, load_extractor: Callable[[], Any]
 ) -> Callable[[Floats], npt.NDArray[np.float32]]:
     """Like `build_audio_transform`, with the library's feature extractor as the fallback."""
-    if isinstance(description, str):
-        report_fallback(f"{description}; preprocessing with transformers, which takes seconds to import")
+    try:
+        return build_audio_transform(**unwrap_conversion(conversion))
+    except ConversionError as error:
+        report_fallback(f"{error}; preprocessing with transformers, which takes seconds to import")
         return partial(apply_audio_processor, load_extractor())
-    return build_audio_transform(*description)
 
 
-def describe_audio_processor(extractor: Any, model_type: str) -> AudioDescription:
+@cacheable_conversion
+def describe_audio_processor(extractor: Any, model_type: str) -> dict[str, Any]:
     """Describe the transform that reproduces the feature extractor on noise."""
     name = model_type if model_type in AUDIO_TRANSFORMS else "waveform"
     try:
@@ -49,10 +49,10 @@ def describe_audio_processor(extractor: Any, model_type: str) -> AudioDescriptio
             noise = np.random.default_rng(0).normal(0, 0.1, round(seconds * extractor.sampling_rate)).astype(np.float32)
             actual, expected = build_audio_transform(name, options)(noise), apply_audio_processor(extractor, noise)
             if actual.shape != expected.shape or np.abs(actual - expected).max() > TOLERANCE * np.abs(expected).max():
-                return f"{type(extractor).__name__} could not be reproduced on test audio"
+                raise ConversionError(f"{type(extractor).__name__} could not be reproduced on test audio")
     except (AttributeError, TypeError, ValueError) as error:
-        return f"{type(extractor).__name__} is not supported ({one_line_message(error)})"
-    return name, options
+        raise ConversionError(f"{type(extractor).__name__} is not supported ({one_line_message(error)})") from error
+    return {"name": name, "options": options}
 
 
 def apply_audio_processor(extractor: Any, samples: Floats) -> npt.NDArray[np.float32]:

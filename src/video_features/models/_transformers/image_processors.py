@@ -16,8 +16,9 @@ import numpy.typing as npt
 
 from ...errors import one_line_message
 from ...extraction import RGB, ImageTransform
+from ...runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion
 from ...settings import ResizeSettings
-from .._library_transforms import PROBE_SIZES, TransformDescription, build_image_transform
+from .._library_transforms import PROBE_SIZES, build_image_transform
 
 VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
 Floats = npt.NDArray[np.float32]
@@ -33,20 +34,21 @@ def inspect_image_processor(processor: Any) -> dict[str, Any]:
     return {"size": list(size), "transform": describe_image_processor(processor)}
 
 
-def describe_image_processor(processor: Any) -> TransformDescription:
+@cacheable_conversion
+def describe_image_processor(processor: Any) -> dict[str, Any]:
     """Describe the `ImageTransform` that reproduces the processor on random images."""
     name = type(processor).__name__
     try:
         generic = _parse_processor(processor)
         specific = _apply_model_options(generic, processor)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
-        return f"{name} is not supported ({one_line_message(error)})"
+        raise ConversionError(f"{name} is not supported ({one_line_message(error)})") from error
     images = [np.random.default_rng(0).integers(0, LEVELS, (*size, 3), np.uint8) for size in PROBE_SIZES]
     probes = [(rgb, apply_image_processor(processor, rgb)) for rgb in images]
     for transform, levels in ((generic, 1), (replace(specific, backend="pytorch"), 0), (specific, 0)):
         if all(_is_within(levels, transform, *probe) for probe in probes):
             return asdict(transform)
-    return f"{name} could not be reproduced on test images"
+    raise ConversionError(f"{name} could not be reproduced on test images")
 
 
 def _is_within(levels: int, transform: ImageTransform, rgb: RGB, expected: Floats) -> bool:
@@ -57,10 +59,10 @@ def _is_within(levels: int, transform: ImageTransform, rgb: RGB, expected: Float
 
 
 def build_processor_transform(
-    fields: TransformDescription, load_processor: Callable[[], Any], settings: ResizeSettings | None = None
+    conversion: Conversion, load_processor: Callable[[], Any], settings: ResizeSettings | None = None
 ) -> Callable[[RGB], npt.NDArray[Any]]:
     """Like `build_image_transform`, with the library's processor as the fallback."""
-    return build_image_transform(fields, lambda: partial(apply_image_processor, load_processor()), settings)
+    return build_image_transform(conversion, lambda: partial(apply_image_processor, load_processor()), settings)
 
 
 def apply_image_processor(processor: Any, rgb: RGB, **overrides: Any) -> Floats:

@@ -150,8 +150,8 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         info = inspect_open_clip_model(name)
         check_text_library(name, info, predict=predict)
     transform = info["transform"]
-    if isinstance(transform, dict) and settings.preprocessing == HERO:
-        transform = {**transform, "rounds_centre_down": True}  # as FFmpeg does
+    if settings.preprocessing == HERO:
+        transform["fields"]["rounds_centre_down"] = True  # as FFmpeg does
     load_text_encoder = partial(_load_text_encoder, settings, is_custom)
     load_head = partial(build_zero_shot_head, load_text_encoder)
     stream = Stream(

@@ -115,7 +115,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     language = vocabulary.resolve_language(settings.language, name)
     if settings.translate and not vocabulary.languages:
         raise SettingsError(f"translate: {name} is English-only; use a multilingual model")
-    compute_spectrogram = build_audio_transform(*info["transform"])
+    compute_spectrogram = build_audio_transform(**info["transform"])
     prompt = _encode_prompt(checkpoint, settings.prompt, vocabulary)
     language_token = vocabulary.languages.get(language or "")
     stream = Stream(

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...errors import SettingsError, WeightsError, short_repr
+from ...runtimes.fallbacks import ConversionError, unwrap_conversion
 from ...settings import unknown_name_message
 from .._transformers.audio_processors import describe_audio_processor
 from .._transformers.checkpoint import TransformersCheckpoint
@@ -74,9 +75,14 @@ def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     """Return the fields of `Vocabulary`, the spectrogram, and the alignment heads. See `checkpoint.inspect`."""
     config = checkpoint.load_config()
     extractor = checkpoint.load_processor("AutoFeatureExtractor")
-    transform = describe_audio_processor(extractor, "whisper")
-    if transform is None or (extractor.sampling_rate, extractor.n_samples) != (SAMPLE_RATE, WINDOW):
-        raise SettingsError(f"{checkpoint.name}: speech needs Whisper's usual spectrogram, of 30 s at 16 kHz")
+    needs = f"{checkpoint.name}: speech needs Whisper's usual spectrogram, of 30 s at 16 kHz"
+    advice = "use the preprocessor_config.json of the Whisper model that this one is based on"
+    try:
+        transform = unwrap_conversion(describe_audio_processor(extractor, "whisper"))
+    except ConversionError as error:
+        raise SettingsError(f"{needs}, but {error}; {advice}") from error
+    if (extractor.sampling_rate, extractor.n_samples) != (SAMPLE_RATE, WINDOW):
+        raise SettingsError(f"{needs}; {advice}")
     generation = _read_generation_config(checkpoint)
     layers, heads = config.decoder_layers, config.decoder_attention_heads
     upper_heads = [[layer, head] for layer in range(layers // 2, layers) for head in range(heads)]
