@@ -65,8 +65,8 @@ def test_tensor_is_accepted_as_an_array() -> None:
     assert len(results) == 4
     for features in results:
         assert features is not None and np.array_equal(features.values["timm"], results[0].values["timm"])  # type: ignore[union-attr]
-    (refused,) = extract(tensor.permute(0, 3, 1, 2), "timm", **SECONDS)
-    assert "found uint8 (2, 3, 40, 40); move the channels to the last axis" in refused.reason
+    (refused,) = extract(tensor / 255, "timm", **SECONDS)
+    assert "found float32 (2, 40, 40, 3); convert them to values from 0 to 255" in refused.reason
 
 
 def test_unconsumed_iterator_warns() -> None:

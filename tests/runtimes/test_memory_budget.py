@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from video_features._utils.process import available_cpus, cpu_quota
 from video_features.runtimes import memory_budget as module
 from video_features.runtimes.memory_budget import (
     MemoryBudget,
@@ -118,3 +119,21 @@ def test_a_frame_does_not_wait_for_what_only_more_frames_can_release() -> None:
     assert not counted.is_exceeded, "memory that nothing refers to is not counted"
     frame.release()
     counted.reserve_frames(100)
+
+
+@pytest.mark.parametrize(
+    ("entry", "limits", "expected"),
+    [
+        ("0::/", {"cpu.max": "150000 100000"}, 2),  # docker --cpus 1.5
+        ("0::/", {"cpu.max": "max 100000"}, None),
+        ("0::/pod/app", {"pod/cpu.max": "25000 100000", "pod/app/cpu.max": "400000 100000"}, 1),
+        ("4:cpu,cpuacct:/a", {"cpu,cpuacct/cpu.cfs_quota_us": "150000", "cpu,cpuacct/cpu.cfs_period_us": "50000"}, 3),
+        ("1:cpu:/a", {"cpu/a/cpu.cfs_quota_us": "100000", "cpu/a/cpu.cfs_period_us": "100000"}, 1),
+        ("1:cpu:/", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, None),
+        ("3:cpuset:/", {"cpu/cpu.cfs_quota_us": "100000", "cpu/cpu.cfs_period_us": "100000"}, None),
+    ],
+)
+def test_cpu_quota_of_the_cgroup(entry: str, limits: dict[str, str], expected: int | None, tmp_path: Path) -> None:
+    unlimited = available_cpus(tmp_path)
+    assert cpu_quota(group(tmp_path, entry, limits)) == expected
+    assert available_cpus(tmp_path) == min(unlimited, expected or unlimited)

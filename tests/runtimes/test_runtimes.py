@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 import logging
 import os
 import re
@@ -233,6 +234,7 @@ def test_converted_model_is_cached_and_not_rebuilt(runtime: str, caplog: pytest.
     built: list[nn.Module] = []
 
     def build() -> nn.Module:
+        torch.manual_seed(len(built))
         built.append(UnequalSides())
         return built[-1]
 
@@ -515,3 +517,19 @@ def test_other_threads_can_use_pytorch_during_a_conversion(runtime: str) -> None
     run = ModelRunner(spec(Interrupted), CPU)
     assert run(np.ones((1, 3), np.float32))[0].tolist() == [[2, 2, 2]] and run.runtime.name.startswith("openvino")
     assert results == [theirs[0].bias.tolist()] * 2
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_least_recently_used_shape_is_evicted(runtime: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("video_features.runtimes.openvino.MAX_COMPILED_SHAPES", 2)
+    loaded, load_from_disk = [], OpenVinoRuntime._load
+
+    def record(self: OpenVinoRuntime, shape: str) -> object:
+        loaded.append(json.loads(shape)[1][0][-1])
+        return load_from_disk(self, shape)
+
+    monkeypatch.setattr(OpenVinoRuntime, "_load", record)
+    run = ModelRunner(spec(lambda: WithHead(nn.ReLU(), None), "evicted"), CPU)
+    for width in (1, 2, 1, 3, 1, 2):
+        assert run(np.ones((1, width), np.float32))[0].tolist() == [[1] * width]
+    assert loaded == [1, 2, 3, 2]

@@ -98,3 +98,9 @@ def test_gpu_runs_ignore_omp_num_threads(monkeypatch: pytest.MonkeyPatch) -> Non
     Batcher()  # a run creates it before loading a model, so it must not fix the core count
     thread_pools.use_all_cores()
     assert thread_pools.get_thread_pools().num_preprocessing_threads == 6
+
+
+@pytest.mark.usefixtures("unknown_cores")
+def test_cpu_quota_limits_the_core_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(thread_pools, "cpu_quota", lambda: 1)
+    assert thread_pools.get_num_cores() == thread_pools.default_num_cores() == 1

@@ -8,13 +8,14 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import InitVar, dataclass, field, fields
 from functools import cache, partial
 from pathlib import PurePath
-from typing import Protocol
+from typing import Any, Protocol, SupportsIndex
 
 import numpy as np
 
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
+from ..media.identity import Frames, as_source
 from ..media.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ..media.timeline.frame_ranges import intersect_segments
 from ..media.timeline.segments import Segment, make_segment
@@ -74,6 +75,8 @@ class Extractor:
         splitting: For audio models whose windows depend on the content. `sound` is then the longest window.
         segmenter: The extractor of `shots` or `speech`, set on loading if `segments` is "shots" or "sentences".
         table: The segment table, set on loading if `segments` is a file.
+        restore: Set by `load`. Recreates the extractor from its settings, and is pickled in its place.
+        deferred_load: Loads the models of an unpickled extractor. Called on first use.
     """
 
     feature: str
@@ -87,6 +90,8 @@ class Extractor:
     previews: InitVar[bool] = False  # ignored; plug-ins for version 0.1.0 pass it
     segmenter: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
+    restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)
+    deferred_load: Callable[[], object] | None = field(default=None, init=False, repr=False, compare=False)
     _decoding_gpu: int | None = field(default=None, init=False, repr=False)
 
     def __post_init__(self, audio: AudioWindow | None, audio_rate: int | None, previews: bool) -> None:
@@ -96,6 +101,17 @@ class Extractor:
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
         self._check_frame_skipping()
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
+        if self.restore is None:
+            return super().__reduce_ex__(protocol)
+        return self.restore.func, self.restore.args
+
+    def __copy__(self) -> Extractor:
+        """Share the loaded models, which a copy through `restore` would load again."""
+        extractor = object.__new__(type(self))
+        vars(extractor).update(vars(self))
+        return extractor
 
     def _check_frame_skipping(self) -> None:
         """Refuse `keyframes` and `min_change` for a plug-in that has `FrameSettings`, but is no per-frame model."""
@@ -119,7 +135,8 @@ class Extractor:
         for stream in self.all_streams():
             if not stream.rows_are_pictures:  # the input size is fixed, so warm up while the first frames are decoded
                 batch_size = stream.batch_size(self.settings.batch_size)
-                get_thread_pools().inference.submit(stream.run.runtime.prepare, batch_size)
+                get_thread_pools().warm_up(stream.run.runtime.prepare, batch_size)
+        self.deferred_load = None
         return self
 
     def placement(self, device: Device) -> Placement:
@@ -144,7 +161,7 @@ class Extractor:
 
     def extract(
         self,
-        source: Source | Video,
+        source: Source | Frames | Video,
         *,
         source_fps: float | None = None,
         start_seconds: float | None = None,
@@ -153,7 +170,8 @@ class Extractor:
         """Extract the features of one video, audio file, folder of images or array.
 
         Args:
-            source: A path, a URL, an array uint8 (T, H, W, 3) RGB, or a `Video`, which may have a time range.
+            source: A path, a URL, a `Video`, which may have a time range, or uint8 RGB frames: an array or tensor
+                (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images.
             source_fps: Frames per second of a folder of images or an array.
             start_seconds: The start of the time range to extract. By default, the start of the source.
             end_seconds: The end of the time range, exclusive. By default, the end of the source.
@@ -172,13 +190,14 @@ class Extractor:
                     "leave out start_seconds and end_seconds"
                 )
             segment, name, source = segment or source.segment, source.path, source.source
-        _check_single_input(source, has_fps=fps is not None)
-        with open_source(source, fps=fps, segment=segment, array_name=name) as opened:
+        video: Source = as_source(source)
+        _check_single_input(video, has_fps=fps is not None)
+        with open_source(video, fps=fps, segment=segment, array_name=name) as opened:
             (result,) = run_extractors(opened, [self])
         if isinstance(result, Exception):
             raise result
         start, end = (None, None) if segment is None else (float(segment.start), float(segment.end or 0) or None)
-        return result.with_name(Video(source, start, end, video_id).named(opened.identity.name))
+        return result.with_name(Video(video, start, end, video_id).named(opened.identity.name))
 
     def create_pipeline(
         self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | ShotFollower | None = None
@@ -311,6 +330,8 @@ def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list
     """Return each extractor's features or error. Raises MediaError if the source is unreadable or lacks a track."""
     batcher, pipelines, unfed = Batcher(), [], []
     for extractor in extractors:
+        if (load := extractor.deferred_load) is not None:
+            load()
         shots = None
         if extractor.segmenter is not None:
             detector = extractor.segmenter.create_pipeline(source, Staging(), batcher)

@@ -12,6 +12,7 @@ import numpy as np
 
 from ..errors import MediaError, OutputError, SettingsError, escape_unprintable, failure_reason, short_repr
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
+from ..media.identity import Frames
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..outputs.file_names import get_colliding_names
 from ..outputs.provenance import SourceMetadata
@@ -31,7 +32,7 @@ from ..storage.locations import (
 )
 from .folder_scan import expand_path
 
-VideoInputs = Source | Video | Iterable[Source | Video | SegmentRow] | Mapping[str, Source]
+VideoInputs = Source | Frames | Video | Iterable[Source | Frames | Video | SegmentRow] | Mapping[str, Source | Frames]
 
 
 @dataclass(frozen=True, eq=False)
@@ -82,15 +83,15 @@ def iter_videos(paths: VideoInputs, pattern: str | None = None, output_path: Loc
     Raises:
         SettingsError: No file in a folder matches `pattern`, or a URL glob matches nothing.
     """
-    paths = as_source(paths)
-    if isinstance(paths, Mapping):
-        yield from (Video(source, id=name) for name, source in paths.items())
-    elif isinstance(paths, np.ndarray):
-        yield Video(paths, id="array")
-    elif not isinstance(paths, (Video, os.PathLike, Iterable)):
-        raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(paths)}")
+    inputs = as_source(paths)
+    if isinstance(inputs, Mapping):
+        yield from (Video(source, id=name) for name, source in inputs.items())
+    elif isinstance(inputs, np.ndarray):
+        yield Video(inputs, id="array")
+    elif not isinstance(inputs, (Video, os.PathLike, Iterable)):
+        raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(inputs)}")
     else:
-        for index, item in enumerate([paths] if isinstance(paths, (str, os.PathLike, Video)) else paths):
+        for index, item in enumerate([inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs):
             yield from _expand_input(item, index, pattern, output_path)
 
 

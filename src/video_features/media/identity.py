@@ -5,14 +5,15 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
+import sys
 import urllib.parse
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from os import PathLike
 from pathlib import Path, PurePosixPath
-from typing import IO, Any
+from typing import IO, Any, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -36,7 +37,18 @@ from .image_folders import list_images
 from .parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from .remote_files import get_remote_size, open_remote
 
+
+class PilImage(Protocol):
+    def getbands(self) -> tuple[str, ...]: ...
+
+
+class SupportsArray(Protocol):
+    def __array__(self) -> npt.NDArray[Any]: ...
+
+
 Source = str | PathLike[str] | npt.NDArray[np.uint8]
+# uint8 RGB: a tensor (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images.
+Frames = SupportsArray | PilImage | Sequence[SupportsArray | PilImage]
 
 
 @dataclass(frozen=True)
@@ -61,10 +73,48 @@ class Identity:
 
 
 def as_source(value: Any) -> Any:
-    """Convert a tensor of frames, from PyTorch or another library, to an array. Other values pass through."""
-    if isinstance(value, np.ndarray) or not hasattr(value, "__array__") or getattr(value, "ndim", 0) < 3:
-        return value  # for example, a table column of paths
-    return np.asarray(value.detach().cpu() if hasattr(value, "detach") else value)
+    """Convert `Frames` to an array (T, H, W, 3). Other values pass through, such as a table column of paths.
+
+    Raises:
+        MediaError: The frames of a list differ in size, or an image has more than 8 bits per channel.
+    """
+    if _is_pil_image(value):
+        if getattr(value, "n_frames", 1) > 1:
+            raise MediaError("the PIL image has several frames: pass the path of its file, or a list of the frames")
+        value = [value]
+    if isinstance(value, list | tuple) and value and all(map(_is_frame, value)):
+        frames = list(map(_to_array, value))
+        for index, frame in enumerate(frames):
+            if frame.shape != frames[0].shape:
+                raise MediaError(
+                    f"frame {index} has the shape {frame.shape}, and frame 0 {frames[0].shape}: resize them to one size"
+                )
+        value = np.stack(frames)
+    if not hasattr(value, "__array__") or getattr(value, "ndim", 0) < 3:
+        return value
+    array = _to_array(value)
+    is_channels_first = array.ndim == 4 and array.shape[1] == 3 and array.shape[3] != 3
+    return np.ascontiguousarray(array.transpose(0, 2, 3, 1)) if is_channels_first else array
+
+
+def _is_pil_image(value: object) -> bool:
+    return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+
+
+def _is_frame(value: object) -> bool:
+    return _is_pil_image(value) or (hasattr(value, "__array__") and getattr(value, "ndim", 0) == 3)
+
+
+def _to_array(value: Any) -> npt.NDArray[Any]:
+    if isinstance(value, np.ndarray):
+        return value
+    if not _is_pil_image(value):
+        return np.asarray(value.detach().cpu() if hasattr(value, "detach") else value)
+    if value.mode.startswith(("I", "F")):  # Pillow would clip the values
+        raise MediaError(f"expected a PIL image with 8 bits per channel, found mode {value.mode}: convert it first")
+    from PIL import ImageOps
+
+    return np.asarray(ImageOps.exif_transpose(value).convert("RGB"))  # upright, as an image file would be
 
 
 def identify(source: Source, *, array_name: str = "array") -> Identity:
@@ -104,9 +154,12 @@ def identify(source: Source, *, array_name: str = "array") -> Identity:
 
 def _check_array(rgb: npt.NDArray[Any], name: str) -> None:
     if rgb.ndim != 4 or rgb.shape[-1] != 3 or rgb.dtype != np.uint8 or len(rgb) == 0:
-        hint = "; move the channels to the last axis: frames.transpose(0, 2, 3, 1)" if rgb.shape[1:2] == (3,) else ""
+        hint = "; put time first: frames.swapaxes(0, 1)" if rgb.ndim == 4 and len(rgb) == 3 else ""
+        if rgb.ndim == 4 and rgb.shape[-1] == 3:
+            hint = "; convert them to values from 0 to 255, without normalization" if len(rgb) else ""
         raise MediaError(
-            f"{name}: expected frames as uint8 (T, H, W, 3) with T ≥ 1, found {rgb.dtype} {rgb.shape}{hint}"
+            f"{name}: expected frames as uint8 (T, H, W, 3) or (T, 3, H, W) with T ≥ 1, "
+            f"found {rgb.dtype} {rgb.shape}{hint}"
         )
 
 

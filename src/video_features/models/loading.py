@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import logging
+import pickle
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields
+from functools import lru_cache, partial
 from typing import Any
 
+from .._utils.process import is_user_worker
 from ..errors import SettingsError
 from ..extraction import Extractor
 from ..inputs.segment_file import SegmentFile
 from ..media.video_spec import Video
 from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES
+from ..runtimes.base import building_models
 from ..runtimes.devices import choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
@@ -24,6 +28,8 @@ from .segmenting_features import add_segmenting_features
 
 log = logging.getLogger(__name__)
 
+MAX_RESTORED_EXTRACTORS = 8  # that a worker keeps loaded between tasks
+
 
 def build_extractors(
     features: Mapping[str, FeatureSettings], *, predict: bool, source_fps: float | None = None
@@ -31,7 +37,7 @@ def build_extractors(
     """Build the extractor of each feature, without weights. Raises SettingsError if a table cannot be read."""
     built = {}
     for name, given in add_segmenting_features(features).items():
-        with suggesting_feature(name, get_model_name(given)):
+        with suggesting_feature(name, get_model_name(given)), building_models(fixes_cores=False):
             built[name] = registry.family(name).build(given, predict=predict)
     for extractor in built.values():
         if (segments := get_segmentation_settings(extractor.settings)[0]) in SEGMENTING_FEATURES:
@@ -60,7 +66,47 @@ def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extr
     device = choose_device(run.device)
     if extractor.segmenter is not None:
         extractor.segmenter.on(device)
+    extractor.restore = partial(restore_extractor, extractor.feature, _pickle_settings(extractor, run))
     return extractor.on(device)
+
+
+def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
+    """Pickle plain values: a family's settings class may be created at run time."""
+    values = {}
+    for item in filter(None, (extractor, extractor.segmenter)):
+        values[item.feature] = {field.name: getattr(item.settings, field.name) for field in fields(item.settings)}
+    return pickle.dumps((values, run.device, run.show_pred))
+
+
+def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
+    """Unpickle an extractor. Its models are loaded on first use, when a worker has set its number of threads.
+
+    Errors are deferred until then too: `multiprocessing.Pool` waits forever for a task that cannot be unpickled.
+    """
+    # Pools send the extractor again with every task.
+    rebuild = _rebuild_once if is_user_worker() else _rebuild
+    try:
+        extractor = rebuild(pickled_settings)
+    except Exception as error:
+        extractor = Extractor(feature=feature, settings=FeatureSettings(), streams=[])
+        extractor.deferred_load = partial(_raise, error)
+    extractor.restore = partial(restore_extractor, feature, pickled_settings)
+    return extractor
+
+
+def _rebuild(pickled_settings: bytes) -> Extractor:
+    values, device, show_pred = pickle.loads(pickled_settings)
+    features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
+    extractor = build_extractors(features, predict=show_pred)[0]
+    extractor.deferred_load = partial(load_extractor, extractor, RunSettings(device=device, show_pred=show_pred))
+    return extractor
+
+
+_rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
+
+
+def _raise(error: Exception) -> None:
+    raise error
 
 
 def obtain_weights(

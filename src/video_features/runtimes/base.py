@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import importlib
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
@@ -16,7 +17,7 @@ from .._utils.signals import signals_blocked
 from ..settings.feature_settings import Precision
 from .devices import Device
 from .session import Session
-from .thread_pools import get_num_cores
+from .thread_pools import limit_torch_threads
 
 if TYPE_CHECKING:
     from torch import nn
@@ -27,8 +28,18 @@ Array = npt.NDArray[Any]
 def import_torch() -> None:
     if "torch" not in sys.modules:
         with signals_blocked():  # an interrupt while PyTorch is being imported aborts the process
-            import torch
-        torch.set_num_threads(get_num_cores())  # the number may have been set before PyTorch was imported
+            importlib.import_module("torch")
+
+
+@contextmanager
+def building_models(*, fixes_cores: bool = True) -> Iterator[None]:
+    """Keep the user's random state, from which layers draw their initial weights. See also `limit_torch_threads`."""
+    torch = sys.modules.get("torch")
+    if torch is None or not hasattr(torch, "get_rng_state"):  # another thread may have only begun to import it
+        yield
+        return
+    with torch.random.fork_rng(devices=[]), limit_torch_threads(fixes_cores=fixes_cores):
+        yield
 
 
 @dataclass(frozen=True)
@@ -69,7 +80,8 @@ class ModelSpec:
     def build(self) -> nn.Module:
         """Build the model on the CPU. Raises WeightsError if the weights do not match it."""
         import_torch()
-        return self.build_network()
+        with building_models():
+            return self.build_network()
 
 
 class Runtime(Protocol):
@@ -79,11 +91,13 @@ class Runtime(Protocol):
         name: Library, version, precision and device, for the metadata.
         pads: Whether to pad incomplete batches, because a new batch size is expensive (it may recompile the model).
         max_rows: The batch size beyond which larger batches are no faster, or None.
+        survives_fork: Whether a forked process can keep using it on the CPU.
     """
 
     name: str
     pads: bool
     max_rows: int | None
+    survives_fork: bool
 
     def prepare(self, size: int) -> None:
         """Warm up for this batch size, if that is quick. Called before the first frame arrives."""

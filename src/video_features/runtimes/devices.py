@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import importlib.util
 import logging
 import os
@@ -12,11 +13,13 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Any, Literal
+from weakref import WeakSet
 
+from .._utils.process import available_cpus, on_fork
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, iter_causes, pluralize
 from .nvidia import EXCLUSIVE_PROCESS, explain_unusable, query_gpus
-from .thread_pools import available_cpus, get_num_cores
+from .thread_pools import CORES_PER_GPU_PROCESS, get_num_cores
 
 log = logging.getLogger(__name__)
 
@@ -27,7 +30,6 @@ MAX_PROCESSES_PER_GPU = 4
 BYTES_PER_PROCESS = 16 * 10**9  # GPU memory for the models and a large batch
 BYTES_PER_SMALL_PROCESS = 5 * 10**9  # if all models are small
 USABLE_GPU_FRACTION = 0.9  # the rest is for what PyTorch does not count, such as kernels and decoded frames
-CORES_PER_PROCESS = 4  # enough to decode the 1,000 or so frames per second at which one Python process tops out
 # Device files of the GPUs that PyTorch supports: NVIDIA, NVIDIA Jetson, AMD, and any GPU under WSL.
 LINUX_GPU_FILES = ("nvidia[0-9]*", "nvhost*", "nvgpu*", "kfd", "dxg")
 PCI_VENDOR_NVIDIA, PCI_CLASS_DISPLAY = "0x10de", "0x03"
@@ -161,6 +163,30 @@ def has_openvino() -> bool:
     return importlib.util.find_spec("openvino") is not None
 
 
+_openvino_pid: int | None = None  # the process that started OpenVINO's threads
+_openvino_runtimes: WeakSet[object] = WeakSet()
+
+
+def mark_openvino_used(runtime: object) -> None:
+    global _openvino_pid
+    _openvino_pid = os.getpid()
+    _openvino_runtimes.add(runtime)
+
+
+def is_openvino_inherited() -> bool:
+    """Whether this process was forked from one that used OpenVINO, which would wait forever for its threads."""
+    return _openvino_pid not in (None, os.getpid())
+
+
+def _leak_openvino_runtimes() -> None:
+    """Never free the parent's compiled models, not even at exit: their destructors also wait for those threads."""
+    for runtime in _openvino_runtimes:
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(runtime))
+
+
+on_fork(in_child=_leak_openvino_runtimes)
+
+
 def is_device_failure(error: BaseException | None) -> bool:
     """Whether an error or one of its causes is a GPU failure, after which the process cannot use the GPU again."""
     accelerator_error: Any = getattr(sys.modules.get("torch"), "AcceleratorError", ())  # since PyTorch 2.8
@@ -192,7 +218,7 @@ def assign_gpu_processes(*, are_small: bool) -> list[str]:
     gpus = {name: size for name, size in usable.items() if size >= BYTES_PER_SMALL_PROCESS} or usable
     if not gpus:
         return []  # an unusable GPU is reported when a model is loaded
-    per_gpu = min(MAX_PROCESSES_PER_GPU, available_cpus() // (CORES_PER_PROCESS * len(gpus)))
+    per_gpu = min(MAX_PROCESSES_PER_GPU, available_cpus() // (CORES_PER_GPU_PROCESS * len(gpus)))
     needed = BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS
     exclusive = {f"cuda:{index}" for index, gpu in enumerate(query_gpus()) if gpu.compute_mode == EXCLUSIVE_PROCESS}
     shared = {name: size for name, size in gpus.items() if name not in exclusive}

@@ -8,12 +8,21 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
+from .._utils.process import on_fork
 from .devices import is_out_of_memory
 
 T = TypeVar("T")
 
 # Shared by all models, as concurrent passes slow each other down. Reentrant, as MPS also holds it around a pass.
 _lock = threading.RLock()
+
+
+def _reset_lock() -> None:
+    global _lock
+    _lock = threading.RLock()
+
+
+on_fork(in_child=_reset_lock)
 
 
 @contextmanager

@@ -15,9 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 from queue import Empty, SimpleQueue
 
+from .._utils.process import available_cpus, iter_cgroup_folders, on_fork
 from .._utils.signals import POLL_SECONDS, raise_if_stopped
 from ..settings import RunSettings
-from .thread_pools import available_cpus
 from .timing import timed
 
 DEFAULT_MEMORY_DIVISOR = 4  # the models, their activations and other programs need the other three quarters
@@ -119,6 +119,16 @@ def get_memory_budget() -> MemoryBudget:
         return _budget
 
 
+def _forget_reservations() -> None:
+    global _budget, _budget_lock
+    _budget_lock = threading.Lock()
+    if _budget is not None:
+        _budget = MemoryBudget(_budget.limit)
+
+
+on_fork(in_child=_forget_reservations)
+
+
 def set_memory_limit(run: RunSettings) -> None:
     if run.engine == "ray":
         per_worker = run.cpus_per_worker or DEFAULT_CPUS_PER_WORKER
@@ -152,23 +162,11 @@ def _physical_memory() -> int:
 
 def _cgroup_limits(root: Path) -> list[int]:
     """Return the memory limits of this process's cgroups, v1 and v2."""
-    try:
-        lines = (root / "proc/self/cgroup").read_text(encoding="utf-8").splitlines()
-    except (OSError, ValueError):
-        return []
     limits = []
-    for line in lines:
-        _, controllers, group = line.split(":", 2)
-        if controllers == "":
-            folder, name = root / "sys/fs/cgroup", "memory.max"
-        elif "memory" in controllers.split(","):
-            folder, name = root / "sys/fs/cgroup/memory", "memory.limit_in_bytes"
-        else:
-            continue
-        group_path = Path(group.lstrip("/"))
-        for parent in (group_path, *group_path.parents):  # in a container, the group may be mounted as the root
+    for folder in iter_cgroup_folders("memory", root):
+        for name in ("memory.max", "memory.limit_in_bytes"):
             with suppress(OSError, ValueError):  # ValueError: "max", for no limit
-                limits.append(int((folder / parent / name).read_text(encoding="ascii")))
+                limits.append(int((folder / name).read_text(encoding="ascii")))
     return limits
 
 

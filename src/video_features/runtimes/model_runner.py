@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import os
 import sys
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -12,7 +14,7 @@ import numpy as np
 from ..errors import SettingsError
 from .base import Array, ModelSpec, Placement, Runtime
 from .cache_limit import get_cache_limit
-from .devices import has_openvino, is_out_of_memory
+from .devices import has_openvino, is_openvino_inherited, is_out_of_memory
 from .session import Session
 
 if TYPE_CHECKING:
@@ -21,6 +23,11 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
+
+SPAWN_ADVICE = (
+    'start the workers with "spawn": DataLoader(…, multiprocessing_context="spawn"), '
+    'multiprocessing.get_context("spawn").Pool(), or for datasets, multiprocess.set_start_method("spawn")'
+)
 
 
 class ModelRunner:
@@ -32,9 +39,34 @@ class ModelRunner:
     def __init__(self, spec: ModelSpec, placement: Placement, head: Callable[[Array], Array] | None = None) -> None:
         self.head = head
         self.device = placement.device
-        self.runtime = create_runtime(spec, placement)
-        self._model_name = spec.model
+        self._spec, self._placement = spec, placement
+        self._runtime = create_runtime(spec, placement)
+        self._pid = os.getpid()
+        self._fork_locks: dict[int, threading.Lock] = {}  # by process, so that none is inherited while it is held
         self._max_batch_size = sys.maxsize
+
+    @property
+    def runtime(self) -> Runtime:
+        """The runtime for this process. Raises SettingsError in a forked process if none can run there."""
+        if self._pid != os.getpid():
+            with self._fork_locks.setdefault(os.getpid(), threading.Lock()):
+                if self._pid != os.getpid():
+                    self._recover_from_fork()
+        return self._runtime
+
+    @runtime.setter
+    def runtime(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+
+    def _recover_from_fork(self) -> None:
+        if self.device.type != "cpu":
+            raise SettingsError(
+                f"{self._spec.model} was loaded on {self.device}, which a forked process cannot use: load it with "
+                f'device="cpu", or {SPAWN_ADVICE}'
+            )
+        if not self._runtime.survives_fork:
+            self._runtime = create_runtime(self._spec, self._placement)
+        self._pid = os.getpid()
 
     def __call__(self, inputs: Sequence[Any], size: int | None = None) -> tuple[Array, Array | None]:
         """See `Runtime.forward`. `size` is the full batch size, for runtimes that pad."""
@@ -82,7 +114,7 @@ class ModelRunner:
                 if len(padded) == 1 or not is_out_of_memory(error):
                     raise
                 self._max_batch_size = half = (len(padded) + 1) // 2
-                log.info("%s: out of GPU memory at batch size %d; using %d", self._model_name, len(padded), half)
+                log.info("%s: out of GPU memory at batch size %d; using %d", self._spec.model, len(padded), half)
                 continue
             yield len(batch), result
             start += len(batch)
@@ -110,7 +142,8 @@ def resolve_runtime(placement: Placement) -> str:
     """Return torch, compile or openvino; for `auto`, the fastest installed. Raises SettingsError if it is unusable."""
     device, name, precision = placement.device, placement.runtime, placement.precision
     if name == "auto":
-        name = "openvino" if device.type == "cpu" and precision != "fp16" and has_openvino() else "torch"
+        can_use_openvino = device.type == "cpu" and precision != "fp16" and not is_openvino_inherited()
+        name = "openvino" if can_use_openvino and has_openvino() else "torch"
     if name == "openvino":
         if device.type != "cpu":
             raise SettingsError(f"runtime=openvino is for the CPU, and the device is {device}: use device=cpu")
@@ -118,6 +151,11 @@ def resolve_runtime(placement: Placement) -> str:
             raise SettingsError("runtime=openvino computes in fp32 or bf16; precision=fp16 needs runtime=torch")
         if not has_openvino():
             raise SettingsError('runtime=openvino needs an extra: pip install "video_features[openvino]"')
+        if is_openvino_inherited():
+            raise SettingsError(
+                "runtime=openvino cannot run in a process that was forked after OpenVINO was used: leave out "
+                f"runtime, so that the workers use PyTorch, or {SPAWN_ADVICE}"
+            )
         if precision == "bf16":
             _check_native_bf16()
         get_cache_limit()  # report an invalid limit before any work is done

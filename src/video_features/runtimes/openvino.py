@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
@@ -21,6 +22,7 @@ from openvino import properties
 
 from ..errors import one_line_message
 from .base import Array, iter_leaves, retained_bytes, stack_arrays, stack_inputs
+from .devices import mark_openvino_used
 from .fallbacks import report_fallback
 from .openvino_cache import OpenVinoCache
 from .session import NumpySession, Session
@@ -36,6 +38,9 @@ log = logging.getLogger(__name__)
 
 VERSION = openvino.__version__.partition("-")[0]
 PRECISIONS = {"fp32": openvino.Type.f32, "bf16": openvino.Type.bf16}
+# Per method. Each holds the activations of its passes: hundreds of megabytes for optical flow, which has one shape per
+# frame size. An evicted model is compiled again from the disk cache.
+MAX_COMPILED_SHAPES = 4
 
 
 class OpenVinoRuntime:
@@ -45,6 +50,7 @@ class OpenVinoRuntime:
     """
 
     pads = True
+    survives_fork = False
     max_rows: int | None = 4  # batches of 16 are no faster per input, take four times the memory and fill less often
     _compile_lock = threading.Lock()  # shared by all models: each compilation uses all cores
 
@@ -59,7 +65,10 @@ class OpenVinoRuntime:
         self._has_failed = False
         self._pytorch: Runtime | None = None
         self._pytorch_lock = threading.Lock()
-        self._compiled: dict[str, SimpleQueue[Any] | None] = {}  # infer requests; each serves one thread at a time
+        # Infer requests by shape, the least recently used first. Each serves one thread at a time.
+        self._compiled: OrderedDict[str, SimpleQueue[Any]] = OrderedDict()
+        self._unsupported_shapes: set[str] = set()
+        mark_openvino_used(self)
 
     def prepare(self, size: int) -> None:
         """Compile the cached model for this batch size, if there is exactly one."""
@@ -111,13 +120,24 @@ class OpenVinoRuntime:
             shapes = [[*shape[:-1], None] for shape in shapes]
         shape = json.dumps([method, shapes])
         with self._compile_lock:
-            if not self._has_failed and shape not in self._compiled:
+            if self._has_failed or shape in self._unsupported_shapes:
+                return None
+            if shape not in self._compiled:
+                self._evict(method)
                 try:
                     compiled = self._load(shape) or self._convert(shape, method, batch, leaves)
                     self._compiled[shape] = self._create_requests(compiled)
                 except Exception as error:  # the converter and the compiler raise many types
                     self._fall_back(shape, one_line_message(error), only_this_shape=is_unusual)
-            return None if self._has_failed else self._compiled[shape]
+                    return None
+            self._compiled.move_to_end(shape)
+            return self._compiled[shape]
+
+    def _evict(self, method: str) -> None:
+        """Make room for another shape. A running pass keeps its compiled model alive."""
+        shapes = [shape for shape in self._compiled if json.loads(shape)[0] == method]
+        if len(shapes) >= MAX_COMPILED_SHAPES:
+            del self._compiled[shapes[0]]
 
     def _has_unusual_length(self, leaves: list[Array]) -> bool:
         return self._spec.usual_length not in (None, *(leaf.shape[-1] for leaf in leaves))
@@ -126,7 +146,7 @@ class OpenVinoRuntime:
         inputs = " on short inputs" if only_this_shape else ""
         report_fallback(f"{self._spec.model}: OpenVINO cannot run the model{inputs} ({reason}); using PyTorch")
         if only_this_shape:
-            self._compiled[shape] = None
+            self._unsupported_shapes.add(shape)
             return
         fallback = self._get_torch_runtime()
         self._has_failed, self.name, self.max_rows = True, fallback.name, fallback.max_rows

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import warnings
 from collections.abc import Sequence
@@ -18,16 +17,15 @@ from openvino.passes import ConstantFolding, Manager
 from torch import Tensor, nn
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 
+from .._utils.log_once import only_errors_logged
 from .base import Array, iter_leaves, map_leaves
 from .forward_lock import exclusive_forward
+from .thread_pools import limit_torch_threads
 
 RELATIVE_TOLERANCE = 0.01  # of PyTorch's largest output; fp32 rounding stays below 0.001
 ABSOLUTE_TOLERANCE = 0.001  # for outputs near zero, such as the flow between two equal frames
 MASKED_LOGIT = -1e30  # as good as minus infinity beside any unmasked logit
-
-# The converters' warnings do not help users.
-logging.getLogger("openvino").setLevel(logging.ERROR)
-logging.getLogger(GuardOnDataDependentSymNode.__module__).addFilter(lambda record: record.levelno >= logging.ERROR)
+NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their warnings do not help users
 
 
 class _FlatMethod(nn.Module):
@@ -63,7 +61,13 @@ def export_to_openvino(
         return tuple(torch.from_numpy(leaf.copy()) for leaf in leaves)  # a model may modify its input
 
     # Exporting replaces the model's weights with fake tensors and sets process-wide flags, so no other pass may run.
-    with exclusive_forward(), torch.no_grad(), warnings.catch_warnings():
+    with (
+        exclusive_forward(),
+        limit_torch_threads(),
+        torch.no_grad(),
+        only_errors_logged(*NOISY_LOGGERS),
+        warnings.catch_warnings(),
+    ):
         warnings.simplefilter("ignore")
         expected = [output.numpy() for output in flat(*example())]
         if traced_length is None:

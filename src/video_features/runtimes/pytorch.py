@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any
 
@@ -19,7 +19,7 @@ from .device_transfer import stack_on_device
 from .devices import is_out_of_memory
 from .forward_lock import exclusive_forward, retry_on_oom
 from .session import Session
-from .thread_pools import get_num_cores
+from .thread_pools import limit_torch_threads
 from .timing import timed
 
 log = logging.getLogger(__name__)
@@ -35,6 +35,7 @@ class TorchRuntime:
     """A `Runtime` that runs one pass at a time, on all threads."""
 
     pads = False
+    survives_fork = True
     max_rows: int | None = None
 
     def __init__(self, model: nn.Module, placement: Placement) -> None:
@@ -79,7 +80,8 @@ class TorchRuntime:
 
     @contextmanager
     def _forward_context(self) -> Iterator[None]:
-        with exclusive_forward(), timed("network"), torch.inference_mode(), _use_device(self._device), self._autocast():
+        on_device = _use_device(self._device, tf32=self._placement.tf32)
+        with exclusive_forward(), timed("network"), torch.inference_mode(), on_device, self._autocast():
             yield
 
     def _call_model(self, method: str, batch: Any) -> Any:
@@ -88,8 +90,6 @@ class TorchRuntime:
 
     def _autocast(self) -> torch.autocast:
         placement = self._placement
-        if placement.device.type == "cuda":
-            torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = placement.tf32
         dtype = DTYPES[placement.precision]
         return torch.autocast(placement.device.type, dtype, enabled=dtype != torch.float32)
 
@@ -114,21 +114,43 @@ def _as_array(tensor: Tensor) -> Array:
 
 
 @contextmanager
-def _use_device(device: torch.device) -> Iterator[None]:
-    """Make a GPU this thread's current device, or let this thread use all CPU cores."""
+def _use_device(device: torch.device, *, tf32: bool) -> Iterator[None]:
+    """Make a GPU this thread's current device, or let this thread use the CPU cores of this process."""
     if device.type == "cuda":
-        with torch.cuda.device(device):
+        with torch.cuda.device(device), allow_tf32(tf32):
             yield
-        return
-    before = torch.get_num_threads()  # the first call in a thread resets its thread count to the global one
-    if device.type != "cpu" or before == get_num_cores():
-        yield
-        return
-    torch.set_num_threads(get_num_cores())
+    else:
+        with limit_torch_threads() if device.type == "cpu" else nullcontext():
+            yield
+
+
+@contextmanager
+def allow_tf32(allowed: bool) -> Iterator[None]:
+    """Set PyTorch's TF32 flags, which apply to the whole process, and restore them afterwards.
+
+    Since 2.9, each operation also has an `fp32_precision`. Setting an older flag overwrites those, and reading one
+    raises if the user has set only those. The older flag then still has its default.
+    """
+    backends: Any = torch.backends
+    operations = []
+    if hasattr(backends, "fp32_precision"):
+        operations = [backends.cuda.matmul, backends.mkldnn.matmul, backends.cudnn.conv, backends.cudnn.rnn]
+    precisions = [operation.fp32_precision for operation in operations]
+    matmul_precision, cudnn_tf32 = "highest", True
+    with suppress(RuntimeError):
+        matmul_precision = torch.get_float32_matmul_precision()
+    with suppress(RuntimeError):
+        cudnn_tf32 = backends.cudnn.allow_tf32
+    backends.cuda.matmul.allow_tf32 = backends.cudnn.allow_tf32 = allowed
     try:
         yield
     finally:
-        torch.set_num_threads(before)
+        torch.set_float32_matmul_precision(matmul_precision)
+        backends.cudnn.allow_tf32 = cudnn_tf32
+        for operation, precision in zip(operations, precisions, strict=True):
+            operation.fp32_precision = "none"  # inherits from the backend
+            if operation.fp32_precision != precision:
+                operation.fp32_precision = precision
 
 
 def to_channels_last(model: nn.Module) -> nn.Module:

@@ -5,16 +5,22 @@ A separate thread decodes. PyTorch's thread count is set only if it is already i
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from .._utils.process import available_cpus, cpu_quota, is_user_worker, on_fork
+
 MAX_CONCURRENT_PASSES = 4  # each needs memory for activations
 MAX_PREPROCESSING_THREADS = 64
+CORES_PER_GPU_PROCESS = 4  # enough to decode the 1,000 or so frames per second at which one Python process tops out
+MAX_FORK_DELAY_SECONDS = 60
 
 
 class ThreadPools:
@@ -27,9 +33,15 @@ class ThreadPools:
         self.threads = threads
         self.num_inference_threads, _ = plan_concurrency(threads, are_long=False)
         self.num_preprocessing_threads = min(threads, MAX_PREPROCESSING_THREADS)
-        self.inference = _create_pool(self.num_inference_threads, "network")
-        self.preprocessing = _create_pool(self.num_preprocessing_threads, "prepare")
-        _set_torch_threads(threads)  # restore the value for threads outside the pools
+        self.inference = ThreadPoolExecutor(self.num_inference_threads, "network")
+        self.preprocessing = _create_preprocessing_pool(self.num_preprocessing_threads)
+        self.warm_ups: set[Future[None]] = set()
+
+    def warm_up(self, prepare: Callable[[int], None], batch_size: int) -> None:
+        """Prepare a runtime in the background."""
+        future = self.inference.submit(prepare, batch_size)
+        self.warm_ups.add(future)
+        future.add_done_callback(self.warm_ups.discard)
 
 
 def plan_concurrency(threads: int, *, are_long: bool) -> tuple[int, int]:
@@ -55,11 +67,12 @@ def get_thread_pools() -> ThreadPools:
         return _pools
 
 
-def _create_pool(size: int, name: str) -> ThreadPoolExecutor:
+def _create_preprocessing_pool(size: int) -> ThreadPoolExecutor:
     """Create a pool whose threads each use one PyTorch thread, to avoid oversubscribing the cores."""
-    pool = ThreadPoolExecutor(size, name)
+    pool = ThreadPoolExecutor(size, "prepare")
     if (torch := _imported_torch()) is None:
         return pool
+    before = torch.get_num_threads()
     barrier = threading.Barrier(size)  # makes each thread of the pool run `initialize` once
 
     def initialize() -> None:
@@ -69,6 +82,7 @@ def _create_pool(size: int, name: str) -> ThreadPoolExecutor:
 
     for started in [pool.submit(initialize) for _ in range(size)]:
         started.result()
+    torch.set_num_threads(before)  # each call also sets the count that new threads start with
     return pool
 
 
@@ -79,15 +93,22 @@ def set_num_cores(number: int) -> None:
     """Set the number of cores that this process uses, before its thread pools are created."""
     global _cores
     _cores = number
-    _set_torch_threads(number)
+    if (torch := _imported_torch()) is not None:
+        torch.set_num_threads(number)
 
 
 def get_num_cores() -> int:
-    """Return the number of cores that this process uses. By default, PyTorch's thread count at the first call."""
+    """Return the number of cores that this process uses. By default, PyTorch's thread count at the first call.
+
+    A worker of the user's program cannot know how many others there are. It takes one core, unless it was given a
+    share: joblib sets OMP_NUM_THREADS, and the user may call `torch.set_num_threads`.
+    """
     global _cores
     if _cores is None:
         torch = _imported_torch()
-        _cores = default_num_cores() if torch is None else int(torch.get_num_threads())
+        threads = default_num_cores() if torch is None else int(torch.get_num_threads())
+        has_no_share = is_user_worker() and threads >= _usable_cores()
+        _cores = 1 if has_no_share else min(threads, cpu_quota() or threads)
     return _cores
 
 
@@ -95,12 +116,77 @@ def use_all_cores() -> None:
     """Ignore OMP_NUM_THREADS, which many clusters set to 1: feeding a GPU needs all cores. `set_num_cores` wins."""
     global _cores
     if _pools is None and _cores is None:
-        _cores = _physical_cores() or available_cpus()
+        _cores = min(_usable_cores(), CORES_PER_GPU_PROCESS) if is_user_worker() else _usable_cores()
 
 
-def _set_torch_threads(threads: int) -> None:
-    if (torch := _imported_torch()) is not None:
-        torch.set_num_threads(threads)
+@contextmanager
+def limit_torch_threads(*, fixes_cores: bool = True) -> Iterator[None]:
+    """Run PyTorch in this thread on the cores of this process, and restore its thread count afterwards.
+
+    Args:
+        fixes_cores: False before the device is known, on which the number of cores depends.
+    """
+    torch = _imported_torch()
+    if torch is None:
+        yield
+        return
+    before = torch.get_num_threads()  # the first call in a thread resets its thread count to the global one
+    if is_user_worker() and threading.current_thread() is threading.main_thread():
+        threads = 1  # after a fork, OpenMP would wait forever for this thread's helpers in the parent
+    else:
+        threads = get_num_cores() if fixes_cores else before
+    if threads == before:
+        yield
+        return
+    torch.set_num_threads(threads)
+    try:
+        yield
+    finally:
+        torch.set_num_threads(before)
+
+
+_opencv_lock = threading.Lock()
+_opencv_users = 0
+_opencv_threads = 0  # the user's setting, while it is overridden
+
+
+@contextmanager
+def single_threaded_opencv() -> Iterator[None]:
+    """Turn off OpenCV's own threads while any pool thread is in this block: the pool already uses every core."""
+    global _opencv_users, _opencv_threads
+    if is_user_worker():  # after a fork, `setNumThreads` would wait forever for the parent's threads
+        yield
+        return
+    import cv2
+
+    with _opencv_lock:
+        if _opencv_users == 0:
+            _opencv_threads = cv2.getNumThreads()
+            cv2.setNumThreads(1)
+        _opencv_users += 1
+    try:
+        yield
+    finally:
+        with _opencv_lock:
+            _opencv_users -= 1
+            if _opencv_users == 0:
+                cv2.setNumThreads(_opencv_threads)
+
+
+def _finish_warm_ups() -> None:
+    """A fork often follows `load` directly. The child must not inherit a library that is half loaded."""
+    if _pools is not None:
+        wait(_pools.warm_ups.copy(), MAX_FORK_DELAY_SECONDS)
+
+
+def _forget_pools() -> None:
+    global _pools, _pools_lock, _cores
+    if _pools is not None:
+        gc.freeze()  # freeing a decoder or a model among the parent's garbage would wait forever for its threads
+    _pools, _pools_lock, _cores = None, threading.Lock(), None
+
+
+on_fork(before=_finish_warm_ups, in_child=_forget_pools)
 
 
 def _imported_torch() -> Any | None:
@@ -110,13 +196,19 @@ def _imported_torch() -> Any | None:
 
 
 def default_num_cores() -> int:
-    """Return PyTorch's default thread count: the usable physical cores, or fewer if the environment asks for that."""
-    cores = _physical_cores() or os.cpu_count() or 1
+    """Return PyTorch's default thread count: the usable cores, or fewer if the environment asks for that."""
+    cores = _usable_cores()
     for name in ("MKL_NUM_THREADS", "OMP_NUM_THREADS"):  # MKL's comes first, as in PyTorch
         first = os.environ.get(name, "").partition(",")[0].strip()  # OpenMP takes a list: one number for each level
         if first.isdecimal() and int(first) > 0:
             return min(int(first), cores)
     return cores
+
+
+def _usable_cores() -> int:
+    """Return the number of physical cores within the affinity and the CPU quota."""
+    cores = _physical_cores() or available_cpus()
+    return min(cores, cpu_quota() or cores)
 
 
 def _physical_cores(root: Path = Path("/")) -> int | None:
@@ -139,8 +231,3 @@ def _sysctl(name: str) -> int | None:
     with suppress(OSError, ValueError):
         return int(subprocess.run(["sysctl", "-n", name], capture_output=True, check=False).stdout)
     return None
-
-
-def available_cpus() -> int:
-    """Return the number of logical CPUs that this process may use."""
-    return len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1

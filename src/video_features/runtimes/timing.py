@@ -8,8 +8,18 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from .._utils.process import on_fork
+
 _seconds: defaultdict[str, float] = defaultdict(float)
 _lock = threading.Lock()
+
+
+def _reset_lock() -> None:
+    global _lock
+    _lock = threading.Lock()
+
+
+on_fork(in_child=_reset_lock)
 
 
 @contextmanager

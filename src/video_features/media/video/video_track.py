@@ -14,6 +14,7 @@ from fractions import Fraction
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from ..._utils.process import available_cpus, is_user_worker
 from ...errors import MediaError
 from ..container import MP4, Container
 from ..file_track import MAX_MISSING_SECONDS
@@ -53,8 +54,10 @@ class VideoFileTrack(VideoTrackMetadata):
         self._repeated_until = Fraction(0)  # the end of the latest repeat packet, in seconds
         self._incomplete: set[int | None] = set()  # PTS of packets with missing data
         self._keyframe_pts: deque[int | None] = deque(maxlen=MAX_DELAYED_FRAMES)  # of the latest keyframe packets
-        # Each of FFmpeg's decoder threads holds a frame. FFmpeg starts one more than there are cores, at most 16.
+        # Each of FFmpeg's decoder threads holds a frame. FFmpeg starts one more than there are cores, at most 16, and
+        # knows nothing of CPU quotas or other workers.
         threads = MAX_DECODER_PIXELS // max(1, stream.codec_context.width * stream.codec_context.height)
+        threads = min(threads, 1 + (1 if is_user_worker() else available_cpus()))
         if threads < min(16, (os.cpu_count() or 1) + 1):
             stream.codec_context.thread_count = max(1, threads)
 

@@ -18,9 +18,9 @@ from ...errors import short_repr
 from ...extraction.text_cache import load_or_compute
 from ...extraction.zero_shot import Calibration, ZeroShotHead
 from ...outputs.provenance import get_library_versions
-from ...runtimes.base import Array, ModelSpec, Placement, import_torch
+from ...runtimes.base import Array, ModelSpec, Placement, building_models, import_torch
 from ...runtimes.devices import CPU
-from ...runtimes.fallbacks import report_fallback
+from ...runtimes.fallbacks import ConversionError, report_fallback, unwrap_conversion
 from ...runtimes.model_runner import ModelRunner, resolve_runtime
 from ...storage.disk_cache import code_digest
 from ...weights.digests import get_file_digests
@@ -106,7 +106,8 @@ class TextEncoder:
     @cached_property
     def _tower(self) -> TextTower:
         import_torch()
-        return self._load_tower()
+        with building_models():
+            return self._load_tower()
 
     @cached_property
     def _runner(self) -> ModelRunner:
@@ -115,18 +116,19 @@ class TextEncoder:
     @cached_property
     def _tokenizer(self) -> PortableTokenizer | TextTower:
         if resolve_runtime(self._placement) == "openvino":
-            description = self._describe_tokenizer()
-            if not isinstance(description, str):
-                return PortableTokenizer(**description)
-            report_fallback(f"{self.name}: {description}; tokenizing with PyTorch, which takes seconds to import")
+            try:
+                return self._convert_tokenizer()
+            except ConversionError as error:
+                report_fallback(f"{self.name}: {error}; tokenizing with PyTorch, which takes seconds to import")
         return self._tower
 
-    def _describe_tokenizer(self) -> dict[str, Any] | str:
+    def _convert_tokenizer(self) -> PortableTokenizer:
         if importlib.util.find_spec("tokenizers") is None:
-            return 'the tokenizers package is missing (pip install "video_features[openvino]")'
-        return load_or_compute(
+            raise ConversionError('the tokenizers package is missing (pip install "video_features[openvino]")')
+        conversion = load_or_compute(
             [self._key, "tokenizer"], lambda: describe_tokenizer(self._tower.convert_tokenizer, self._tower.tokenize)
         )
+        return PortableTokenizer(**unwrap_conversion(conversion))
 
 
 def build_zero_shot_head(load_encoder: Callable[[Path], TextEncoder], texts: Sequence[str], path: Path) -> ZeroShotHead:

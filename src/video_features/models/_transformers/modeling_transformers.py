@@ -6,23 +6,23 @@ then taken from that model.
 
 from __future__ import annotations
 
-import logging
 import math
 import re
 import threading
 import warnings
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from importlib import import_module
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import torch
 import transformers
 from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
 from transformers.utils import logging as library_logging
 
+from ..._utils.log_once import only_errors_logged
+from ..._utils.process import on_fork
 from ...errors import SettingsError, WeightsError, one_line_message
 from ...weights import read_checkpoint
 
@@ -32,16 +32,19 @@ MAX_LISTED_TENSORS = 3  # in an error message
 TRAINING_ONLY_TENSORS = re.compile(r"(^|\.)(masked_spec_embed|num_batches_tracked)$")
 UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2")  # we use their tokens or logits, never the pooler's output
 
-# The library prints complaints about its own docstrings, and warns about a missing loss when a model is exported.
-vars(import_module("transformers.utils.auto_docstring"))["print"] = lambda *texts, **options: None
-logging.getLogger("transformers.modeling_utils").addFilter(lambda message: "loss_type" not in message.getMessage())
-# It also warns about its own default token IDs for SigLIP, which no embedding depends on.
-logging.getLogger("transformers.configuration_utils").addFilter(lambda log: "_token_id must be" not in log.getMessage())
+
+def _reset_lock() -> None:
+    global _loading_lock
+    _loading_lock = threading.RLock()
+
+
+on_fork(in_child=_reset_lock)
 
 
 def load_component(class_name: str, folder: Path) -> Any:
     """Load a config or processor with a transformers class, such as `AutoConfig`. Remote code is never run."""
-    with _loading_lock, warnings.catch_warnings():
+    # The library warns about its own default token IDs for SigLIP, which no embedding depends on.
+    with _loading_lock, only_errors_logged("transformers.configuration_utils"), warnings.catch_warnings():
         warnings.simplefilter("ignore", UserWarning)  # some of AST's mel filters are empty, as in the original
         try:
             return getattr(transformers, class_name).from_pretrained(folder, trust_remote_code=False)
@@ -81,6 +84,9 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
     if problems:
         raise WeightsError(f"{path}: not the weights of {model_class.__name__}; {'; '.join(problems)}")
     _register_tensor_attributes(model)
+    for module in model.modules():
+        if isinstance(module, transformers.PreTrainedModel):
+            module.loss_function = None  # exporting reads this property, which warns if it is unset
     return model.eval()
 
 
@@ -110,16 +116,14 @@ def get_model_class(config: Any) -> Any:
 @contextmanager
 def _silence_loading_report() -> Iterator[None]:
     """Suppress transformers' progress bar and loading report. `load` turns the report's warnings into errors."""
-    logger = logging.getLogger("transformers")
-    level, had_progress_bars = logger.level, library_logging.is_progress_bar_enabled()
-    logger.setLevel(logging.ERROR)
-    library_logging.disable_progress_bar()
+    previous_hook = library_logging.set_tqdm_hook(
+        lambda create_bar, arguments, options: create_bar(*arguments, **{**options, "disable": True})
+    )
     try:
-        yield
+        with only_errors_logged("transformers"):
+            yield
     finally:
-        logger.setLevel(level)
-        if had_progress_bars:
-            library_logging.enable_progress_bar()
+        library_logging.set_tqdm_hook(previous_hook)
 
 
 # {model type: (model, encoder tokens) → logits}
@@ -234,14 +238,23 @@ def infer_encoder_output_shape(
 ) -> tuple[int, ...]:
     """Run the model on the meta device, and return the shape of one input's embedding (D,) or tokens (n, D)."""
     config = load_component("AutoConfig", folder)
-    # The library memoizes some tensors, such as BEiT's position indices, unless it is compiling. Meta tensors in that
-    # cache would silently corrupt the real model's output.
-    without_caches = patch("transformers.pytorch_utils.is_torchdynamo_compiling", lambda: True, create=True)
-    with _loading_lock, without_caches, torch.device("meta"), torch.inference_mode():
-        model = get_model_class(config)(config).eval()
-        pixels = torch.empty(1, *input_shape)
+    with _loading_lock, torch.inference_mode():
+        with torch.device("meta"):
+            model = get_model_class(config)(config).eval()
+        # Meta must not be the default device here. The library memoizes some tensors, such as BEiT's position indices,
+        # and meta tensors in that cache would silently corrupt the real model's output.
+        pixels = torch.empty(1, *input_shape, device="meta")
         output = compute_embeddings(model, pixels) if is_embedding else compute_tokens(model, pixels, layer)
     return tuple(output.shape[1:])
+
+
+class _NoLayerDrop(TorchFunctionMode):
+    """Keeps the user's random state: wav2vec 2.0 and its relatives draw a number per layer even in eval mode."""
+
+    def __torch_function__(
+        self, function: Callable[..., Any], types: Any, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
+        return torch.ones([]) if function is torch.rand and args == ([],) else function(*args, **(kwargs or {}))
 
 
 class AudioEncoder(nn.Module):
@@ -266,6 +279,6 @@ class AudioEncoder(nn.Module):
         if self._model_type == "audio-spectrogram-transformer":
             embeddings = encoder(inputs).pooler_output
             return embeddings, self.model.classifier(embeddings) if self._predict else None
-        if self._layer is None:
-            return encoder(inputs).last_hidden_state, None
-        return encoder(inputs, output_hidden_states=True).hidden_states[self._layer], None
+        with nullcontext() if torch.compiler.is_compiling() else _NoLayerDrop():
+            output = encoder(inputs, output_hidden_states=self._layer is not None)
+        return output.last_hidden_state if self._layer is None else output.hidden_states[self._layer], None

@@ -29,6 +29,7 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...extraction import Extractor, ImageTransform, ModelCard, Paper, Stream, Window, as_clip, take_crops
 from ...extraction.preprocessing.image_transform import normalize_pixels
+from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import Bounds, SizeSettings, check_covers, setting, unknown_name_message
 from ...settings.visual_settings import FirstClipSettings
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, select_weights
@@ -254,7 +255,9 @@ def build_i3d_flow_stream(
 
 def preprocess_pair(pair: npt.NDArray[Any], crops: int = 1) -> npt.NDArray[np.float32]:
     """Compute TV-L1 flow between two grayscale frames (2, H, W) in [0, 255], and preprocess it like dense_flow."""
-    return preprocess_flow(tvl1.flow_of(pair), crops, zero=127.5)
+    with single_threaded_opencv():
+        flow = tvl1.flow_of(pair)
+    return preprocess_flow(flow, crops, zero=127.5)
 
 
 def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128) -> Any:

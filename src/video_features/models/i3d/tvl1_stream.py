@@ -14,6 +14,7 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...extraction import ImageTransform, Paper, Stream
 from ...media import RGB
+from ...runtimes.thread_pools import single_threaded_opencv
 from ...weights import Weights
 from .._flow import FRAME_PAIRS
 from . import tvl1
@@ -41,9 +42,9 @@ def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
         from cv2 import optflow  # noqa: F401  # missing from the plain opencv-python package
     except ImportError:
         raise SettingsError('flow_type=tvl1 needs an extra: pip install "video_features[tvl1]"') from None
-    cv2.setNumThreads(1)  # preprocessing already uses every thread that this process may
     transform = ImageTransform(resize=resize, keeps_levels=True)
 
+    @single_threaded_opencv()
     def preprocess(rgb: RGB) -> npt.NDArray[np.uint8]:
         return np.asarray(cv2.cvtColor(transform(rgb).transpose(1, 2, 0), cv2.COLOR_RGB2GRAY))  # (h, w)
 

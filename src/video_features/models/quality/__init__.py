@@ -23,6 +23,7 @@ from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timestamps import FrameTimes
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
 from ...weights import Weights
@@ -106,18 +107,15 @@ def has_opencv() -> bool:
 def build(settings: Settings, *, predict: bool) -> Extractor:
     if not has_opencv():
         raise SettingsError(f'{QUALITY} needs an extra: pip install "video_features[quality]"')
-    import cv2
-
     from .gray_frames import to_small_gray
     from .quality_chain import QualityChain
 
-    cv2.setNumThreads(1)  # the thread pools already use every core that this process may
     stream = AlgorithmStream(
         key=QUALITY,
         model=QUALITY,
         configuration=MEASURES_VERSION,
         embedding_shape=(len(MEASURE_UNITS),),
-        preprocess=to_small_gray,
+        preprocess=single_threaded_opencv()(to_small_gray),
         create_chain=QualityChain,
     )
     return QualityExtractor(feature=QUALITY, settings=settings, streams=[stream])

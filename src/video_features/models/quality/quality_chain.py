@@ -17,7 +17,7 @@ from ...extraction.preprocessing_chunk import PreprocessingChunk
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import Frame
 from ...results.quality_measures import MEASURE_UNITS
-from ...runtimes.thread_pools import get_thread_pools
+from ...runtimes.thread_pools import get_thread_pools, single_threaded_opencv
 from .appearance import Appearance, measure_appearance
 from .gray_frames import ActiveImage, to_active_image
 from .motion import Change, measure_change
@@ -62,7 +62,7 @@ class QualityChain:
         pools = get_thread_pools()
         self._wait(max_running=2 * pools.num_preprocessing_threads)
         chunk = PreprocessingChunk(self._stream, [item])
-        image = pools.preprocessing.submit(lambda: to_active_image(chunk.value(0)))
+        image = pools.preprocessing.submit(_get_active_image, chunk)
         self._running.append(pools.preprocessing.submit(_measure, frame, image, self._previous))
         self._previous = image
 
@@ -94,6 +94,12 @@ class QualityChain:
             self._running.pop().cancel()
 
 
+@single_threaded_opencv()
+def _get_active_image(chunk: PreprocessingChunk) -> ActiveImage:
+    return to_active_image(chunk.value(0))
+
+
+@single_threaded_opencv()
 def _measure(frame: _MeasuredFrame, image: Future[ActiveImage], previous: Future[ActiveImage] | None) -> None:
     frame.appearance = measure_appearance(image.result())
     if previous is not None:

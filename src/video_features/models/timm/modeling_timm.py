@@ -5,17 +5,16 @@ from __future__ import annotations
 import copy
 import difflib
 import itertools
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import timm
 import timm.data
 import torch
 from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
 
 from ...errors import WeightsError, one_line_message
 from ...extraction.heads import TwoPassClassifier, WithHead
@@ -72,13 +71,13 @@ def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) ->
     # The keys are not timm's, but timm can convert the format in which each model was originally published.
     overlay = {"state_dict": state, "custom_load": False, "source": ""}
     create_model = partial(timm.create_model, name, pretrained=True, pretrained_cfg_overlay=overlay)
-    missing: list[str] = []
     try:
-        with _collect_missing_keys(missing):
+        with _CopyRecorder() as recorder:
             model = build_without_init(create_model)
     except (RuntimeError, KeyError, ValueError) as error:
         hint = _find_candidates(name).hint(state)
         raise WeightsError(f"{path}: not the weights of {name}{hint}; {one_line_message(error)}") from error
+    missing = [key for key, tensor in model.state_dict(keep_vars=True).items() if id(tensor) not in recorder.targets]
     if missing:
         hint = _find_candidates(name).hint(state)
         raise WeightsError(f"{path}: not the weights of {name}{hint}; missing: {', '.join(missing[:3])} …")
@@ -95,18 +94,19 @@ def _find_candidates(name: str) -> ModelVariants:
     return ModelVariants("model_name", {other: partial(timm.create_model, other) for other in sorted(similar, key=len)})
 
 
-@contextmanager
-def _collect_missing_keys(missing: list[str]) -> Iterator[None]:
-    """Add all missing keys of `load_state_dict` to `missing`, because timm loads some families with `strict=False`."""
-    load = nn.Module.load_state_dict
+class _CopyRecorder(TorchFunctionMode):
+    """Records the tensors that this thread's `load_state_dict` fills: timm loads some families with `strict=False`."""
 
-    def load_and_collect(self: nn.Module, *arguments: Any, **options: Any) -> Any:
-        result = load(self, *arguments, **options)
-        missing.extend(result.missing_keys)
-        return result
+    def __init__(self) -> None:
+        super().__init__()
+        self.targets: dict[int, Tensor] = {}  # by id, which stays unique while the tensor is alive
 
-    with mock.patch.object(nn.Module, "load_state_dict", load_and_collect):
-        yield
+    def __torch_function__(
+        self, function: Callable[..., Any], types: Any, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
+        if getattr(function, "__name__", "") in ("copy_", "module_load"):
+            self.targets[id(args[0])] = args[0]
+        return function(*args, **(kwargs or {}))
 
 
 def build_timm_patch_encoder(model: Any, pool: str, layer: int | None) -> PatchEncoder:

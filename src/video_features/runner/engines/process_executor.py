@@ -10,9 +10,9 @@ from collections import deque
 from multiprocessing.connection import wait
 from typing import Any
 
+from ..._utils.process import available_cpus
 from ...errors import SettingsError, VideoFeaturesError, escape_unprintable
 from ...inputs.videos import Task
-from ...runtimes.thread_pools import available_cpus
 from ..video_processor import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer
 from .forkserver import start_forkserver

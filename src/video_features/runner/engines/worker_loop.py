@@ -17,6 +17,7 @@ from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection
 
+from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
 from ...errors import VideoFeaturesError, escape_unprintable, format_exception
 from ...inputs.videos import Task
@@ -53,6 +54,7 @@ def run_worker_process(connection: Connection, parent: Connection) -> None:
     Args:
         parent: A pipe whose other end only the parent holds, so that it closes when the parent exits.
     """
+    mark_as_own_process()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal sends it to all processes; the parent handles it
     if hasattr(signal, "SIGHUP"):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)

@@ -1,0 +1,75 @@
+"""This process and its limits: cgroups, CPUs, whether it is a worker of the user's program, and forks."""
+
+from __future__ import annotations
+
+import math
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+# `datasets` uses `multiprocess`, a fork of the standard module.
+MULTIPROCESSING_MODULES = ("multiprocessing.process", "multiprocess.process")
+
+_first_pid = os.getpid()
+_owner_pid: int | None = None
+
+
+def on_fork(*, before: Callable[[], object] = lambda: None, in_child: Callable[[], object]) -> None:
+    """Register hooks for every fork. The child has no other threads, so a lock that one of them held stays locked."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=before, after_in_child=in_child)
+
+
+def mark_as_own_process() -> None:
+    """Declare that this package started this process, and decides how many cores it gets."""
+    global _owner_pid
+    _owner_pid = os.getpid()
+
+
+def is_user_worker() -> bool:
+    """Whether the user's program started this process, probably as one of several that share the machine."""
+    if os.getpid() == _owner_pid:
+        return False
+    modules = [sys.modules[name] for name in MULTIPROCESSING_MODULES if name in sys.modules]
+    return os.getpid() != _first_pid or any(module.parent_process() is not None for module in modules)
+
+
+def available_cpus(root: Path = Path("/")) -> int:
+    """Return the number of logical CPUs that this process may use. `root` replaces the file system root."""
+    cpus = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    return min(cpus, cpu_quota(root) or cpus)
+
+
+def cpu_quota(root: Path = Path("/")) -> int | None:
+    """Return the cgroup's CPU limit, rounded up, or None. `docker --cpus` and Kubernetes set it, not the affinity."""
+    quotas = []
+    for folder in iter_cgroup_folders("cpu", root):
+        with suppress(OSError, ValueError):  # ValueError: "max", for no limit in v2
+            if (folder / "cpu.max").exists():
+                quota, period = map(int, (folder / "cpu.max").read_bytes().split())
+            else:
+                quota = int((folder / "cpu.cfs_quota_us").read_bytes())  # -1 for no limit
+                period = int((folder / "cpu.cfs_period_us").read_bytes())
+            if quota > 0 and period > 0:
+                quotas.append(math.ceil(quota / period))
+    return min(quotas, default=None)
+
+
+def iter_cgroup_folders(controller: str, root: Path) -> Iterator[Path]:
+    """Yield the folders that may hold a controller's limits: this process's cgroups, v1 and v2, and their parents."""
+    try:
+        lines = (root / "proc/self/cgroup").read_text(encoding="utf-8").splitlines()
+    except (OSError, ValueError):
+        return
+    for line in lines:
+        _, controllers, group = line.split(":", 2)
+        if controllers and controller not in controllers.split(","):
+            continue
+        # v2 names no controllers. v1 may mount several together, as `cpu,cpuacct`, usually with a link for each.
+        mounts = {controllers, controller} if controllers else {""}
+        group_path = Path(group.lstrip("/"))
+        for mount in mounts:
+            for parent in (group_path, *group_path.parents):  # in a container, the group may be mounted as the root
+                yield root / "sys/fs/cgroup" / mount / parent
