@@ -12,8 +12,10 @@ from typing import Any, get_args, get_type_hints
 
 import numpy as np
 import pytest
+import torch
+from PIL import Image
 
-from video_features import SettingsError, api, embed_text, extract, load, plan
+from video_features import MediaError, SettingsError, Video, api, embed_text, extract, load, plan
 from video_features.models import registry
 from video_features.outputs import formats
 from video_features.runner.request import Request
@@ -63,9 +65,39 @@ def test_keywords_have_the_names_and_choices_of_the_settings(function: Callable[
     classes = [RunSettings, *(item.Settings for item in families if item.Settings.__module__.startswith("video_f"))]
     hints = get_type_hints(function)
     for name in list_keywords(function):
-        assert any(name in get_setting_names(cls) for cls in classes), name
+        assert name in ("model", "fps") or any(name in get_setting_names(cls) for cls in classes), name
         choices = {value for cls in classes for value in get_choices(cls).get(name, ())}
         assert set(literal_values(hints[name])) == choices, name
+
+
+def test_model_and_fps_are_short_for_their_settings(installed_families: None) -> None:
+    for given in ({"fps": 2}, {"colour": {"fps": 2}}, {"colour.fps": 2}):
+        (outcome,) = extract(FRAMES, "colour", source_fps=10, device="cpu", **given)
+        assert len(outcome.features) == len(load("colour", device="cpu", **given).extract(FRAMES, source_fps=10)) == 4
+    for model, size in (("resnet18", 512), ("resnet50", 2048)):
+        (planned,) = plan(FRAMES, "resnet", model=model, fps=2, source_fps=10)
+        assert planned.shapes == {"resnet": {"resnet": (4, size)}}
+    with pytest.raises(SettingsError, match="fps and extraction_fps are the same setting"):
+        load("colour", fps=1, extraction_fps=2)
+
+
+def test_frames_in_every_form_give_the_same_features(installed_families: None) -> None:
+    frames = np.random.default_rng(0).integers(0, 256, (3, 4, 6, 3), np.uint8)
+    tensor, images = torch.from_numpy(frames).permute(0, 3, 1, 2), [Image.fromarray(frame) for frame in frames]
+    extractor = load("colour", device="cpu")
+    for form in (tensor, tensor.numpy(), list(tensor), tuple(frames), images, [one.convert("RGBA") for one in images]):
+        found = [extractor.extract(form, source_fps=1), extractor.extract(Video(form), source_fps=1)]
+        for paths in (form, [form], {"a": form}):
+            (outcome,) = extract(paths, "colour", source_fps=1, device="cpu")
+            found.append(outcome.features)
+        for features in found:
+            np.testing.assert_allclose(features.embeddings[:, :3], frames.mean((1, 2)), rtol=1e-5)
+            assert features.embeddings[0, 3:].tolist() == [4, 6]
+    assert len(extractor.extract(images[0], source_fps=1)) == 1
+    with pytest.raises(MediaError, match=r"frame 1 has the shape \(2, 6, 3\)"):
+        extractor.extract([frames[0], frames[1, :2]], source_fps=1)
+    with pytest.raises(MediaError, match="found mode I;16"):
+        extractor.extract([Image.new("I;16", (4, 4))], source_fps=1)
 
 
 def test_output_formats_are_the_builtin_ones() -> None:

@@ -117,9 +117,11 @@ def extract(
     features: str | Sequence[str] | None = None,
     *,
     model_name: str = DEFAULT,
+    model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     extraction_fps: float | str | None = DEFAULT,
+    fps: float | str | None = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
@@ -149,15 +151,18 @@ def extract(
 
     Args:
         paths: One or more inputs: video or audio files (paths or URLs), `Video` objects for time ranges, folders of
-            videos or images, or uint8 RGB arrays of shape (T, H, W, 3). URLs may be globs, such as
-            `s3://bucket/videos/*.mp4`. The outputs of a single array are named `array`, and those of a list of arrays
-            `array_0`, `array_1` and so on; pass `{name: source}` to choose the names.
+            videos or images, or uint8 RGB frames: an array or tensor (T, H, W, 3) or (T, 3, H, W), a list of such
+            frames, or PIL images. URLs may be globs, such as `s3://bucket/videos/*.mp4`. The outputs of a single array
+            are named `array`, and those of a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
+            choose the names.
         features: A feature name, or several as a list or a comma-separated string. Each video is decoded once for all
             of them. May be omitted with a `recipe`.
         model_name: The model, such as "ViT-B/32". `list_models(feature)` lists them.
+        model: Short for `model_name`, like `--model`.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         extraction_fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
+        fps: Short for `extraction_fps`, like `--fps`.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
@@ -198,9 +203,11 @@ def extract(
     _check_argument_order("extract", paths, features)
     settings |= _drop_defaults(
         model_name=model_name,
+        model=model,
         weights=weights,
         recipe=recipe,
         extraction_fps=extraction_fps,
+        fps=fps,
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
@@ -226,9 +233,11 @@ def load(
     feature: str,
     *,
     model_name: str = DEFAULT,
+    model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     extraction_fps: float | str | None = DEFAULT,
+    fps: float | str | None = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
@@ -250,9 +259,11 @@ def load(
     Args:
         feature: The feature name, such as "clip".
         model_name: The model, such as "ViT-B/32". `list_models(feature)` lists them.
+        model: Short for `model_name`, like `--model`.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         extraction_fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
+        fps: Short for `extraction_fps`, like `--fps`.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
@@ -268,7 +279,7 @@ def load(
         **settings: Any other setting of the feature.
 
     Returns:
-        The extractor, with its weights loaded.
+        The extractor, with its weights loaded. It can be pickled, and used in worker processes.
 
     Raises:
         SettingsError: The feature, model or a setting is invalid.
@@ -281,9 +292,11 @@ def load(
         )
     settings |= _drop_defaults(
         model_name=model_name,
+        model=model,
         weights=weights,
         recipe=recipe,
         extraction_fps=extraction_fps,
+        fps=fps,
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
@@ -305,8 +318,10 @@ def plan(
     features: str | Sequence[str] | None = None,
     *,
     model_name: str = DEFAULT,
+    model: str = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     extraction_fps: float | str | None = DEFAULT,
+    fps: float | str | None = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
@@ -341,8 +356,10 @@ def plan(
     _check_argument_order("plan", paths, features)
     settings |= _drop_defaults(
         model_name=model_name,
+        model=model,
         recipe=recipe,
         extraction_fps=extraction_fps,
+        fps=fps,
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
@@ -361,6 +378,7 @@ def embed_text(
     texts: str | Sequence[str],
     *,
     model_name: str = DEFAULT,
+    model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
@@ -394,6 +412,7 @@ def embed_text(
         raise SettingsError("texts must be one or more non-empty strings")
     settings |= _drop_defaults(
         model_name=model_name,
+        model=model,
         weights=weights,
         recipe=recipe,
         pool=pool,

@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from .._utils.model_catalog import WELL_KNOWN, Entry
-from .._utils.option_names import preferred_option
+from .._utils.option_names import ALIASES, preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..results.vectors import SPEECH
 from ..settings.choices import find_close_names, unknown_name_message
-from ..settings.parsing import get_model_setting
+from ..settings.parsing import get_model_setting, get_setting_names
 from ..weights import Weights
 from ..weights.resolve import OFFLINE_ADVICE_START, resolve_weights
 from ..weights.revisions import is_hub_name, split_revision
@@ -53,6 +53,7 @@ def resolve_features(names: str | Sequence[str], settings: Mapping[str, Any]) ->
     """
     selections = select_all(names)
     resolved = {_address_to_feature(key, selections): value for key, value in settings.items()}
+    resolved = _resolve_aliases(resolved, [selection.feature for selection in selections.values()])
     for name, (feature, model) in selections.items():
         if model is None:
             continue
@@ -63,6 +64,31 @@ def resolve_features(names: str | Sequence[str], settings: Mapping[str, Any]) ->
             given = resolved.get(str(setting))
         resolved[f"{feature}.{setting}"] = _choose_model(name, model, given)
     return [selection.feature for selection in selections.values()], resolved
+
+
+def _resolve_aliases(settings: Mapping[str, Any], features: Sequence[str]) -> dict[str, Any]:
+    """Rename `model` and `fps` to the settings that `--model` and `--fps` set, unless a feature has such a setting."""
+    classes = [registry.family(feature).Settings for feature in features]
+    taken = {name for cls in classes for name in get_setting_names(cls)}
+    model_setting = next(filter(None, map(get_model_setting, classes)), "model_name")
+    targets = {ALIASES["model_name"]: model_setting, ALIASES["extraction_fps"]: "extraction_fps"}
+    if "model_name" in taken:
+        targets[ALIASES["model_name"]] = "model_name"
+    resolved = {}
+    for key, value in settings.items():
+        feature, dot, setting = key.partition(".")
+        name = key
+        if key in features and isinstance(value, Mapping):
+            value = _resolve_aliases(value, [key])
+        elif dot and feature in features:
+            (setting,) = _resolve_aliases({setting: value}, [feature])
+            name = f"{feature}.{setting}"
+        elif key in targets and key not in taken:
+            name = targets[key]
+        if name != key and name in settings:
+            raise SettingsError(f"{key} and {name} are the same setting: give only one of them")
+        resolved[name] = value
+    return resolved
 
 
 def resolve_feature(name: str, model: str | None) -> Selection:
