@@ -208,6 +208,13 @@ def test_an_own_file_that_became_an_input_is_kept() -> None:
     assert read_files() == before
 
 
+def test_saved_files_and_videos_are_inputs_under_the_name_of_a_table() -> None:
+    shutil.copy("a.mp4", "video.csv")
+    write_features(Path("run"), Path("video.csv").absolute(), "clip", np.eye(4, dtype=np.float32), "ViT-B_32")
+    for name in ("video.csv", "run/clip/ViT-B_32/b_clip.json"):
+        assert "is an input" in run(f"table run --save {name}").output
+
+
 def test_a_frame_of_a_folder_of_images_is_an_input() -> None:
     Path("frames").mkdir()
     Path("frames/1.png").write_text("a frame")

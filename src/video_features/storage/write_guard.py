@@ -37,28 +37,53 @@ from .locations import (
 )
 
 PathLike = str | os.PathLike[str]
-ListInputs = Callable[[], Iterable[PathLike]]
 Entry = TypeVar("Entry", bound="WrittenFile")
 
 BLOCK_BYTES = 1 << 20
+
+
+@dataclass
+class LazyInputs:
+    """Inputs that are listed once, and only if a destination exists.
+
+    Attributes:
+        may_include: A cheap test that saves the listing by returning False.
+    """
+
+    list_paths: Callable[[], Iterable[PathLike]]
+    may_include: Callable[[Location], bool] | None = None
+
+    def includes(self, location: Location) -> bool:
+        if self.may_include is not None and not self.may_include(location):
+            return False
+        identity = _identify(location)
+        if identity is None or identity not in self._by_identity:
+            return False
+        return _identify(self._by_identity[identity]) == identity  # the inode of a deleted input may have been reused
+
+    @cached_property
+    def _by_identity(self) -> dict[Hashable, str]:
+        paths = {os.fspath(path) for path in self.list_paths()}
+        return {_identify(path): path for path in paths}
 
 
 class WriteGuard:
     """Writes files without ever replacing one of a command's inputs.
 
     Args:
-        inputs: Paths, URLs, other guards, and functions that list paths, which are called only if a destination
-            exists. A folder stands for the images in it. Anything else is ignored, such as None or a table in memory.
+        inputs: Paths, URLs, `LazyInputs` and other guards. A folder stands for the images in it. Anything else is
+            ignored, such as None or a table in memory.
     """
 
     def __init__(self, *inputs: object) -> None:
         # Absolute, because a result keeps its guard while the working directory may change.
-        self._paths = [to_absolute_location(path) for path in inputs if isinstance(path, str | os.PathLike) and path]
-        self._listers: list[ListInputs] = [lister for lister in inputs if callable(lister)]
-        for other in inputs:
-            if isinstance(other, WriteGuard):
-                self._paths += other._paths
-                self._listers += other._listers
+        paths = [to_absolute_location(path) for path in inputs if isinstance(path, str | os.PathLike) and path]
+        self._inputs: list[LazyInputs] = [LazyInputs(paths.copy)]
+        for given in inputs:
+            if isinstance(given, LazyInputs):
+                self._inputs.append(given)
+            elif isinstance(given, WriteGuard):
+                self._inputs += given._inputs
 
     def check(self, *destinations: PathLike | None) -> None:
         """Check files that the user has named. None is skipped.
@@ -102,11 +127,7 @@ class WriteGuard:
         candidates = [location]
         if isinstance(location, Path) and (mimetypes.guess_type(location.name)[0] or "").startswith("image/"):
             candidates.append(Path(os.path.realpath(location)).parent)
-        for identity in map(_identify, candidates):
-            # Identified again, because the inode of an input that was deleted may have been reused.
-            if identity is not None and identity in self._inputs and _identify(self._inputs[identity]) == identity:
-                return True
-        return False
+        return any(inputs.includes(candidate) for inputs in self._inputs for candidate in candidates)
 
     def check_replaceable(self, location: Location, command: str, is_ours: Callable[[], bool]) -> None:
         """Raise OutputError if a file in a command's folder exists, and is an input or was not written by it."""
@@ -119,13 +140,6 @@ class WriteGuard:
                 f"the output {display_location(location)} was not written by `{command}`, or has changed since; "
                 "move or delete it, or choose another folder"
             )
-
-    @cached_property
-    def _inputs(self) -> dict[Hashable, str]:
-        paths = {str(path) for path in self._paths}
-        for lister in self._listers:
-            paths.update(os.fspath(path) for path in lister())
-        return {_identify(path): path for path in paths}
 
 
 @dataclass(frozen=True)

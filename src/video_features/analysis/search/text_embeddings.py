@@ -16,7 +16,7 @@ from ...extraction.zero_shot import Calibration
 from ...results.vectors import Vectors
 from ...storage import Storage
 from ...storage.text_files import read_text_file
-from ...storage.write_guard import GuardedFolder, ListInputs, PathLike, WriteGuard
+from ...storage.write_guard import GuardedFolder, LazyInputs, PathLike, WriteGuard
 
 TEXT_BATCH_SIZE = 256
 
@@ -70,9 +70,9 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
     return len(queries)
 
 
-def checkpoint_inputs(extractor: Extractor) -> ListInputs:
+def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
     """Return the input of a `WriteGuard` for the checkpoints of a model."""
-    return lambda: [stream.local_weights.path for stream in extractor.streams]
+    return LazyInputs(lambda: [stream.local_weights.path for stream in extractor.streams])
 
 
 def _is_query_file(storage: Storage, name: str) -> bool:

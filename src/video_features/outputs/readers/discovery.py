@@ -20,7 +20,7 @@ from ...storage.locations import (
     relative_parent,
     split_location,
 )
-from ...storage.write_guard import ListInputs, PathLike, to_absolute_location
+from ...storage.write_guard import LazyInputs, PathLike, to_absolute_location
 from ..datasets.dataset import UNPACKED_FOLDER
 from ..datasets.shard_files import SHARD_NAME_PATTERN
 from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, find_dataset_format, list_array_formats
@@ -32,6 +32,8 @@ from .sidecar_outputs import SidecarOutput, detect_array_format, list_possible_f
 from .video_query import VideoQuery
 
 DATASET_SUFFIXES = tuple(DATASET_FORMAT_SUFFIXES.values())
+TEXT_TABLE_SUFFIXES = (".csv", ".json", ".edl", ".otio", ".srt", ".vtt")
+SNIFFED_BYTES = 1024  # videos and checkpoints have a zero byte among the first of these
 RERUN_HINT = "rerun the command that wrote them"
 
 
@@ -45,14 +47,28 @@ def iter_outputs(location: Location, cache: ListingCache | None = None) -> Itera
     return _walk_outputs(OutputFolder(open_storage(location), cache=cache))
 
 
-def folder_inputs(path: PathLike | None) -> ListInputs:
+def folder_inputs(path: PathLike | None) -> LazyInputs | None:
     """Return the input of a `WriteGuard` for an output folder: its saved files, source videos and checkpoints."""
-    return partial(_list_folder_inputs, to_absolute_location(path) if path else None)
+    if not path:
+        return None
+    root = to_absolute_location(path)
+    return LazyInputs(partial(_list_folder_inputs, root), partial(_may_be_folder_input, root))
 
 
-def _list_folder_inputs(root: Location | None) -> Iterator[Location]:
-    if root is None:
-        return
+def _may_be_folder_input(root: Location, location: Location) -> bool:
+    """Rule out a text table that has no other name and is outside the folder. Listing 20,000 videos takes seconds."""
+    if not isinstance(location, Path) or not location.name.endswith(TEXT_TABLE_SUFFIXES):
+        return True
+    if not location.is_file() or location.is_symlink() or location.name.endswith(".index.json"):  # of a checkpoint
+        return True
+    with suppress(OSError), location.open("rb") as file:
+        parents = (*location.resolve().parents, *location.absolute().parents)
+        is_inside = isinstance(root, Path) and any(map(root.samefile, parents))
+        return is_inside or location.stat().st_nlink > 1 or b"\0" in file.read(SNIFFED_BYTES)
+    return True
+
+
+def _list_folder_inputs(root: Location) -> Iterator[Location]:
     with suppress(OutputError):  # not a folder; the command reports that when it reads it
         for output in iter_outputs(root):
             yield from output.files

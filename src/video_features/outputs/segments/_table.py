@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Any, overload
 
-from ...storage.write_guard import WriteGuard
+from ...storage.write_guard import LazyInputs, WriteGuard
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 from ._writing import save_segments
 
@@ -60,7 +60,8 @@ class SegmentTable(Sequence[SegmentRow]):
             SettingsError: The suffix is unknown, the format needs an extra, or the file is an input.
             OutputError: The file cannot be written.
         """
-        save_segments(self, location, self.columns, WriteGuard(*self._inputs, lambda: {str(row.path) for row in self}))
+        videos = LazyInputs(lambda: (str(row.path) for row in self))
+        save_segments(self, location, self.columns, WriteGuard(*self._inputs, videos))
 
     def to_dicts(self) -> list[dict[str, Any]]:
         """Return one JSON-serializable dict per row."""
