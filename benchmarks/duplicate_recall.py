@@ -25,7 +25,8 @@ from video_features.analysis.duplicates.embedding_store import store_embeddings
 from video_features.analysis.duplicates.find_duplicates import DEFAULT_SHARE
 from video_features.analysis.duplicates.matching import DuplicateMatcher
 from video_features.cli.demo import packaged_video
-from video_features.outputs.readers.feature_set import find_feature_sets, get_single_feature_set
+from video_features.outputs.readers.feature_set import get_single_feature_set
+from video_features.outputs.readers.index import open_index
 
 SECONDS, PRECISION = 6, 0.95
 FIXED_CAMERAS = ["tree", "vtest"]  # two clips of one of these are a false positive only for the strict recall
@@ -77,7 +78,7 @@ def write_clips(root: Path, folder: Path) -> None:
 
 def measure(run: Path) -> list[str]:
     """Compare each copy with each original. Then run the whole search, at the threshold that this gives."""
-    saved = get_single_feature_set(find_feature_sets(run))
+    saved = get_single_feature_set(open_index(run).select_embeddings())
     key = saved.resolve_key(None)
     vectors, videos = store_embeddings(saved, key, compute_blank_embeddings(saved.provenance, key), progress=False)
     matcher = DuplicateMatcher(vectors, videos, DEFAULT_SHARE, 1)

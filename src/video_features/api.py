@@ -31,7 +31,9 @@ from .models.loading import load_extractor
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
 from .outputs.export.push import push
+from .outputs.readers.index import OutputIndex, open_index
 from .outputs.readers.load_features import iter_features, load_features
+from .outputs.readers.saved_videos import SavedVideo
 from .outputs.segments import SegmentRow, SegmentTable
 from .results import Features, Outcome, Prediction, align
 from .runner.convert import convert
@@ -51,9 +53,11 @@ __all__ = [
     "Extractor",
     "Features",
     "Outcome",
+    "OutputIndex",
     "Pair",
     "Plan",
     "Prediction",
+    "SavedVideo",
     "Score",
     "SegmentRow",
     "SegmentTable",
@@ -71,6 +75,7 @@ __all__ = [
     "list_models",
     "load",
     "load_features",
+    "open_index",
     "plan",
     "push",
     "read_list",

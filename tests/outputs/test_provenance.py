@@ -9,7 +9,7 @@ import pytest
 from support import legacy_outputs
 from video_features.media.timeline.segments import make_segment
 from video_features.outputs.provenance import OutputMetadata, Provenance, SourceMetadata, WeightsMetadata
-from video_features.runner.resume.conflicts import find_conflict
+from video_features.runner.resume.conflicts import SourceMatch, compare_sources, describe_settings_conflict
 
 
 @pytest.mark.parametrize("path", sorted(legacy_outputs.FOLDER.glob("saved/**/*_*.json")), ids=lambda path: path.stem)
@@ -41,9 +41,9 @@ def test_weights_are_compared_only_by_hash() -> None:
     source = SourceMetadata("/a.mp4", 3)
     stored = OutputMetadata(make_provenance("ab", licence="unknown"), source, {"f": [2, 3]})
     same = make_provenance("ab", licence="mit", paper="https://arxiv.org/abs/1")
-    assert find_conflict("a.json", stored, same, source) is None
+    assert describe_settings_conflict(stored, same, source) is None
     other = make_provenance("cd", licence="unknown")
-    assert "weights of f was ab and is cd" in str(find_conflict("a.json", stored, other, source))
+    assert "(other weights)" in str(describe_settings_conflict(stored, other, source))
 
 
 @pytest.mark.parametrize("start", [0.1, 28316.620966965, 71999.123456789])
@@ -51,9 +51,9 @@ def test_segment_matches_itself_after_a_round_trip(start: float) -> None:
     provenance = Provenance("f", {}, {}, {})
     source = SourceMetadata("/a.mp4", 3, segment=make_segment(start, 80000.0))
     stored = OutputMetadata(provenance, SourceMetadata.from_json(json.loads(json.dumps(source.as_json()))), {})
-    assert find_conflict("a.json", stored, provenance, source) is None
+    assert compare_sources(stored.source, source, source) is SourceMatch.SAME
     later = SourceMetadata("/a.mp4", 3, segment=make_segment(start + 0.001, 80000.0))
-    assert "another segment" in str(find_conflict("a.json", stored, provenance, later))
+    assert compare_sources(stored.source, later, later) is SourceMatch.OTHER_SEGMENT
 
 
 def test_segment_is_stored_in_seconds() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import zlib
 from collections.abc import Callable, Iterable
 from fractions import Fraction
 from pathlib import Path
@@ -29,8 +31,12 @@ def write_video(
     b_frames: int = 0,
     options: dict[str, str] | None = None,
 ) -> Path:
-    """Encode pictures; `pts(k)` is the time of picture k in ticks of 1/fps. options: of FFmpeg's muxer"""
+    """Encode pictures; `pts(k)` is the time of picture k in ticks of 1/fps. options: of FFmpeg's muxer
+
+    The title makes files with equal frames differ, because a run does not extract identical files twice.
+    """
     with av.open(str(path), "w", options=options or {}) as container:
+        container.metadata["title"] = f"{zlib.crc32(os.fsencode(Path(path).name)):08x}"
         stream = None
         for k, rgb in enumerate(pictures):
             if stream is None:

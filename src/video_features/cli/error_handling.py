@@ -30,7 +30,6 @@ FOREIGN_OPTIONS = {
     ("cpu", "cuda", "gpu", "gpus"): "use --device cuda or --device cpu",
     ("j", "jobs", "num_workers"): "use --devices to run several processes, as in --devices cpu,cpu",
     ("i", "input", "video", "videos", "video_paths"): "write the paths after the feature, without an option",
-    ("r", "recursive"): "use --pattern '**/*.mp4' to include subfolders",
 }
 
 

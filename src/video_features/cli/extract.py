@@ -36,6 +36,7 @@ CONTEXT_SETTINGS = {
     "token_normalize_func": lambda name: name.replace("_", "-"),
     "max_content_width": 110,
 }
+SHORT_OPTIONS = {"output_path": ["-o"], "recursive": ["-r"]}
 
 
 class FeatureGroup(click.Group):
@@ -81,7 +82,7 @@ def extract() -> None:
 
     \b
       video-features extract clip a.mp4 b.mkv --fps 1 -o features
-      video-features extract siglip,vggish videos/ --format parquet
+      video-features extract siglip,vggish videos/ -r --format parquet
       video-features extract facebook/dinov2-small frames/ --source-fps 25
       video-features extract clip,resnet *.mp4 --clip.model RN50 --resnet.batch-size 32
       video-features extract --recipe thumos14-i3d *.mp4
@@ -202,8 +203,9 @@ def _setting_options(
     default = CLI_DEFAULTS.get(setting, field.default)
     if field.type in ("bool", bool):
         *_, flag, name = _option_names(field.name, prefix, taken)
+        short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
         flags = f"{flag}/--no-{flag.removeprefix('--')}" if default else flag
-        yield click.Option([flags, name], is_flag=True, default=None, help=help, hidden=hidden)
+        yield click.Option([*short, flags, name], is_flag=True, default=None, help=help, hidden=hidden)
         return
     choices = list_choices(cls, field.name)
     if choices and metavar == DEFAULT_METAVAR:
@@ -225,7 +227,7 @@ def _option_names(setting: str, prefix: str, taken: Container[str], *, is_model:
     """
     alias = ALIASES.get("model_name" if is_model and "model_name" not in taken else setting)
     spellings = [setting] if alias is None or alias in taken else [alias, setting]
-    short = ["-o"] if setting == "output_path" else []
+    short = SHORT_OPTIONS.get(setting, [])
     return [*short, *(to_option(prefix + name) for name in spellings), (prefix + setting).replace(".", "__")]
 
 

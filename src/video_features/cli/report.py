@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -20,7 +21,7 @@ from ..results import NOT_APPLICABLE, Outcome, format_predictions, format_realti
 from ..runner.request import Request
 from ..storage.locations import display_location
 from .error_handling import EXIT_FAILED, EXIT_OK
-from .summary import RunSummary, format_duration
+from .summary import RunSummary, describe_changes, format_duration
 
 if TYPE_CHECKING:
     from ..runner.dry_run import Plan
@@ -71,8 +72,8 @@ def run_and_report(
         if as_json or summary.has_outcomes:
             _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
         raise
-    summary.finish()
-    if as_json or not (quiet or summary.is_single):
+    summary.finish(job.num_missing, job.num_pruned)
+    if as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")
     if profile:
         _print_profile(observer.seconds, as_json)
@@ -148,7 +149,7 @@ def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
     files = [*outcome.files[:1], *previews]
     where = f" → {' and '.join(map(display_location, files))}" if files else ""
     remark = outcome.reason
-    if outcome.status == "done":
+    if outcome.status == "done" and not outcome.reason:
         remark = _format_speed(outcome) if with_speed else f"{format_duration(outcome.video_seconds)} of video"
     return f"{outcome.status}: {escape_unprintable(outcome.location)}: {shapes}{escape_unprintable(where)} ({remark})"
 
@@ -162,16 +163,23 @@ def _format_speed(outcome: Outcome) -> str:
 
 def report_dry_run(request: Request) -> int:
     """Print the expected outputs of each video, and return the exit status: 1 if any video would fail."""
-    from ..runner.dry_run import plan_videos
+    from ..runner.dry_run import DryRun
 
     failures: set[tuple[str, str]] = set()  # a failure of the feature itself repeats for every video; print it once
     suggester = FileSuggester()
-    for plan in plan_videos(request):
+    dry_run, changes = DryRun(request), Counter[str]()
+    for plan in dry_run.iter_plans():
         _print_plan(plan)
+        changes[plan.change] += 1
         for feature, reason in plan.reasons.items():
             if (feature, reason) not in failures:
                 failures.add((feature, reason))
                 _print_problem("would fail", feature, suggester.annotate(reason, plan.location))
+    removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
+    for removal in removals:
+        click.echo(f"would remove {removal}")
+    if dry_run.has_outputs:
+        click.echo(describe_changes(changes))
     return EXIT_FAILED if failures else EXIT_OK
 
 
@@ -179,7 +187,8 @@ def _print_plan(plan: Plan) -> None:
     if plan.frames or plan.sound_seconds:
         length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
         rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
-        click.echo(f"{escape_unprintable(plan.location)}: {length}{rate}")
+        change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
+        click.echo(f"{escape_unprintable(plan.location)}: {length}{rate}{change}")
     about = "about " if plan.is_estimate else ""
     for feature, shapes in plan.shapes.items():
         frames = plan.frames.get(feature)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ..errors import escape_unprintable, failure_category, pluralize
@@ -13,6 +13,7 @@ from ..results import NOT_APPLICABLE, Outcome, format_realtime_factor
 from ..storage.locations import Location, display_location
 
 STATUSES = ("done", "skipped", "failed")  # always reported, even if the count is 0
+CHANGES = ("new", "moved", "changed", "missing", "pruned")
 
 
 class RunSummary:
@@ -33,13 +34,18 @@ class RunSummary:
         self._counts: Counter[str] = Counter()
         self._failures: Counter[str] = Counter()
         self._examples: dict[str, str] = {}
+        self._changes: Counter[str] = Counter()  # videos, not outcomes
+        self._latest_change = ""
         self._rows = 0
         self._video_seconds = 0.0
         self._latest_seconds = 0.0  # already counted for the current video; its features may report different lengths
 
     def add(self, outcome: Outcome) -> None:
         if self._counts.total() % self._features == 0:
-            self._latest_seconds = 0.0
+            self._latest_seconds, self._latest_change = 0.0, ""
+        if outcome.change and not self._latest_change:
+            self._latest_change = outcome.change
+            self._changes[outcome.change] += 1
         self._counts[outcome.status] += 1
         self._video_seconds += max(0.0, outcome.video_seconds - self._latest_seconds)
         self._latest_seconds = max(self._latest_seconds, outcome.video_seconds)
@@ -50,9 +56,15 @@ class RunSummary:
             self._failures[category] += 1
             self._examples.setdefault(category, outcome.location)
 
-    def finish(self) -> None:
+    def finish(self, missing: int = 0, pruned: int = 0) -> None:
         """Mark the run as complete. Inputs without an outcome were duplicates."""
         self._total = self._counts.total()
+        self._changes.update(missing=missing, pruned=pruned)
+
+    @property
+    def has_news(self) -> bool:
+        """Whether the summary says more than the line of a single outcome."""
+        return not self.is_single or bool(self._changes["missing"] or self._changes["pruned"])
 
     @property
     def has_failures(self) -> bool:
@@ -73,6 +85,7 @@ class RunSummary:
         return {
             **{status: self._counts[status] for status in STATUSES},
             "not_applicable": self._counts[NOT_APPLICABLE],
+            **{change: self._changes[change] for change in CHANGES},
             "left": None if self._total is None else max(0, self._total - ended),
             "rows": self._rows,
             "video_seconds": round(self._video_seconds, 3),
@@ -104,9 +117,18 @@ class RunSummary:
             yield f"{self.counts()}{each}: nothing new{where}"
         else:
             yield f"{self.counts()}{each}"
+        is_first_run = self._changes.total() == self._changes["new"] and not self._counts["skipped"]
+        if self._root is not None and self._changes.total() and not is_first_run:
+            yield describe_changes(self._changes)
         for category, count in self._failures.most_common():
             cause = re.split(r"; (?![^()]*\))", category)[0]  # drop the advice, which was printed with each video
             yield escape_unprintable(f"{count:8} failed: {cause} (e.g. {self._examples[category]})")
+
+
+def describe_changes(counts: Mapping[str, int]) -> str:
+    """Return `videos: 2 new, 1 moved, 0 changed, 0 missing`."""
+    text = ", ".join(f"{counts[change]} {change}" for change in CHANGES if counts[change] or change != "pruned")
+    return f"videos: {text}" + (" (their outputs are kept; --prune removes them)" if counts["missing"] else "")
 
 
 def format_duration(seconds: float) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -32,6 +32,23 @@ ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")
 MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
 ARCHIVE_SUFFIXES = (".7z", ".bz2", ".gz", ".rar", ".tar", ".tgz", ".xz", ".zip")
 SINGLE_VIDEO_SUFFIXES = frozenset((*IMAGE_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES, *PLAYLIST_SUFFIXES))
+SOURCE_CODE_SUFFIXES = (".mod", ".ts")  # also go.mod and TypeScript
+SIGNATURE_BYTES = 1024
+VIDEO_SIGNATURE = re.compile(
+    b"|".join(
+        [
+            rb"....(ftyp(?!heic|heix|mif1|avif|crx |M4[ABP] )|moov|mdat|wide)",  # MP4 and MOV, but no photo or audio
+            rb"\x1a\x45\xdf\xa3",  # Matroska and WebM
+            rb"RIFF....AVI ",
+            rb"FLV\x01",
+            rb"\x00\x00\x01[\xba\xb3]",  # MPEG program and elementary streams
+            rb".{0,187}\x47(.{187}\x47){3}|....\x47(.{191}\x47){3}",  # MPEG transport streams, and M2TS
+            rb"\x30\x26\xb2\x75\x8e\x66\xcf\x11",  # ASF
+            rb"\x06\x0e\x2b\x34\x02\x05\x01\x01",  # MXF
+        ]
+    ),
+    re.DOTALL,
+)
 # Subtitles, labels and notes, which are skipped without a warning.
 IGNORED_SUFFIXES = (
     *(".ass", ".bup", ".csv", ".edl", ".ifo", ".log", ".md", ".moi", ".nfo", ".otio", ".pdf", ".py", ".sh", ".srt"),
@@ -39,12 +56,15 @@ IGNORED_SUFFIXES = (
 )
 
 
-def expand_path(path: Path, pattern: str | None, output_path: Location | None) -> list[Path] | None:
+def expand_path(
+    path: Path, pattern: str | None, output_path: Location | None, *, recursive: bool = False
+) -> list[Path] | None:
     """Expand a folder or a glob into sorted inputs, or return None if `path` should be treated as a single video.
 
     Args:
         pattern: A glob for the files or frame folders inside a folder. By default, see `_scan_folder`.
         output_path: If this is inside the folder, everything in it is excluded.
+        recursive: Include the videos in subfolders or, with a `pattern`, its matches at any depth.
 
     Raises:
         SettingsError: Nothing matches `pattern`, or all matches are outputs.
@@ -53,11 +73,15 @@ def expand_path(path: Path, pattern: str | None, output_path: Location | None) -
     if pattern is None and not is_glob and path.suffix.lower() in (*VIDEO_SUFFIXES, *AUDIO_SUFFIXES):
         return None  # without a stat call, because there may be millions of paths
     if path.is_dir():
+        if recursive and pattern is None:
+            return _scan_tree(path, output_path)
+        if recursive and not str(pattern).startswith("**"):
+            pattern = f"**/{pattern}"
         inputs = _scan_folder(path, output_path) if pattern is None else _glob(path, pattern)
         if pattern is None and not (inputs and inputs[0].is_dir()):
             _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
         if pattern is not None and not inputs:
-            hint = "'**/*.mp4' searches subfolders, too, and '**/' finds folders of frames"
+            hint = "--recursive searches subfolders, too, and the pattern '**/' finds folders of frames"
             raise SettingsError(f"{path}: no file in it matches pattern={pattern} ({hint})")
         return _without_outputs(path, inputs, output_path) if inputs else None
     if is_glob and not os.path.lexists(path):
@@ -102,6 +126,56 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
     if inputs:
         _warn_skipped_files(folder, set(files) - {*videos, *audio})
     return sorted(inputs)
+
+
+def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
+    """Return the videos at any depth or, if there are none, the audio files. Raises SettingsError without either."""
+    files = sorted(path for path in _walk_files(root, output_path) if not _is_output(path))
+    videos = list(filter(_is_video_file, files))
+    audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
+    if videos and audio:
+        text = "%s: skipped %s next to videos; select them with --pattern"
+        log.warning(text, root, pluralize(len(audio), "audio file"))
+    if not videos and not audio:
+        raise SettingsError(f"{root}: has no videos, nor have its subfolders; --pattern '**/' finds folders of frames")
+    return videos or audio
+
+
+def _walk_files(root: Path, output_path: Location | None) -> Iterator[Path]:
+    """Yield the files below a folder, without hidden ones. Links to folders are followed, to each folder once."""
+
+    def warn(error: OSError) -> None:
+        log.warning("%s: skipped, because it cannot be listed (%s)", error.filename, error.strerror)
+
+    real_root, linked = root.resolve(), set[Path]()
+    for parent, folders, names in os.walk(root, onerror=warn, followlinks=True):
+        for name in sorted(folders):
+            folder = Path(parent, name)
+            is_skipped = _is_ignored_folder(folder, output_path)
+            if folder.is_symlink():
+                target = folder.resolve()
+                is_skipped |= target in linked or target.is_relative_to(real_root) or real_root.is_relative_to(target)
+                linked.add(target)
+            if is_skipped:
+                folders.remove(name)
+        folders.sort()
+        yield from (Path(parent, name) for name in names if not name.startswith(".") and not is_system_file(name))
+
+
+def _is_video_file(path: Path) -> bool:
+    """Decide by the suffix or, if that is unknown or has other uses, by the first bytes."""
+    suffix = path.suffix.lower()
+    if suffix in VIDEO_SUFFIXES and suffix not in SOURCE_CODE_SUFFIXES:
+        return True
+    if suffix in ANIMATION_SUFFIXES:
+        return _is_multiframe_image(path)
+    if suffix in SINGLE_VIDEO_SUFFIXES or suffix in AUDIO_SUFFIXES or suffix in IGNORED_SUFFIXES or not path.is_file():
+        return False
+    try:
+        with path.open("rb") as file:
+            return VIDEO_SIGNATURE.match(file.read(SIGNATURE_BYTES)) is not None
+    except OSError:  # extracting it reports the cause
+        return suffix in VIDEO_SUFFIXES
 
 
 def _is_multiframe_image(path: Path) -> bool:
@@ -180,7 +254,7 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
         for path in islice(walk_subfolders(root, outputs), MAX_SCANNED_ENTRIES):
             name, suffix = path.relative_to(root), path.suffix.lower()
             if suffix in suffixes and path.is_file() and not is_system_file(name) and not _is_output(path):
-                log.warning("%s: skipped subfolders, with %s; --pattern '**/*%s' includes them", folder, name, suffix)
+                log.warning("%s: skipped subfolders, with %s; --recursive (-r) includes them", folder, name)
                 return
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path, PurePosixPath
 
@@ -12,12 +12,14 @@ import numpy as np
 
 from ..errors import MediaError, OutputError, SettingsError, escape_unprintable, failure_reason, short_repr
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
+from ..media.fingerprint import Fingerprint
 from ..media.identity import Frames
+from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..outputs.file_names import get_colliding_names
 from ..outputs.provenance import SourceMetadata
 from ..outputs.segments import SegmentRow
-from ..results import Outcome
+from ..results import Change, Outcome
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
 from ..storage.filesystems import get_concurrency, glob_urls
@@ -25,8 +27,10 @@ from ..storage.locations import (
     EMPTY_PATH_MESSAGE,
     URL_PREFIX,
     Location,
+    absolute_path,
     display_location,
     is_glob,
+    is_http_url,
     is_remote,
     relative_parent,
 )
@@ -43,6 +47,8 @@ class Task:
         index: The video's position in the input list.
         name: The output name, `name` or `folder/name`. Empty if `error` is set.
         identity: None if `error` is set.
+        change: What has happened to the video since the output folder last saw it, if it needs work.
+        former_paths: Where the video was when it got outputs under another name.
     """
 
     video: Video
@@ -50,6 +56,14 @@ class Task:
     name: str
     identity: Identity | None = None
     error: Exception | None = None
+    change: Change = ""
+    former_paths: tuple[str, ...] = ()
+    _digests: dict[str, str | None] = field(default_factory=dict, repr=False)  # travels to the worker
+
+    @property
+    def fingerprint(self) -> Fingerprint:
+        assert self.identity is not None
+        return Fingerprint(self.identity, self._digests)
 
     @property
     def location(self) -> str:
@@ -69,16 +83,20 @@ class Task:
         return Outcome(self.location, feature, "failed", reason, error=type(error).__name__)
 
 
-def collect_videos(paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None) -> list[Video]:
+def collect_videos(
+    paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None, *, recursive: bool = False
+) -> list[Video]:
     """Return the videos of `iter_videos` without duplicates."""
     videos: dict[tuple[object, ...], Video] = {}
-    for video in iter_videos(paths, pattern, output_path):
+    for video in iter_videos(paths, pattern, output_path, recursive=recursive):
         videos.setdefault(video.key(), video)
     return list(videos.values())
 
 
-def iter_videos(paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None) -> Iterator[Video]:
-    """Lazily expand the `paths` of `extract` into videos. See `expand_path` for `pattern` and `output_path`.
+def iter_videos(
+    paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None, *, recursive: bool = False
+) -> Iterator[Video]:
+    """Lazily expand the `paths` of `extract` into videos. See `expand_path` for the other arguments.
 
     Raises:
         SettingsError: No file in a folder matches `pattern`, or a URL glob matches nothing.
@@ -92,11 +110,11 @@ def iter_videos(paths: VideoInputs, pattern: str | None = None, output_path: Loc
         raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(inputs)}")
     else:
         for index, item in enumerate([inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs):
-            yield from _expand_input(item, index, pattern, output_path)
+            yield from _expand_input(item, index, pattern, output_path, recursive)
 
 
 def _expand_input(
-    item: Source | Video | SegmentRow, index: int, pattern: str | None, output_path: Location | None
+    item: Source | Video | SegmentRow, index: int, pattern: str | None, output_path: Location | None, recursive: bool
 ) -> list[Video]:
     if isinstance(item, Video):
         return [item]
@@ -108,12 +126,39 @@ def _expand_input(
         raise SettingsError(EMPTY_PATH_MESSAGE)
     if is_glob(location := os.fspath(item)):
         return [Video(url) for url in glob_urls(location, error=SettingsError)]
-    files = None if URL_PREFIX.match(location) else expand_path(Path(item), pattern, output_path)
+    if recursive and _is_remote_folder(location):
+        urls = glob_urls(f"{location.rstrip('/')}/**/{pattern or '*'}", error=SettingsError)
+        return [Video(url) for url in urls if pattern or url.lower().endswith(VIDEO_SUFFIXES)]
+    files = None if URL_PREFIX.match(location) else expand_path(Path(item), pattern, output_path, recursive=recursive)
     return [Video(item)] if files is None else [Video(path) for path in files]
 
 
-def iter_tasks(videos: Iterable[Video], run: RunSettings) -> Iterator[Task]:
-    """Yield a task for each video in this run's shard.
+def _is_remote_folder(location: str) -> bool:
+    is_listable = is_remote(location) and not is_http_url(location) and not is_glob(location)
+    return is_listable and (location.endswith("/") or not PurePosixPath(location).suffix)
+
+
+def list_given_paths(paths: VideoInputs) -> list[str]:
+    """Return the inputs that are plain paths or URLs. An iterator is not consumed, and gives none."""
+    items = [paths] if isinstance(paths, (str, os.PathLike)) else paths if isinstance(paths, (list, tuple)) else []
+    return [os.fspath(item) for item in items if isinstance(item, (str, os.PathLike))]
+
+
+def list_given_folders(paths: VideoInputs, *, recursive: bool) -> list[Location]:
+    """Return the folders among the inputs, as absolute paths or, if they are searched recursively, as URLs."""
+    folders: list[Location] = []
+    for path in list_given_paths(paths):
+        if recursive and _is_remote_folder(path):
+            folders.append(path.rstrip("/"))
+        elif not path.lower().endswith((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES)) and os.path.isdir(path):  # noqa: PTH112
+            folders.append(absolute_path(path))
+    return list(dict.fromkeys(folders))
+
+
+def iter_tasks(
+    videos: Iterable[Video], run: RunSettings, choose_name: Callable[[Task], Task] | None = None
+) -> Iterator[Task]:
+    """Yield a task for each video in this run's shard. `choose_name` may give each another output name.
 
     When two videos get the same output name, the first keeps it. The second is dropped if it is the same segment of the
     same file, and gets an error otherwise.
@@ -124,10 +169,12 @@ def iter_tasks(videos: Iterable[Video], run: RunSettings) -> Iterator[Task]:
     """
     shard, num_shards = run.part
     by_name: dict[str, Video] = {}
-    tracks_names = run.writes_files and (run.overwrite or not run.streams_list)
+    tracks_names = run.writes_files and (run.overwrite or run.recursive or not run.streams_list)
     # Unless their names are needed, the files of other shards are never touched.
     indexed = ((index, video) for index, video in enumerate(videos) if tracks_names or index % num_shards == shard)
     for task in _create_tasks(indexed, run):
+        if choose_name is not None:
+            task = choose_name(task)
         first = by_name.setdefault(task.name, task.video) if tracks_names and task.error is None else task.video
         if first is not task.video:
             if _is_duplicate(task, first):
@@ -185,6 +232,6 @@ def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
     note = " (the URLs differ in their query or credentials)" if first.location == task.location else ""
     error = OutputError(
         f"{clash} of {first.location}, which comes first{note}; give each video an id (a CSV with the columns path "
-        "and id), or mirror the input folders (--layout mirror --input-root DIR)"
+        "and id), or give their folder with recursive (--recursive)"
     )
     return Task(task.video, task.index, "", error=error)

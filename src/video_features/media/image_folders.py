@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections import Counter, defaultdict, deque
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
@@ -80,10 +80,7 @@ def list_images(folder: Path, location: str) -> FolderImages:
             f"{location}: Pillow cannot read {unsupported[0].name}{more}; convert them to PNG, in another folder"
         )
     if not images:
-        raise MediaError(
-            f"{location}: a folder with no images in it; for the videos or audio files in it, pass a pattern, as in "
-            f"--pattern '{_suggest_pattern(folder)}'"
-        )
+        raise MediaError(f"{location}: a folder with no images in it; {_suggest_inputs(folder)}")
     sizes = [_image_file_size(path) for path in images]
     count = max((k for k, size in enumerate(sizes, 1) if size), default=0)
     if 0 in sizes[:count] or not count:
@@ -97,14 +94,13 @@ def list_images(folder: Path, location: str) -> FolderImages:
     return FolderImages(images[:count], images[count:], pluralize(len(others), noun) if others else "", hint)
 
 
-def _suggest_pattern(folder: Path) -> str:
-    """Return a glob for the contents of the subfolders: videos, else audio files, else folders of frames."""
+def _suggest_inputs(folder: Path) -> str:
+    """Say how to read the contents of the subfolders: videos and audio files, or else folders of frames."""
     paths = islice(walk_subfolders(folder), MAX_SCANNED_ENTRIES)
-    suffixes = Counter(path.suffix.lower() for path in paths if not is_system_file(path.relative_to(folder)))
-    for group in (VIDEO_SUFFIXES, AUDIO_SUFFIXES, PREVIEW_SUFFIXES):
-        if suffixes.keys() & group:
-            return f"**/*{max(group, key=lambda suffix: suffixes[suffix])}"
-    return "**/" if suffixes.keys() & IMAGE_SUFFIXES else "**/*.mp4"
+    suffixes = {path.suffix.lower() for path in paths if not is_system_file(path.relative_to(folder))}
+    if suffixes.isdisjoint((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *PREVIEW_SUFFIXES)) and suffixes & {*IMAGE_SUFFIXES}:
+        return "for the folders of frames in it, pass --pattern '**/'"
+    return "for the videos or audio files in its subfolders, pass --recursive"
 
 
 def _image_file_size(path: Path) -> int:

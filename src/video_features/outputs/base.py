@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from dataclasses import dataclass, fields, replace
+from typing import IO, TYPE_CHECKING, Any, Protocol
 
 from .._compat.aliases import add_legacy_names
 from ..results import Features
@@ -105,6 +105,13 @@ class Sink(Protocol):
             OutputError: Writing failed.
         """
 
+    def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
+        """Atomically replace the metadata of a finished output's video, which has moved.
+
+        Raises:
+            OutputError: The output is damaged, or writing failed.
+        """
+
     def stored(self, name: str, features: Features) -> Features:
         """Return saved features in a lazy form, which reads the arrays from the files on first access."""
 
@@ -139,8 +146,30 @@ class NullSink:
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
         return SinkResult(features, ())
 
+    def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
+        pass
+
     def stored(self, name: str, features: Features) -> Features:
         return features
+
+
+def write_copy(
+    sink: Sink, name: str, features: Features, metadata: OutputMetadata, preview: IO[bytes] | None = None
+) -> SinkResult:
+    """Save features that were read from another output, with other metadata. Raises OutputError."""
+    shapes = {key: list(shape) for key, shape in features.shapes.items()}
+    record = replace(metadata, shapes=shapes).as_json()
+    # A plain dict of memory maps: given `LazyArrays`, the sink would move the files.
+    copy = copy_features(features, values=dict(features.values), record=record)
+    with sink.stage(name, metadata.provenance, ExtraFiles()) as staging:
+        if preview is not None:
+            staging.copy_preview(preview)
+        return sink.write(name, copy, staging)
+
+
+def copy_features(features: Features, **changes: Any) -> Features:
+    """Like `dataclasses.replace`, which does not work for lazy features."""
+    return Features(**{field.name: getattr(features, field.name) for field in fields(Features)} | changes)
 
 
 add_legacy_names(__name__)

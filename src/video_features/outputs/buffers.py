@@ -116,6 +116,9 @@ class Staging:
     def show(self, frame: Frame) -> None:
         """Pass the model's next input frame to the flow preview, if there is one."""
 
+    def copy_preview(self, file: IO[bytes]) -> None:
+        """Use the flow preview of another output."""
+
     def rows(self, key: str, dtype: type[np.generic]) -> OutputBuffer:
         """Return a buffer for the output array `key`, which may be too large for memory."""
         return MemoryBuffer(dtype)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -26,7 +27,7 @@ from .checksums import checksum_file
 from .file_names import ExtraFiles, NameLimits, OutputPaths
 from .formats import Format
 from .integrity import check_reference_output, check_sidecar_output
-from .provenance import OutputMetadata, Provenance
+from .provenance import OutputMetadata, Provenance, SourceMetadata
 from .readers.array_files import get_lazy_array, load_array_files
 from .readers.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
 
@@ -93,8 +94,9 @@ class FileSink:
         streamed = features.values.files if isinstance(features.values, LazyArrays) else {}  # already on disk
         arrays = {key: array for key, array in features.arrays().items() if key not in streamed}
         metadata = OutputMetadata.from_json(features.record)
-        metadata = replace(metadata, arrays=[*streamed, *arrays], gathered=list(streamed))
         paths = OutputPaths.for_video(name, metadata.provenance)
+        source = metadata.source.with_relative_path(self.storage.local_path(paths.folder))
+        metadata = replace(metadata, source=source, arrays=[*streamed, *arrays], gathered=list(streamed))
         paths.check_no_collision(self.storage)  # another process may have written a colliding video meanwhile
 
         staged = {
@@ -121,6 +123,13 @@ class FileSink:
                 values[key] = get_lazy_array(self.storage, file, tuple(metadata.shapes[key]), sizes[basename(file)])
             features = replace(features, values=LazyArrays({key: values[key] for key in features.values}))
         return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
+
+    def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
+        paths = OutputPaths.for_video(name, provenance)
+        if (metadata := self._read_sidecar(paths)) is None:
+            raise DamagedError.at(display_location(self.storage.location(paths.sidecar)), "the metadata cannot be read")
+        source = source.with_relative_path(self.storage.local_path(paths.folder))
+        self.storage.write(paths.sidecar, replace(metadata, source=source).as_text().encode())
 
     def stored(self, name: str, features: Features) -> Features:
         metadata = OutputMetadata.from_json(features.record)
@@ -206,6 +215,9 @@ class FileStaging(Staging):
         with translate_write_errors(path.parent), create_file(path) as file:
             dump(file)
         return path
+
+    def copy_preview(self, file: IO[bytes]) -> None:
+        self.preview = self.write_file(partial(shutil.copyfileobj, file))
 
     def write_text(self, text: str) -> Path:
         return self.write_file(lambda file: file.write(text.encode()))

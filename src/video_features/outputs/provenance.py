@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import importlib.metadata
 import json
+import os
 import platform
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
+from pathlib import Path
 from typing import Any, TypeVar
 
 from .._compat.aliases import add_legacy_names
@@ -36,6 +38,10 @@ RECORDED_LIBRARIES = (
     "soxr",
 )
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
+OPTIONAL_SOURCE_FIELDS = (
+    *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
+    *("transposed", "sha256", "sample_digest", "relative_path", "former_paths"),
+)
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
@@ -125,6 +131,10 @@ class SourceMetadata:
         range_rule: The RANGE_RULE_VERSION at extraction. None without time ranges, and for the legacy rule.
         languages: For `speech`, the codes of the spoken languages, from the most to the fewest words.
         transposed: True if width and height are swapped for display, as by a rotation of 90°. Otherwise None.
+        sha256: The digest of a local source's content. None if the extraction read only a small part of it.
+        sample_digest: The digest of a few kilobytes of a local source. See `Fingerprint`.
+        relative_path: The path from the folder of the output, with forward slashes, for when both move together.
+        former_paths: Where the source was before it was moved or renamed, oldest first.
     """
 
     path: str
@@ -143,6 +153,15 @@ class SourceMetadata:
     range_rule: int | None = None
     languages: list[str] | None = None
     transposed: bool | None = None
+    sha256: str | None = None
+    sample_digest: str | None = None
+    relative_path: str | None = None
+    former_paths: list[str] | None = None
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the source is a file or a folder, on any operating system, as opposed to a URL or an array."""
+        return self.path.startswith(("/", "\\")) or self.path[1:3] in (":\\", ":/")
 
     @property
     def length_seconds(self) -> float | None:
@@ -168,9 +187,16 @@ class SourceMetadata:
         end, metadata = tracks[0].end_seconds, cls.from_identity(source.identity, source.segment)
         return replace(metadata, duration_seconds=None if end is None else float(end), reader=DECODER_VERSION, **values)
 
+    def with_relative_path(self, folder: Path | str | None) -> SourceMetadata:
+        """Return the metadata for an output in a local `folder`, or with None, in object storage."""
+        relative = None
+        if folder is not None and Path(self.path).is_absolute():
+            with suppress(ValueError):  # on another drive
+                relative = Path(os.path.relpath(self.path, os.path.realpath(folder))).as_posix()
+        return replace(self, relative_path=relative)
+
     def as_json(self) -> dict[str, Any]:
-        names = ("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule")
-        track = {name: getattr(self, name) for name in (*names, "languages", "transposed")}
+        optional = {name: getattr(self, name) for name in OPTIONAL_SOURCE_FIELDS}
         segment = {} if self.segment is None else {"segment": segment_as_json(self.segment)}
         return {
             "path": self.path,
@@ -178,13 +204,13 @@ class SourceMetadata:
             "modified_ns": self.modified_ns,
             **segment,
             "duration_seconds": self.duration_seconds,
-            **{name: value for name, value in track.items() if value is not None},
+            **{name: value for name, value in optional.items() if value is not None},
         }
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> SourceMetadata:
         segment = data.get("segment")
-        return replace(_from_known_keys(cls, data), segment=None if segment is None else make_segment(**segment))
+        return _from_known_keys(cls, data if segment is None else {**data, "segment": make_segment(**segment)})
 
 
 @dataclass(frozen=True)
@@ -238,11 +264,8 @@ class OutputMetadata:
         for key, shape in dict(data["shapes"]).items():
             if not shape or not all(isinstance(size, int) for size in shape):
                 raise ValueError(f"{key} has the shape {shape}")
-        return replace(
-            _from_known_keys(cls, {**data, "provenance": None}),
-            provenance=Provenance.from_json(data),
-            source=SourceMetadata.from_json(data["source"]),
-        )
+        parsed = {"provenance": Provenance.from_json(data), "source": SourceMetadata.from_json(data["source"])}
+        return _from_known_keys(cls, {**data, **parsed})
 
 
 def _from_known_keys(cls: type[T], data: Mapping[str, Any]) -> T:

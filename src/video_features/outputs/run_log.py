@@ -7,7 +7,7 @@ import os
 import socket
 import time
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
@@ -24,7 +24,7 @@ from ..settings.config_files import ConfigSnapshot
 from ..settings.parsing import parse_settings
 from ..storage import open_storage
 from ..storage.atomic_write import short_hash
-from ..storage.locations import Location, display_location, to_stored_location
+from ..storage.locations import Location, display_location, parse_location, to_stored_location
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, Provenance
 
@@ -228,12 +228,14 @@ class RunMetadata:
         settings: Only the RECORDED_SETTINGS are saved.
         videos: In-memory arrays are not saved. None if the list is streamed, as it may be too long to save.
         started_at: When the run last started. Set only when read from the run log.
+        folders: The folders among the inputs. They had no other videos than `videos`.
     """
 
     features: list[Provenance]
     settings: RunSettings
     videos: list[Video] | None
     started_at: datetime | None = None
+    folders: Sequence[Location] = ()
 
     def get_recorded_settings(self) -> dict[str, str]:
         """Return the settings that determine where the outputs are and what they contain."""
@@ -254,6 +256,8 @@ class RunMetadata:
             "made_by": [feature.as_json() for feature in self.features],
             "settings": self.get_recorded_settings(),
             "videos": videos,
+            **({"folders": list(map(display_location, self.folders))} if self.folders else {}),
+            **({"recursive": True} if self.settings.recursive else {}),
         }
 
     @classmethod
@@ -261,9 +265,11 @@ class RunMetadata:
         """Parse a run file below `root`. Returns None if it is damaged, for example by a power failure."""
         try:
             data = json.loads(text)
-            settings = parse_settings(RunSettings, {**data["settings"], "output_path": root}, owner="the run")
+            values = {**data["settings"], "output_path": root, "recursive": data.get("recursive", False)}
+            settings = parse_settings(RunSettings, values, owner="the run")
             check_format(settings.on_extraction)
             videos = None if data["videos"] is None else [Video(*_parse_video_key(key)) for key in data["videos"]]
-            return cls(list(map(Provenance.from_json, data["made_by"])), settings, videos, started_at)
+            folders = [parse_location(folder) for folder in data.get("folders", ())]
+            return cls(list(map(Provenance.from_json, data["made_by"])), settings, videos, started_at, folders)
         except (ValueError, KeyError, TypeError, AttributeError):
             return None

@@ -1,7 +1,16 @@
 """What an extraction returns (`Features`, `Outcome`, `Prediction`), and how features are plotted over time."""
 
 from .alignment import align
-from .features import NOT_APPLICABLE, SCALE_SUFFIX, TEXTS_KEY, Features, Outcome, format_realtime_factor, quantize_int8
+from .features import (
+    NOT_APPLICABLE,
+    SCALE_SUFFIX,
+    TEXTS_KEY,
+    Change,
+    Features,
+    Outcome,
+    format_realtime_factor,
+    quantize_int8,
+)
 from .lazy_arrays import DeferredArray, LazyArrays
 from .lazy_features import LazyFeatures
 from .predictions import ClassScore, Prediction, format_predictions
@@ -10,6 +19,7 @@ __all__ = [
     "NOT_APPLICABLE",
     "SCALE_SUFFIX",
     "TEXTS_KEY",
+    "Change",
     "ClassScore",
     "DeferredArray",
     "Features",

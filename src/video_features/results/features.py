@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 SCALE_SUFFIX = "_scale"  # the int8 scales of `clip` are saved as `clip_scale`
 TEXTS_KEY = "texts"  # the key under which `Features.texts` is saved
 NOT_APPLICABLE: Final = "not applicable"  # an `Outcome.status`
+Change = Literal["", "new", "moved", "changed"]
 
 
 @dataclass(frozen=True, eq=False)
@@ -341,6 +342,8 @@ class Outcome:
         video_seconds: The duration of video that was read.
         error: The name of the exception class, such as "MediaError". Empty unless the status is "failed".
         warnings: One sentence for each thing in the video that was repaired, skipped or inconsistent.
+        change: What has happened to the video since the output folder last saw it: "new", "moved" (also renamed),
+            "changed", or "" for nothing. A moved video and a copy of another one need no model; `reason` says so.
     """
 
     location: str
@@ -353,6 +356,7 @@ class Outcome:
     video_seconds: float = 0.0
     error: str = ""
     warnings: tuple[str, ...] = ()
+    change: Change = ""
 
     def __repr__(self) -> str:
         names = ("location", "feature", "status", "reason", "features", "warnings")
@@ -375,6 +379,7 @@ class Outcome:
             "video_seconds": round(self.video_seconds, 3),
             "files": [display_location(path) for path in self.files],
             **({"warnings": list(self.warnings)} if self.warnings else {}),
+            **({"change": self.change} if self.change else {}),
         }
 
 

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property, partial
+from itertools import product
 from pathlib import Path
 from typing import IO, Any
 
@@ -83,22 +84,35 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
         for file in recipe.files
         if file.features <= outputs.keys()
     ]
-    index = root / ".video_features" / "recipes" / f"{recipe.name}.json"
-
-    def read_index() -> BenchmarkIndex:
-        written: BenchmarkIndex = json.loads(read_cache_entry(index, recipe.name) or "{}")
-        return written
-
-    written = read_index()
+    index = _get_index_path(recipe, root)
+    written = _read_index(recipe, root)
     if not (outdated := [file for file in files if run.verify or not file.is_complete(written)]):
         return 0
     with hold_claim(root, index, run.claim_seconds):
-        written = read_index()  # another process may have written the same files
+        written = _read_index(recipe, root)  # another process may have written the same files
         try:
             pending = (file for file in outdated if run.verify or not file.is_complete(written))
             return sum(file.update(written, overwrite=run.overwrite) for file in pending)
         finally:
             write_cache_entry(index, recipe.name, json.dumps(written))
+
+
+def remove_benchmark_files(recipe: Recipe, root: Path, videos: Iterable[str], run: RunSettings) -> None:
+    """Remove the files that were written for some output names."""
+    index = _get_index_path(recipe, root)
+    with hold_claim(root, index, run.claim_seconds):
+        written = _read_index(recipe, root)
+        for video, file in product(videos, recipe.files):
+            _VideoFile(file, root / recipe.name, video, {}).remove(written)
+        write_cache_entry(index, recipe.name, json.dumps(written))
+
+
+def _get_index_path(recipe: Recipe, root: Path) -> Path:
+    return root / ".video_features" / "recipes" / f"{recipe.name}.json"
+
+
+def _read_index(recipe: Recipe, root: Path) -> BenchmarkIndex:
+    return json.loads(read_cache_entry(_get_index_path(recipe, root), recipe.name) or "{}")
 
 
 def _find_outputs(root: Path, provenance: Provenance) -> Iterator[SavedOutput]:
@@ -156,19 +170,24 @@ class _VideoFile:
         expected = [self.input_digest, *map(_file_size, self.paths)] if self.paths else None
         return written.get(self.name) == expected and all(map(_is_readable, self.paths))
 
+    def remove(self, written: BenchmarkIndex, keep: int = 0) -> None:
+        """Remove the files that were written, except for those of the first `keep` crops."""
+        for path in self._paths(len(written.get(self.name, [""])) - 1)[keep:]:
+            try:
+                path.unlink(missing_ok=True)
+            except OSError as error:
+                raise WriteError(f"{path}: cannot be removed ({error.strerror or error})") from error
+        if not keep:
+            written.pop(self.name, None)
+
     def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
         """Remove the files of crops that no longer exist, write the others, and return how many were written.
 
         Raises OutputError if another file is in the way, such as the benchmark's published one, unless `overwrite`.
         """
         ours = self._paths(len(written.get(self.name, [""])) - 1)
-        for path in ours[len(self.paths) :]:
-            try:
-                path.unlink(missing_ok=True)
-            except OSError as error:
-                raise WriteError(f"{path}: cannot be removed ({error.strerror or error})") from error
+        self.remove(written, keep=len(self.paths))
         if not self.paths:
-            written.pop(self.name, None)
             return 0
         features = {name: _dequantized_values(output.load()) for name, output in self.outputs.items()}
         arrays = {name: _build_array(array, features) for name, array in self.file.arrays.items()}

@@ -17,7 +17,8 @@ from ..outputs.file_names import ExtraFiles
 from ..outputs.formats import list_format_names, normalize_format
 from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
-from ..outputs.readers.discovery import folder_inputs, iter_outputs
+from ..outputs.readers.discovery import iter_outputs
+from ..outputs.readers.guard_inputs import folder_inputs
 from ..outputs.sink_factory import create_sink
 from ..results import Outcome
 from ..results.vectors import is_flow

@@ -11,24 +11,32 @@ from functools import cache, partial
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings
-from ..inputs.videos import collect_videos, iter_tasks
-from ..media import MediaSource, ReadOptions, iter_samples, open_source
-from ..media.video_spec import Video
+from ..inputs.videos import Task, iter_tasks
+from ..media import MediaSource, ReadOptions, iter_samples
+from ..media.fingerprint import Fingerprint
 from ..models.loading import build_extractors, has_several_videos, match_labels_by_stem
 from ..models.segmenting_features import add_segmenting_features
 from ..outputs.readers.load_features import load_features
-from ..results import Features
+from ..outputs.readers.saved_videos import get_fingerprint
+from ..results import Change, Features
 from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
+from ..settings.parsing import get_model_name
 from ..settings.recipes import Recipe
 from ..settings.visual_settings import get_min_change
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
+from .job import collect_request_videos, resolve_folders
+from .prune import Removal, describe_removal, find_prunable
 from .request import Request
+from .resume.conflicts import SourceMatch, compare_sources, describe_source_conflict
+from .resume.known_videos import KnownVideos, count_missing
+from .resume.reuse import classify_change
 
 log = logging.getLogger(__name__)
 
+UNCHANGED = (SourceMatch.SAME, SourceMatch.TOUCHED)
 FileShapes = dict[str, dict[str, tuple[int, ...]]]  # {path: {array name: shape}}
 
 
@@ -50,6 +58,7 @@ class Plan:
         reasons: For each feature that would fail, the reason.
         not_applicable: For each feature whose video or audio track is missing, the reason. If that applies to all
             features, they are in `reasons` instead.
+        change: With an `output_path`, what has happened to the video since then, as in `Outcome.change`.
     """
 
     location: str
@@ -62,11 +71,89 @@ class Plan:
     files: FileShapes = field(default_factory=dict)
     reasons: dict[str, str] = field(default_factory=dict)
     not_applicable: dict[str, str] = field(default_factory=dict)
+    change: Change = ""
 
 
 def plan_videos(request: Request) -> Iterator[Plan]:
     """Return a lazy iterator with one plan per video. See `video_features.plan`."""
-    request.check_list_file()
+    return DryRun(request).iter_plans()
+
+
+class DryRun:
+    """Plans a run, and compares its videos with the output folder. Nothing is written, and no weights are needed."""
+
+    def __init__(self, request: Request) -> None:
+        request.check_list_file()
+        request, self._folders = resolve_folders(request)
+        self._run = request.run
+        self._extractors, self._weights_errors = _build_extractors(request)
+        self._features = [*(extractor.feature for extractor in self._extractors), *self._weights_errors]
+        self._recipe = get_recipe_to_write(request, self._extractors)
+        self._videos = collect_request_videos(request, self._folders)
+        if has_several_videos(self._videos):
+            match_labels_by_stem(self._extractors)
+        has_folder = self._run.writes_files and self._run.output_path is not None
+        self._known = KnownVideos(self._run, self._features, self._folders) if has_folder else None
+        self._unprocessed: list[Fingerprint] = []  # failing videos, whose outputs a run would not prune
+        self._found_paths = set[str]()  # where the moved videos were
+        self._updated_paths = set[str]()  # of those that keep their output name
+
+    @property
+    def has_outputs(self) -> bool:
+        return self._known is not None and bool(self._known.index.videos)
+
+    def iter_plans(self) -> Iterator[Plan]:
+        for task in iter_tasks(self._videos, self._run, None if self._known is None else self._known.choose_name):
+            if task.error is not None:
+                reasons = {feature: task.failed_outcome(feature, task.error).reason for feature in self._features}
+                plan = Plan(task.location, reasons=reasons)
+            else:
+                plan = self._compare_with_outputs(task, _plan_video(task, self._extractors, self._run, self._recipe))
+            if plan.reasons and self._run.prune and (fingerprint := get_fingerprint(task.video.path)):
+                self._unprocessed.append(fingerprint)
+            yield replace(plan, reasons={**plan.reasons, **self._weights_errors})
+
+    def _compare_with_outputs(self, task: Task, plan: Plan) -> Plan:
+        if self._known is None:
+            return plan
+        current, reasons = task.source_metadata(self._run.source_fps), dict(plan.reasons)
+        matches: dict[str, SourceMatch | None] = {}
+        for extractor in self._extractors:
+            source = self._known.get_source(task.name, extractor.feature, get_model_name(extractor.settings) or "")
+            match = None if source is None else compare_sources(source.metadata, current, task.fingerprint)
+            matches[extractor.feature] = match
+            if source is None or match is None:
+                continue
+            if match is SourceMatch.MOVED:
+                self._updated_paths.add(source.path)
+                self._known.note_move(task)
+            conflict = describe_source_conflict(match, source.metadata, current, task.fingerprint)
+            if conflict and not self._run.overwrite:
+                reasons[extractor.feature] = task.failed_outcome(extractor.feature, OutputError(conflict)).reason
+        if len(reasons) == len(self._extractors):
+            return replace(plan, reasons=reasons, change="changed" if SourceMatch.CHANGED in matches.values() else "")
+        needs_work = [matches[feature] for feature in plan.shapes if matches[feature] not in UNCHANGED]
+        has_no_output = any(match is not SourceMatch.MOVED for match in needs_work)
+        origin = self._known.find_origin(task) if has_no_output and task.fingerprint.sample_digest else []
+        self._found_paths.update(origin)
+        change = classify_change(needs_work, has_origin=bool(origin)) if needs_work else ""
+        return replace(plan, reasons=reasons, change=change)
+
+    def find_gone_videos(self) -> tuple[list[str], int, int]:
+        """After `iter_plans`, return what `prune` would remove, and how many videos would be missing and pruned."""
+        if self._known is None:
+            return [], 0, 0
+        index, removals = self._known.index, list[Removal]()
+        if self._run.prune:
+            removals = find_prunable(index, self._folders, self._run, self._unprocessed)
+            removals = [removal for removal in removals if removal[0].path not in self._updated_paths]
+        pruned = {source.path for source, _ in removals}
+        missing = count_missing(index, self._features, self._found_paths | self._updated_paths | pruned)
+        return list(map(describe_removal, removals)), missing, len(pruned)
+
+
+def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]]:
+    """Return the extractors, and for each feature whose weights are unusable, the reason."""
     run = request.run
     extractors: list[Extractor] = []
     weights_errors: dict[str, str] = {}  # by feature
@@ -86,33 +173,27 @@ def plan_videos(request: Request) -> Iterator[Plan]:
         log.info("A dry run does not transcribe: a video whose speech is not saved yet counts as one sentence")
     if any(get_min_change(extractor.settings) is not None for extractor in extractors):
         log.info("A dry run does not compare frames: with min_change, the numbers are upper bounds")
-    recipe = get_recipe_to_write(request, extractors)
-    videos = collect_videos(request.videos, run.pattern, run.output_path)
-    if has_several_videos(videos):
-        match_labels_by_stem(extractors)
-    plans = (_plan_video(video, extractors, run, recipe) for video in videos)
-    return (replace(plan, reasons={**weights_errors, **plan.reasons}) for plan in plans)
+    return extractors, weights_errors
 
 
-def _plan_video(video: Video, extractors: list[Extractor], run: RunSettings, recipe: Recipe | None) -> Plan:
-    location = video.location
+def _plan_video(task: Task, extractors: list[Extractor], run: RunSettings, recipe: Recipe | None) -> Plan:
+    location = task.location
     try:
-        with open_source(video.source, fps=run.source_fps, array_name=video.path, segment=video.segment) as source:
+        with task.open(run.source_fps) as source:
             names = (extractor.feature for extractor in extractors if extractor.feature in SEGMENTING_FEATURES.values())
-            saved = {name: features for name in names if (features := _load_saved(name, video, run)) is not None}
+            saved = {name: features for name in names if (features := _load_saved(name, task, run)) is not None}
             plan = _plan_source(location, source, extractors, saved)
             if recipe is not None:
-                plan.files.update(_plan_recipe_files(recipe, run.output_path, video.named(source.identity.name), plan))
+                plan.files.update(_plan_recipe_files(recipe, run.output_path, task.name, plan))
             return plan
     except Exception as error:  # any error fails this video only
         return Plan(location, reasons={extractor.feature: failure_reason(error, location) for extractor in extractors})
 
 
-def _load_saved(feature: str, video: Video, run: RunSettings) -> Features | None:
+def _load_saved(feature: str, task: Task, run: RunSettings) -> Features | None:
     with suppress(OutputError):
-        for task in iter_tasks([video], run):
-            if run.output_path is not None and task.error is None:
-                return load_features(join_location(run.output_path, feature), video=task.name, feature=feature)
+        if run.output_path is not None:
+            return load_features(join_location(run.output_path, feature), video=task.name, feature=feature)
     return None
 
 

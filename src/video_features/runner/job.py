@@ -15,10 +15,26 @@ from pathlib import Path
 import numpy as np
 
 from .._utils.signals import raise_on_interrupt
-from ..errors import MediaError, SettingsError, WriteError, escape_unprintable, pluralize
+from ..errors import (
+    MediaError,
+    OutputError,
+    SettingsError,
+    VideoFeaturesError,
+    WriteError,
+    escape_unprintable,
+    pluralize,
+)
 from ..extraction import Extractor
 from ..inputs.similar_files import FileSuggester
-from ..inputs.videos import VideoInputs, collect_videos, iter_tasks, iter_videos
+from ..inputs.videos import (
+    Task,
+    VideoInputs,
+    collect_videos,
+    iter_tasks,
+    iter_videos,
+    list_given_folders,
+    list_given_paths,
+)
 from ..media import identify
 from ..media.video_spec import Video
 from ..models.loading import (
@@ -31,6 +47,7 @@ from ..models.segmenting_features import add_segmenting_features
 from ..outputs.datasets.background_packing import create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.provenance import Provenance, get_recorded_settings
+from ..outputs.readers.saved_videos import get_fingerprint
 from ..outputs.run_log import RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import Features, Outcome
@@ -42,11 +59,14 @@ from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import get_model_name
 from ..storage.locations import URL_PREFIX, Location, absolute_path, display_location
 from ..weights.resolve import find_local_weights
-from .benchmark_files import get_recipe_to_write, write_benchmark_files
+from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
 from .engines.base import Observer
 from .engines.executor_factory import check_engine_output_path, choose_executor, get_local_devices, probing_in_worker
+from .prune import check_can_prune, check_folders_have_videos, find_prunable, remove_outputs
 from .request import Request
 from .resume.checker import ResumeChecker
+from .resume.known_videos import KnownVideos, count_missing, open_run_index
+from .resume.reuse import OutputReuser
 from .scheduler import Scheduler
 from .video_processor import VideoProcessor, WorkerConfig
 
@@ -66,10 +86,14 @@ class Job:
         total: The number of videos in this run's shard, if known.
         features: The feature names.
         root: The output folder or URL, or None if no files are written.
+        num_missing: After `outcomes`, the number of videos that have outputs of these features but are gone.
+        num_pruned: After `outcomes`, the number of files whose outputs were removed.
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
         request = replace(request, features=add_segmenting_features(request.features, request.run.output_path))
+        request, self._folders = resolve_folders(request)
+        self.num_missing = self.num_pruned = 0
         self._request, self._run, self._checks_paths = request, request.run, checks_paths
         self.features = list(request.features)
         self._config = WorkerConfig(request.features, request.run)
@@ -119,9 +143,11 @@ class Job:
         self._processor = VideoProcessor(self._checker, run)
         self.total: int | None = None
         self._has_outcomes = False
+        self._known = None if self.root is None else KnownVideos(run, self.features, self._folders)
         if run.streams_list and not run.retry_failed:
+            inputs = self._list_videos() if run.prune else self._request.videos
             self.videos: Iterable[Video] = _reject_arrays(
-                iter_videos(self._request.videos, run.pattern, run.output_path)
+                iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
             )
             if get_label_files(extractors):
                 self.videos, lookahead = tee(self.videos)
@@ -136,8 +162,17 @@ class Job:
             why_empty = f"shard {run.shard} is empty" if run.shard else "the list is empty"
             log.warning("no videos to extract: %s", "none has failed" if run.retry_failed else why_empty)
         first = next(iter_tasks(videos, run), None)
-        if first is not None and devices and not run.in_processes and not self._checker.is_finished(first):
+        if first is not None and devices and not run.in_processes and self._needs_model(first):
             self._processor.load(devices[0])  # fail early if a checkpoint does not match its model
+
+    def _needs_model(self, task: Task) -> bool:
+        """Return False if a video is finished, or may get its features from the outputs of another name."""
+        if self._known is not None and task.identity is not None:
+            labels = [provenance.model_label for provenance in self._checker.provenance.values()]
+            is_unsettled = self._run.recursive or not self._checker.is_finished(task)
+            if is_unsettled and all(self._known.list_names(task, label) for label in labels):
+                return False
+        return not self._checker.is_finished(task)
 
     def outcomes(self, observer: Observer | None = None) -> Iterator[Outcome]:
         """Yield each video's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable.
@@ -156,17 +191,25 @@ class Job:
         run = self._run
         if self._run_log is not None and not run.retry_failed:
             videos = None if run.streams_list else list(self.videos)
-            self._run_log.register_run(RunMetadata(list(self._checker.provenance.values()), run, videos))
+            self._run_log.register_run(
+                RunMetadata(list(self._checker.provenance.values()), run, videos, folders=self._folders)
+            )
         # A streamed list has a single scheduler, which assigns the videos to its workers, so it needs no claims.
         storage = None if run.streams_list else self._checker.sink.storage
         claims = None if storage is None else storage.open_claims(run.claim_seconds)
         executor = choose_executor(self._config, self._processor, observer)
-        scheduler = Scheduler(self._checker, executor, claims, self._run_log, observer)
+        reuser = None if self._known is None else OutputReuser(self._checker, self._known, run)
+        scheduler = Scheduler(self._checker, executor, claims, self._run_log, observer, reuser)
         packer = create_background_packer(self._checker.sink, self._checker.provenance.values(), run.claim_seconds)
-        for outcome in scheduler.outcomes(iter_tasks(self.videos, run)):
-            if not self._has_outcomes:
-                self._has_outcomes = True
+        tasks = iter_tasks(self.videos, run, None if self._known is None else self._known.choose_name)
+        has_saved_settings, failed_paths = False, list[str]()
+        for outcome in scheduler.outcomes(tasks):
+            self._has_outcomes = True
+            if not has_saved_settings and outcome.error != OutputError.__name__:  # a refused run has changed nothing
+                has_saved_settings = True
                 self._save_settings()
+            if run.prune and outcome.status == "failed":
+                failed_paths.append(outcome.location)
             if run.on_extraction == "print" and outcome.features:
                 print_features(outcome.features)
             if packer is not None:
@@ -174,7 +217,23 @@ class Job:
             yield outcome
         if packer is not None:
             packer.finish()
+        if run.prune:
+            self._prune(failed_paths)
         self._write_benchmark_files()
+        if self.root is not None and (self._folders or (self.total or 0) > 1) and reuser and reuser.has_local_videos:
+            with suppress(VideoFeaturesError):  # the outcomes have reported it
+                self.num_missing = count_missing(open_run_index(run, self.features), self.features)
+
+    def _prune(self, failed_paths: Iterable[str]) -> None:
+        index = open_run_index(self._run, self.features, with_unfinished=True)
+        removals = find_prunable(
+            index, self._folders, self._run, list(filter(None, map(get_fingerprint, failed_paths)))
+        )
+        if self._recipe is not None and isinstance(self.root, Path):
+            names = {output.name for _, outputs in removals for output in outputs}
+            remove_benchmark_files(self._recipe, self.root, names, self._run)
+        remove_outputs(removals, self._run)
+        self.num_pruned = len({source.path for source, _ in removals})
 
     def _write_benchmark_files(self) -> None:
         if (recipe := self._recipe) is None or not isinstance(self.root, Path) or not self._has_outcomes:
@@ -195,7 +254,7 @@ class Job:
                 log.warning("%s; the settings of this run are not saved", error)
 
     def _list_videos(self) -> list[Video]:
-        videos = collect_videos(self._request.videos, self._run.pattern, self._run.output_path)
+        videos = collect_request_videos(self._request, self._folders)
         if get_label_files(self._checker.extractors):
             self._match_labels(videos)
         if not self._run.retry_failed or self._run_log is None:
@@ -226,8 +285,28 @@ class Job:
                 "preview writes a video next to the features, so it needs an output_path (-o) and a format with files "
                 "per video, such as numpy"
             )
-        if self._run.retry_failed:
-            raise SettingsError("retry_failed needs the output_path (-o) of the previous run, and any format but print")
+        for name in ("retry_failed", "prune"):
+            if getattr(self._run, name):
+                raise SettingsError(f"{name} needs the output_path (-o) of the previous run, and any format but print")
+
+
+def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
+    """Return a request whose inputs can be read again, and the folders among them. Checks that they can be pruned."""
+    run = request.run
+    if (run.recursive or run.prune) and isinstance(request.videos, Iterator):
+        request = replace(request, videos=list(request.videos))
+    folders = list_given_folders(request.videos, recursive=run.recursive)
+    if run.prune:
+        check_can_prune(list_given_paths(request.videos), folders)
+    return request, folders
+
+
+def collect_request_videos(request: Request, folders: Sequence[Location]) -> list[Video]:
+    run = request.run
+    videos = collect_videos(request.videos, run.pattern, run.output_path, recursive=run.recursive)
+    if run.prune:
+        check_folders_have_videos(folders, videos)
+    return videos
 
 
 def _list_missing_folders(root: Location | None) -> list[Path]:

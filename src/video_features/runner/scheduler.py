@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
@@ -19,21 +19,23 @@ from ..storage.concurrency import map_concurrently
 from .engines.base import Completed, Executor, Observer
 from .resume.checker import ResumeChecker
 from .resume.legacy_audit import LegacyOutputAudit
+from .resume.reuse import OutputReuser
 
 log = logging.getLogger(__name__)
 
 FLUSH_INTERVAL_SECONDS = 1.0  # for outcomes without a claim, such as skipped videos
-MAX_DEFERRED = 256  # tasks that wait for another task of the same name
+MAX_DEFERRED = 256  # tasks that wait for another task of the same name or content
 POLL_SECONDS = 0.5  # between attempts to claim videos that other processes hold
 
 
 class Scheduler:
     """Submits tasks to an executor, and yields their outcomes.
 
-        task -> check outputs -> claim -> submit -> log the outcomes -> release the claim -> yield
+        task -> check outputs -> claim -> reuse outputs -> submit -> log the outcomes -> release the claim -> yield
                  |                |
                  |                +- held by another process: defer, then check again
                  +- done or conflicting: log and yield
+                 +- perhaps a copy of a video in progress: wait for that one
 
     Without `claims`, other processes that write to the same folder are ignored.
     """
@@ -45,7 +47,9 @@ class Scheduler:
         claims: ClaimManager | None,
         run_log: RunLog | None,
         observer: Observer,
+        reuser: OutputReuser | None = None,
     ) -> None:
+        self._reuser = reuser
         self._checker = checker
         self._legacy_audit = LegacyOutputAudit(checker, run_log)
         self._observer = observer
@@ -57,7 +61,11 @@ class Scheduler:
         self._deferred: deque[Task] = deque()  # claimed by another process, or named like a task in progress
         # By task index, if the executor keeps the order: None while running, then the outcomes until they are yielded.
         self._in_progress: dict[int, list[Outcome] | None] = {}
-        self._finished_at_start: dict[int, set[str]] = {}  # by task index: the features that needed no extraction
+        self._finished_at_start: dict[int, dict[str, Outcome]] = {}  # by task index: what needed no extraction
+        self._similarity_keys: dict[int, Hashable] = {}  # by task index: the size and sample of its video
+        self._waiting: dict[Hashable, deque[Task]] = {}  # by the key of a task in progress: its possible copies
+        self._num_waiting = 0
+        self._released: deque[Task] = deque()  # the similar task before them has finished
         self._has_logged_wait = False
         self._pending_entries: list[dict[str, Any]] = []  # for the run log
         self._flushed_at = 0.0
@@ -66,15 +74,22 @@ class Scheduler:
         """Yield each task's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable."""
         storage = self._checker.sink.storage
         remaining = map_concurrently(self._check, tasks, 1 if storage is None else storage.concurrency)
+        has_more = True
         try:
             while True:
-                while self._accepts_more() and (checked := next(remaining, None)) is not None:
+                while has_more and self._accepts_more():
+                    if (checked := next(remaining, None)) is None:
+                        has_more = False
+                        break
                     task, finished = checked
                     yield from self._report(task, self._start(task, finished))
                     yield from self._collect(0)
                 for task in self._take_deferred():
-                    yield from self._report(task, self._start(task, self._checker.known_outcomes(task)))
-                if self._executor.is_idle() and not self._deferred:
+                    finished = self._checker.known_outcomes(task, with_moved=False)
+                    yield from self._report(task, self._start(task, finished))
+                if self._released and self._executor.has_room():
+                    continue
+                if self._executor.is_idle() and not self._deferred and not has_more:
                     return
                 yield from self._collect(POLL_SECONDS if self._deferred else None)
         finally:
@@ -84,6 +99,8 @@ class Scheduler:
                 if self._run_log is not None:
                     stack.callback(self._run_log.close)
                 stack.callback(self._flush)
+                if self._reuser is not None:
+                    stack.callback(self._reuser.close)
                 if self._claims is not None:
                     stack.callback(self._claims.close)
                 for claim in self._claims_held.values():
@@ -91,34 +108,69 @@ class Scheduler:
                 stack.callback(self._executor.shutdown)
 
     def _accepts_more(self) -> bool:
+        if self._released or self._num_waiting >= MAX_DEFERRED:
+            return False
         return self._executor.has_room() and (self._claims is not None or len(self._deferred) < MAX_DEFERRED)
 
     def _check(self, task: Task) -> tuple[Task, dict[str, Outcome]]:
         """Return a task with its known outcomes. Runs ahead of the main loop, in threads."""
-        finished = self._checker.known_outcomes(task)
-        return task, {feature: self._legacy_audit.audit(task, outcome) for feature, outcome in finished.items()}
+        return task, self._audit(task, self._checker.known_outcomes(task, with_moved=False))
+
+    def _audit(self, task: Task, outcomes: dict[str, Outcome]) -> dict[str, Outcome]:
+        return {feature: self._legacy_audit.audit(task, outcome) for feature, outcome in outcomes.items()}
 
     def _start(self, task: Task, outcomes: dict[str, Outcome]) -> list[Outcome]:
         """Return a task's known `outcomes` if they cover all features. Otherwise submit or defer it, and return []."""
         if task.name in self._running_names:  # names in a streamed list are not checked for uniqueness
             self._deferred.append(task)
             return []
-        if len(outcomes) < len(self._checker.extractors) and self._claims is not None:
+        if len(outcomes) == len(self._checker.extractors):
+            return list(outcomes.values())
+        if self._waits_for_similar(task):
+            return []
+        if self._claims is not None:
             claim = self._claims.claim(self._checker.sidecar_paths(task))
             if claim is None:
                 self._deferred.append(task)
                 return []
             self._claims_held[task.name] = claim
             outcomes |= self._failed_elsewhere(task, self._checker.provenance.keys() - outcomes.keys())
+        if self._reuser is not None:
+            task, reused = self._reuser.reuse(task, self._checker.provenance.keys() - outcomes.keys())
+            outcomes |= self._audit(task, reused)
         if len(outcomes) == len(self._checker.extractors):
-            return list(outcomes.values())
+            return [outcomes[feature] for feature in self._checker.provenance]
         if self._executor.keeps_order:
             self._in_progress[task.index] = None
         if self._run_log is not None and self._claims is None:
             self._running_names.add(task.name)
-        self._finished_at_start[task.index] = set(outcomes)
+        self._finished_at_start[task.index] = outcomes
         self._executor.submit(task)
         return []
+
+    def _waits_for_similar(self, task: Task) -> bool:
+        """Hold back a possible copy of a video in progress, so that it can reuse that video's outputs."""
+        if self._reuser is None or task.index in self._similarity_keys or task.fingerprint.sample_digest is None:
+            return False
+        key = task.fingerprint.size_bytes, task.fingerprint.sample_digest, task.video.segment
+        self._similarity_keys[task.index] = key
+        if key not in self._waiting:
+            self._waiting[key] = deque()
+            return False
+        self._waiting[key].append(task)
+        self._num_waiting += 1
+        if self._executor.keeps_order:
+            self._in_progress[task.index] = None
+        return True
+
+    def _release_similar(self, task: Task) -> None:
+        if (key := self._similarity_keys.pop(task.index, None)) is None:
+            return
+        if self._waiting[key]:
+            self._released.append(self._waiting[key].popleft())
+            self._num_waiting -= 1
+        else:
+            del self._waiting[key]
 
     def _failed_elsewhere(self, task: Task, features: Iterable[str]) -> dict[str, Outcome]:
         """Return the failures that other processes have logged for these features since this run started."""
@@ -131,6 +183,8 @@ class Scheduler:
 
     def _take_deferred(self) -> Iterator[Task]:
         """Yield each deferred task once, while the executor has room. Sleeps first if this process is idle."""
+        while self._released and self._executor.has_room():
+            yield self._released.popleft()
         if self._deferred and self._executor.is_idle() and self._claims is not None:
             if not self._has_logged_wait:
                 log.info("Waiting for videos that other processes are extracting")
@@ -143,19 +197,20 @@ class Scheduler:
 
     def _collect(self, timeout: float | None) -> Iterator[Outcome]:
         for completed in self._executor.completed(timeout):
-            yield from self._report(completed.task, self._credit_retried(completed))
+            yield from self._report(completed.task, self._merge_outcomes(completed))
 
-    def _credit_retried(self, completed: Completed) -> list[Outcome]:
-        """Report a feature as `done`, not `skipped`, if a worker wrote it and then died before reporting it."""
-        finished = self._finished_at_start.pop(completed.task.index, set())
-        if not completed.was_retried:
-            return completed.outcomes
-        return [
-            replace(outcome, status="done", reason="")
-            if outcome.status == "skipped" and outcome.feature not in finished
-            else outcome
-            for outcome in completed.outcomes
-        ]
+    def _merge_outcomes(self, completed: Completed) -> list[Outcome]:
+        """Combine a worker's outcomes with what was settled before the task was submitted."""
+        finished, outcomes = self._finished_at_start.pop(completed.task.index, {}), []
+        for outcome in completed.outcomes:
+            if outcome.feature in finished and outcome.status == "skipped":
+                outcome = finished[outcome.feature]
+            elif completed.was_retried and outcome.status == "skipped":  # written by a worker that then died
+                outcome = replace(outcome, status="done", reason="")
+            if outcome.status == "done":
+                outcome = replace(outcome, change=completed.task.change or "new")
+            outcomes.append(outcome)
+        return outcomes
 
     def _report(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
         """Log the outcomes, release the task's claim, and yield the outcomes that are next in order."""
@@ -164,6 +219,9 @@ class Scheduler:
         outcomes = [outcome.with_name(task.name) for outcome in outcomes]
         claim = self._claims_held.pop(task.name, None)
         self._running_names.discard(task.name)
+        self._release_similar(task)
+        if self._reuser is not None:
+            self._reuser.remember(task, outcomes)
         try:
             self._pending_entries += [
                 outcome_to_log_entry(outcome, task.video, self._checker.provenance[outcome.feature].model_name)

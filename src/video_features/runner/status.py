@@ -208,7 +208,7 @@ def _count_video(
     logged_status = None if logged is None else logged.status
     if task.error is not None:
         report.failed[categorize(task.error)] += 1
-    elif check.state is OutputState.DONE or (check.lacks_metadata and logged_status == "skipped"):
+    elif check.saved is not None or (check.lacks_metadata and logged_status == "skipped"):
         report.done += 1  # arrays without metadata count once a run has compared them with the video
     elif check.error is not None:
         counts = report.failed if isinstance(check.error, LongNameError) else report.conflicting

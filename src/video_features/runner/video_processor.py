@@ -17,6 +17,7 @@ from ..extraction.pipeline import FeaturePipeline, feed_pipelines
 from ..extraction.shot_follower import ShotFollower
 from ..inputs.videos import Task
 from ..media import MediaSource
+from ..media.fingerprint import reads_most_of_file
 from ..models.loading import build_extractors, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
 from ..outputs.sink_factory import create_sink
@@ -191,6 +192,8 @@ class VideoProcessor:
         video.get_warnings = source.warnings.texts
         if first_pass:
             feed_pipelines(source, first_pass, partial(report, ""))
+        if self.checker.sink.root is not None:
+            self._fingerprint(video, source, readable, lambda: on_progress(video.read_seconds, duration))
         for segments, feature in SEGMENTING_FEATURES.items():
             if feature not in passes:
                 continue
@@ -203,6 +206,25 @@ class VideoProcessor:
             remaining = [extractor for extractor in passes[feature] if extractor.feature not in video.pipelines]
             if pipelines := self._create_pipelines(video, source, remaining, outcome.features):
                 feed_pipelines(source, pipelines, partial(report, feature))
+
+    def _fingerprint(
+        self,
+        video: VideoInProgress,
+        source: MediaSource,
+        readable: Sequence[tuple[Extractor, float | None]],
+        on_block: Callable[[], object],
+    ) -> None:
+        """Hash the file if most of it was just read, while it is still in the page cache."""
+        for extractor, end in readable:
+            if extractor.feature not in video.pipelines:
+                continue
+            segments = [source.segment] if source.segment else []
+            if extractor.table is not None:
+                segments = extractor.table.get_segments(source)
+            seconds = sum(float((one.end or end or 0) - one.start) for one in segments) if segments else None
+            settings = self.checker.provenance[extractor.feature].settings
+            if reads_most_of_file(settings, source.identity.size_bytes, seconds, end):
+                video.task.fingerprint.compute_sha256(on_block)
 
     def _create_pipelines(
         self,
@@ -297,9 +319,22 @@ class VideoInProgress:
         if isinstance(result, Features):
             try:
                 with timed("writing"):
-                    saved = self._checker.sink.write(self.task.name, result, self.staging[feature])
+                    saved = self._checker.sink.write(self.task.name, self._with_identity(result), self.staging[feature])
                 return Outcome(self.task.location, feature, "done", "", saved.features, saved.files)
             except OutputError as error:
                 result = error
         self.has_device_failed |= is_device_failure(result)
         return self.task.failed_outcome(feature, result)
+
+    def _with_identity(self, features: Features) -> Features:
+        """Add what identifies the video after a move to the metadata."""
+        if self._checker.sink.root is None:
+            return features
+        fingerprint = self.task.fingerprint
+        identity = {
+            "sha256": fingerprint.known_sha256,
+            "sample_digest": fingerprint.sample_digest,
+            "former_paths": list(self.task.former_paths),
+        }
+        source = features.record["source"] | {name: value for name, value in identity.items() if value}
+        return replace(features, record={**features.record, "source": source})

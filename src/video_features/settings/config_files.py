@@ -22,7 +22,7 @@ YAML_SUFFIXES = (".yaml", ".yml")
 # Run settings that determine inputs and outputs. The others, such as devices, are specific to a machine.
 SAVED_RUN_SETTINGS = (
     *("recipe", "output_path", "on_extraction", "layout"),
-    *("input_root", "pattern", "source_fps", "show_pred"),
+    *("input_root", "pattern", "recursive", "source_fps", "show_pred"),
 )
 LINE_WIDTH = 110
 

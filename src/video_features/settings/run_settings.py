@@ -65,10 +65,13 @@ class RunSettings:
         False,
         "Read existing outputs in full, and recompute those that fail their checksum or contain NaN or infinity.",
     )
-    pattern: str | None = setting(
-        None,
-        "Files to select from a folder passed as PATH: '*.mp4', or '**/*.mp4' to include subfolders.",
-        metavar="GLOB",
+    pattern: str | None = setting(None, "Files to select from a folder passed as PATH: '*.mp4'.", metavar="GLOB")
+    recursive: bool = setting(
+        False, "Take all videos in a folder passed as PATH and in its subfolders. The outputs keep the subfolders."
+    )
+    prune: bool = setting(
+        False,
+        "Afterwards, remove all outputs of the videos that are gone from the folders passed as PATH.",
     )
     batch_across_videos: bool = setting(True, "Fill batches with inputs from several videos.")
     source_fps: float | None = setting(
@@ -150,6 +153,8 @@ class RunSettings:
                 f"devices must name at most {MAX_DEVICES} devices, each with a process of its own, "
                 f"got {len(self.device_names)}"
             )
+        if self.prune and (self.shard is not None or self.retry_failed):
+            raise SettingsError("prune (--prune) needs a run over all videos, without shard and retry_failed")
         _ = self.part  # raises SettingsError if shard is invalid
 
     def _check_engine(self) -> None:

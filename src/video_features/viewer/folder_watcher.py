@@ -7,9 +7,9 @@ import time
 from contextlib import suppress
 from functools import cached_property
 
-from ..analysis.search.index_cache import IndexCache
 from ..analysis.search.search_index import SearchIndex
 from ..errors import VideoFeaturesError
+from ..storage.index_cache import IndexCache
 from .catalog import Catalog
 
 MIN_RESCAN_SECONDS = 1.0

@@ -14,7 +14,7 @@ from typing import Any
 
 from ..analysis.search.catalog_items import CatalogVideo
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
-from ..outputs.readers.discovery import folder_inputs
+from ..outputs.readers.guard_inputs import folder_inputs
 from ..results.vectors import SPEECH
 from ..storage import Storage
 from ..storage.write_guard import GuardedFolder, WriteGuard

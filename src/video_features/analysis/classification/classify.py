@@ -11,8 +11,9 @@ from typing import Literal, get_args
 import numpy as np
 
 from ...errors import OutputError, SettingsError, pluralize, short_repr
-from ...outputs.readers.discovery import folder_inputs
-from ...outputs.readers.feature_set import FeatureSet, find_feature_sets
+from ...outputs.readers.feature_set import FeatureSet
+from ...outputs.readers.guard_inputs import folder_inputs
+from ...outputs.readers.index import open_index
 from ...settings import unknown_name_message
 from ...storage.locations import display_location
 from ...storage.write_guard import WriteGuard
@@ -99,7 +100,7 @@ def classify(
     if balance and method != "linear":
         raise SettingsError("--balance needs --method linear")
     _require_scikit_learn()
-    feature_sets = find_feature_sets(output_path, feature)
+    feature_sets = open_index(output_path).select_embeddings(feature)
     guard = guard_classification(output_path, labels, classifier)
     if labels is None:
         assert classifier is not None

@@ -12,8 +12,9 @@ import numpy as np
 
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...outputs.formats import find_dataset_format
-from ...outputs.readers.discovery import folder_inputs
-from ...outputs.readers.feature_set import FeatureSet, find_feature_sets, get_single_feature_set
+from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
+from ...outputs.readers.guard_inputs import folder_inputs
+from ...outputs.readers.index import open_index
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...storage.locations import display_location
@@ -163,9 +164,9 @@ def _open_sets(
     path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None
 ) -> tuple[FeatureSet, FeatureSet | None]:
     if against is None:
-        return get_single_feature_set(find_feature_sets(path, feature)), None
+        return get_single_feature_set(open_index(path).select_embeddings(feature)), None
     check_not_empty("against", fspath(against))
-    first, second = find_feature_sets(path, feature), find_feature_sets(against, feature)
+    first, second = open_index(path).select_embeddings(feature), open_index(against).select_embeddings(feature)
     return get_single_feature_set(first, among=second), get_single_feature_set(second, among=first)
 
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from ...errors import SettingsError, pluralize
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.discovery import folder_inputs
+from ...outputs.readers.guard_inputs import folder_inputs
 from ...storage.write_guard import WriteGuard
 from .base import Metric, MetricContext, MetricValues, PerVideoMetric
 from .baseline import BaselineEstimator

@@ -15,7 +15,8 @@ import numpy as np
 from ...errors import OutputError, format_exception
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.feature_set import FeatureSet, find_feature_sets, get_single_feature_set
+from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
+from ...outputs.readers.index import open_index
 from ...storage import open_storage
 from ...storage.locations import Location, display_location, parse_location, split_location
 from .base import Metric, PerVideoMetric
@@ -90,7 +91,7 @@ def _load_summary(file: Location) -> ComparedSet:
 def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None, key: str | None) -> list[ComparedSet]:
     """Open each path. If a folder has features of several models, use the model that the sets have in common."""
     summaries = {path: _load_summary(parse_location(path)) for path in paths if fspath(path).endswith(SUMMARY_SUFFIX)}
-    folders = {path: find_feature_sets(path, feature) for path in paths if path not in summaries}
+    folders = {path: open_index(path).select_embeddings(feature) for path in paths if path not in summaries}
     summary_models = ({summary.metadata.made_by[0].model_label} for summary in summaries.values())
     common = set.intersection(*map(set, folders.values()), *summary_models)
 

@@ -5,18 +5,16 @@ from __future__ import annotations
 import logging
 import shlex
 from collections.abc import Sequence
-from pathlib import Path
 
 from ...errors import OutputError, SettingsError, pluralize
-from ...outputs.readers.discovery import iter_outputs
+from ...outputs.readers.index import open_index
 from ...results.vectors import SPEECH
 from ...storage.atomic_write import short_hash
+from ...storage.index_cache import IndexCache
 from ...storage.locations import Location, display_location, split_location
 from . import queries
 from .catalog_items import CatalogFeatures, CatalogVideo
-from .index_cache import IndexCache
 from .query_parsing import ImageQuery, Query, TextQuery
-from .remote_listing import list_remote_outputs
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +27,7 @@ def list_outputs(root: Location, cache: IndexCache | None = None) -> list[Catalo
     outputs: dict[object, CatalogFeatures] = {}
     videos: dict[str, CatalogVideo] = {}
     without_metadata = 0
-    for output in iter_outputs(root) if cache is None or isinstance(root, Path) else list_remote_outputs(root, cache):
+    for output in open_index(root).outputs:
         if (metadata := output.stored_metadata) is None:
             without_metadata += 1
             continue

@@ -22,8 +22,8 @@ import numpy.typing as npt
 from ...results import Features, Prediction
 from ...results.lanes import compute_step_edges
 from ...results.vectors import Vectors, l2_normalize, to_vectors
+from ...storage.index_cache import IndexCache
 from .catalog_items import CatalogFeatures
-from .index_cache import IndexCache
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
 CLASSES_CHUNK = -1  # the chunk with the class statistics, which is written last

@@ -5,11 +5,10 @@ from __future__ import annotations
 import json
 import logging
 import math
-import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from functools import lru_cache
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from typing import Any
 
 import numpy as np
@@ -22,7 +21,7 @@ from ...media.video_spec import Video
 from ...models.loading import build_extractor, load_extractor
 from ...models.registry import family
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.video_query import VideoQuery
+from ...outputs.readers.index import OutputIndex
 from ...results import Features
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
@@ -156,12 +155,8 @@ def _embed_moment(outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
 
 def _find_outputs(outputs: Sequence[CatalogFeatures], path: str) -> list[SavedOutput]:
     """Return the outputs of a video, given by its path or its name."""
-    found = VideoQuery(path).select_best(saved.output for saved in outputs)
-    if os.path.lexists(path):  # another file of the same name may have been extracted
-        found = [output for output in found if os.path.realpath(output.source) == os.path.realpath(path)]
-    if len(sources := sorted({output.source for output in found})) > 1:
-        raise SettingsError(f"several videos have this name; give a path, such as {sources[0]} or {sources[1]}")
-    return found
+    index = OutputIndex(Path(), [saved.output for saved in outputs])
+    return [output for video in index.match_paths([path])[path] for output in video.outputs.values()]
 
 
 def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:

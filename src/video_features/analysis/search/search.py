@@ -13,17 +13,17 @@ from os import PathLike, fspath
 from typing import Any, TypeVar
 
 from ...errors import OutputError, SettingsError, escape_unprintable, short_repr
-from ...outputs.readers.discovery import folder_inputs
+from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, protect_inputs, save_segments
 from ...settings.parsing import check_not_empty
 from ...storage import open_storage
+from ...storage.index_cache import IndexCache
 from ...storage.locations import Location, display_location, parse_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .catalog_items import CatalogFeatures
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
 from .feature_choice import list_outputs, select_embeddings, select_transcripts
-from .index_cache import IndexCache
 from .indexed_output import IndexedOutput
 from .queries import MATCH_PROBABILITY, compute_query_vectors, load_probability_function
 from .query_parsing import (

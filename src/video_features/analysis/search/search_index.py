@@ -18,8 +18,8 @@ import numpy.typing as npt
 from ...errors import VideoFeaturesError
 from ...results.lanes import Palette
 from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly
+from ...storage.index_cache import IndexCache
 from .catalog_items import CatalogFeatures, CatalogVideo
-from .index_cache import IndexCache
 from .indexed_output import IndexedOutput
 
 PCA_SAMPLES = 1024

@@ -27,8 +27,8 @@ from ...errors import SettingsError, short_repr
 from ...results import Features
 from ...results.transcript import UNSPACED_CHARACTER, get_words, make_phrase, restore_spacing, split_sentences
 from ...results.vectors import SPEECH, to_vectors
+from ...storage.index_cache import IndexCache
 from .catalog_items import CatalogFeatures
-from .index_cache import IndexCache
 from .ranking import SearchHit
 
 # Latin, Greek and Cyrillic accents, and the optional vowels of Hebrew and Arabic. Other marks are parts of letters.

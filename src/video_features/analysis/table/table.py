@@ -9,7 +9,7 @@ from typing import Literal, get_args, overload
 
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
-from ...outputs.readers.discovery import folder_inputs
+from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.segments import (
     SegmentRow,
     SegmentTable,

@@ -31,7 +31,8 @@ class BackgroundPacker:
         self._thread: threading.Thread | None = None
 
     def add(self, outcome: Outcome) -> None:
-        if outcome.status != "done" or outcome.features is None:
+        is_written = outcome.status == "done" or outcome.change == "moved"
+        if not is_written or outcome.features is None:
             return
         self._pending_videos += 1
         self._pending_bytes += sum(4 * math.prod(shape) for shape in outcome.features.shapes.values())

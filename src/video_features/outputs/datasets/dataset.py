@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import posixpath
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
@@ -36,6 +37,8 @@ class ShardedDataset:
         self._cached_listing: set[str] | None = None
         self.shards = ShardFiles(storage, folder, format)
         self.format = format
+        path = storage.local_path(folder)
+        self.local_folder = None if path is None else os.path.realpath(path)
         self._problems: dict[str, dict[str, str]] = {}  # {verified shard: {video: error message}}
         self.unpacked_folder = posixpath.join(folder, UNPACKED_FOLDER, format.name.removeprefix("save_"))
 

@@ -13,13 +13,13 @@ from ...results import Features, LazyArrays, LazyFeatures
 from ...results.predictions import dump_predictions
 from ...storage import open_storage
 from ...storage.locations import Location, display_location
-from ..base import BareArrays, ExistingOutput, SinkResult
+from ..base import BareArrays, ExistingOutput, SinkResult, write_copy
 from ..buffers import Staging
 from ..checksums import checksum_features, checksum_texts
 from ..file_names import ExtraFiles, NameLimits, OutputPaths, get_model_folder
 from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
-from ..provenance import OutputMetadata, Provenance
+from ..provenance import OutputMetadata, Provenance, SourceMetadata
 from ..readers.array_files import translate_read_errors
 from .dataset import ShardedDataset
 from .shard_files import ShardVideo
@@ -125,6 +125,9 @@ class DatasetSink:
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
         metadata = OutputMetadata.from_json(features.record)
+        folder = self.get_dataset(metadata.provenance).local_folder
+        metadata = replace(metadata, source=metadata.source.with_relative_path(folder))
+        features = replace(features, record=metadata.as_json())
         predictions = None if features.predictions is None else dump_predictions(features.predictions)
         checksums = checksum_features(features, predictions), checksum_texts(features.texts)
         entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, *checksums)
@@ -135,6 +138,11 @@ class DatasetSink:
         result = self._to_lazy_result(video)
         is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)  # about to be removed
         return result if is_staged else replace(result, features=features)
+
+    def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
+        """Write the video again, because other tools read its path from the rows. Packing drops the old version."""
+        features = self._load(name, provenance, verify=True)
+        write_copy(self, name, features, replace(OutputMetadata.from_json(features.record), source=source))
 
     def stored(self, name: str, features: Features) -> Features:
         load = partial(self._load, name, OutputMetadata.from_json(features.record).provenance)
@@ -155,11 +163,11 @@ class DatasetSink:
         features = LazyFeatures(load, metadata.as_json(), video.entry.parsed_predictions)
         return SinkResult(features, (self.storage.location(self.get_folder(metadata.provenance)),))
 
-    def _load(self, name: str, provenance: Provenance) -> Features:
+    def _load(self, name: str, provenance: Provenance, *, verify: bool = False) -> Features:
         dataset = self.get_dataset(provenance)
         if (video := dataset.find(name, provenance.feature)) is None:  # packed since the last listing
             dataset.refresh()
             video = dataset.find(name, provenance.feature)
         if video is None:
             raise OutputError(f"{name}: the features are no longer in {self.get_folder(provenance)}")
-        return dataset.load(video)
+        return dataset.load(video, verify=verify)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
+import posixpath
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from posixpath import basename
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError, WriteError, format_exception, pluralize
 from ...results import Features
@@ -15,7 +15,7 @@ from ...storage.locations import display_location
 from ..formats import UNPACKED_FORMAT, VideoArrays
 from .dataset import ShardedDataset
 from .shard_files import DAMAGED_SUFFIX, ShardVideo
-from .shard_index import ShardIndex
+from .shard_index import ShardEntry, ShardIndex
 
 log = logging.getLogger(__name__)
 
@@ -65,9 +65,7 @@ class Packer:
         A shard is written atomically, and only then are its source files removed. Leftovers of an interrupted call are
         cleaned up. With `everything`, also write partial shards and drop superseded versions of videos.
         """
-        self._shards.refresh()
-        self._commit()  # the previous call may have been interrupted before its commit
-        self._storage.remove(self._shards.list_replaced())
+        self._finish_previous_call()
         for file in self._shards.damaged:
             self._storage.add_suffix(file, DAMAGED_SUFFIX)
         count = 0
@@ -78,6 +76,21 @@ class Packer:
         if everything:
             self._remove_stale()
         return count
+
+    def drop(self, entries: Collection[ShardEntry]) -> None:
+        """Remove videos from the dataset, unless they have been written again. Raises OutputError or WriteError."""
+        self._finish_previous_call()
+        ids = {entry.id for entry in entries}
+        latest = (self._dataset.find(entry.name, self._feature) for entry in entries)
+        videos = [video for video in latest if video is not None and video.entry.id in ids]
+        self._remove_stale(dropped={video.entry.name for video in videos})
+        self._storage.remove(video.file for video in videos if not video.is_packed)
+
+    def _finish_previous_call(self) -> None:
+        """It may have been interrupted before its commit, or before it removed the shards that it replaced."""
+        self._shards.refresh()
+        self._commit()
+        self._storage.remove(self._shards.list_replaced())
 
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
         """Yield the unpacked videos, then remove the files of those that an interrupted call already packed."""
@@ -111,7 +124,7 @@ class Packer:
             yield from groups.values()
 
     def _write_shard(self, videos: Sequence[ShardVideo], size: int, replaces: Sequence[str] = ()) -> None:
-        index = ShardIndex([video.entry for video in videos], [basename(file) for file in replaces])
+        index = ShardIndex([video.entry for video in videos], [posixpath.basename(file) for file in replaces])
         name = self._shards.make_shard_name(self._feature)
         location = self._storage.location(name)
         log.info("Packing %s into %s", pluralize(len(videos), "video"), location)
@@ -133,7 +146,14 @@ class Packer:
     def _commit(self, without: str = "") -> None:
         """Update the format's manifest, if it has one. This must happen before a listed shard is removed."""
         files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
-        if files and self._dataset.format.commit is not None:
+        if self._dataset.format.commit is None:
+            return
+        if without and not files:  # a manifest needs a shard, so an empty dataset has none
+            root = posixpath.dirname(posixpath.dirname(without))
+            data = f"{posixpath.dirname(without)}/"
+            stats = self._storage.stat_files(root)
+            self._storage.remove(name for name in stats if not name.startswith((data, f"{root}/.")))
+        elif files:
             try:
                 self._dataset.format.commit([file if isinstance(file, str) else file.as_posix() for file in files])
             except Exception as error:  # each library raises its own types
@@ -155,27 +175,30 @@ class Packer:
                 raise OutputError(f"{video.file} was rewritten while it was being packed")
             return entry.to_features(reader.read_video(entry.key, 0, entry.metadata.num_steps))
 
-    def _find_stale_shards(self, outdated: Collection[str] = ()) -> dict[str, list[ShardVideo]]:
-        """Return `{shard: videos to keep}` for the shards that hold superseded videos or are `outdated`."""
+    def _find_stale_shards(
+        self, outdated: Collection[str] = (), dropped: Collection[str] = ()
+    ) -> dict[str, list[ShardVideo]]:
+        """Return `{shard: videos to keep}` for the shards with superseded or `dropped` videos, and `outdated` ones."""
         indexes = self._shards.get_current()
         latest: dict[str, list[ShardVideo]] = {file: [] for file in indexes}
         for video in self._shards.list_videos():
-            latest[video.file].append(video)
+            if video.entry.name not in dropped:
+                latest[video.file].append(video)
         return {
             file: kept for file, kept in latest.items() if file in outdated or len(kept) < len(indexes[file].entries)
         }
 
-    def _remove_stale(self) -> None:
-        """Rewrite the shards that hold superseded videos or have a legacy layout."""
+    def _remove_stale(self, dropped: Collection[str] = ()) -> None:
+        """Rewrite the shards that hold superseded or `dropped` videos, or have a legacy layout."""
         outdated = {file for file, index in self._shards.get_current().items() if index.is_outdated}
-        for file, kept in self._find_stale_shards(outdated).items():
+        for file, kept in self._find_stale_shards(outdated, dropped).items():
             try:
                 self._rewrite(file, kept)
                 self._storage.remove([file])
             except DamagedError:  # in a video that was not recomputed
                 self._rewrite(file, list(filter(self._is_readable, kept)))
                 self._storage.add_suffix(file, DAMAGED_SUFFIX)
-        self._shards.refresh()
+            self._shards.refresh()
 
     def _rewrite(self, file: str, kept: Sequence[ShardVideo]) -> None:
         """Write a shard that replaces `file` and has only the `kept` videos. The caller removes the old file."""

@@ -92,7 +92,7 @@ class ShardFiles:
         self.damaged = {file: error for file, error in self.damaged.items() if file in numbers}
         files = sorted(numbers, key=lambda file: (numbers[file], file))
         read_cached = (folder or OutputFolder(self._storage, self._folder)).read_cached
-        indexes = self._storage.map(lambda file: read_cached(file, partial(self._load_index, file)), files)
+        indexes = self._storage.map(lambda file: read_cached(basename(file), partial(self._load_index, file)), files)
         self._indexes = {file: index for file, index in zip(files, indexes, strict=True) if index is not None}
         self._videos = {
             entry.name: ShardVideo(file, entry, start)

@@ -15,7 +15,7 @@ from ...results import Features
 from ...results.selectors import matches_selector
 from ...results.vectors import Vectors, has_vector_shapes, to_vectors
 from ...storage.locations import Location, display_location
-from ..provenance import OutputMetadata
+from ..provenance import OutputMetadata, SourceMetadata
 
 VECTOR_BLOCK_SIZE = 1 << 20  # array elements that are read at once
 
@@ -23,7 +23,7 @@ VECTOR_BLOCK_SIZE = 1 << 20  # array elements that are read at once
 class SavedOutput(ABC):
     """One feature of one video, saved in any format. Objects are cheap to create, and hashed by identity.
 
-    `iter_outputs` finds them. Arrays are read only by `load`, `iter_vectors` and, for the outputs of the reference
+    `OutputIndex` lists them. Arrays are read only by `load`, `iter_vectors` and, for the outputs of the reference
     tool, by `metadata` and `num_steps`. These raise OutputError if the files are damaged or gone.
     """
 
@@ -52,6 +52,15 @@ class SavedOutput(ABC):
     def stored_metadata(self) -> OutputMetadata | None:
         """The metadata that was saved with the arrays. The reference tool saves none."""
 
+    @property
+    def local_folder(self) -> str | None:
+        """The real path of the folder at which `SourceMetadata.relative_path` starts. None in object storage."""
+        return None
+
+    def with_source(self, source: SourceMetadata) -> SavedOutput:
+        """Return the output with other metadata of its video. No file is changed."""
+        return self
+
     @abstractmethod
     def load(self, *, verify: bool = False) -> Features:
         """Load the features. With `verify`, raise DamagedError if they do not match their checksums, if any."""
@@ -72,6 +81,11 @@ class SavedOutput(ABC):
         if self.stored_metadata:
             return self.stored_metadata.provenance.model_name
         return str(self.metadata_json["settings"].get("model_name", ""))
+
+    @property
+    def model_label(self) -> str:
+        """The feature and its model: `clip ViT-B/32`."""
+        return f"{self.feature} {self.model_name}".rstrip()
 
     def matches(self, selector: str | None) -> bool:
         """Return whether `selector` names this output's feature or model. None matches every output."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ...errors import OutputError
@@ -14,7 +14,7 @@ from ...storage.locations import Location, display_location, join_location
 from ..datasets.dataset import UNPACKED_FOLDER, ShardedDataset
 from ..datasets.shard_files import SHARD_NAME_PATTERN, ShardVideo, read_shard_index
 from ..formats import DATASET_FORMAT_SUFFIXES, UNPACKED_FORMAT, DatasetFormat, find_dataset_format
-from ..provenance import OutputMetadata
+from ..provenance import OutputMetadata, SourceMetadata
 from .base import SavedOutput
 from .output_folder import OutputFolder
 
@@ -51,6 +51,14 @@ class DatasetOutput(SavedOutput):
     @property
     def has_predictions(self) -> bool:
         return self.video.entry.predictions is not None
+
+    @property
+    def local_folder(self) -> str | None:
+        return self.dataset.local_folder
+
+    def with_source(self, source: SourceMetadata) -> DatasetOutput:
+        entry = replace(self.video.entry, metadata=replace(self.stored_metadata, source=source))
+        return replace(self, video=replace(self.video, entry=entry))
 
     def load(self, *, verify: bool = False) -> Features:
         return self.dataset.load(self.video, verify=verify)

@@ -1,12 +1,11 @@
-"""Finds finished outputs in any format without reading their arrays: all below a folder, or those of one video."""
+"""Finds the files of finished outputs in any format, for `OutputIndex`. No arrays are read."""
 
 from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import suppress
-from functools import lru_cache, partial
-from itertools import islice, takewhile
+from functools import lru_cache
+from itertools import chain, takewhile
 from pathlib import Path
 
 from ...errors import DamagedError, OutputError
@@ -16,11 +15,9 @@ from ...storage.locations import (
     describe_stat_error,
     display_location,
     join_location,
-    parse_location,
     relative_parent,
     split_location,
 )
-from ...storage.write_guard import LazyInputs, PathLike, to_absolute_location
 from ..datasets.dataset import UNPACKED_FOLDER
 from ..datasets.shard_files import SHARD_NAME_PATTERN
 from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, find_dataset_format, list_array_formats
@@ -28,87 +25,58 @@ from .base import SavedOutput
 from .dataset_outputs import iter_dataset_outputs, list_shard_outputs
 from .output_folder import ListingCache, OutputFolder
 from .reference_outputs import iter_reference_outputs
-from .sidecar_outputs import SidecarOutput, detect_array_format, list_possible_files, read_sidecar
-from .video_query import VideoQuery
+from .sidecar_outputs import (
+    SidecarOutput,
+    find_array_files,
+    iter_sidecars,
+    list_formats_by_preference,
+    list_possible_files,
+    read_sidecar,
+)
 
 DATASET_SUFFIXES = tuple(DATASET_FORMAT_SUFFIXES.values())
-TEXT_TABLE_SUFFIXES = (".csv", ".json", ".edl", ".otio", ".srt", ".vtt")
-SNIFFED_BYTES = 1024  # videos and checkpoints have a zero byte among the first of these
 RERUN_HINT = "rerun the command that wrote them"
 
 
-def iter_outputs(location: Location, cache: ListingCache | None = None) -> Iterator[SavedOutput]:
+def iter_outputs(
+    location: Location,
+    cache: ListingCache | None = None,
+    *,
+    subfolders: Collection[str] | None = None,
+    with_unfinished: bool = False,
+) -> Iterator[SavedOutput]:
     """Lazily yield the finished outputs in a folder and its subfolders. Raises OutputError if it is not a folder.
 
-    Pass the same `cache`, initially `{}`, to repeated calls for one folder, so that only changed files are read again.
+    Args:
+        cache: Pass the same one, initially `{}`, to repeated calls for one folder, so that only changed files are read.
+        subfolders: Look only into these subfolders.
+        with_unfinished: Also yield the outputs that have lost some of their arrays.
     """
     if not is_folder(location):
         raise OutputError(f"{display_location(location)}: expected a folder, found a file")
-    return _walk_outputs(OutputFolder(open_storage(location), cache=cache))
+    root = OutputFolder(open_storage(location), cache=cache, with_unfinished=with_unfinished)
+    if subfolders is None:
+        return _walk_outputs(root)
+    return chain.from_iterable(_walk_outputs(folder) for folder in root.list_subfolders() if folder.name in subfolders)
 
 
-def folder_inputs(path: PathLike | None) -> LazyInputs | None:
-    """Return the input of a `WriteGuard` for an output folder: its saved files, source videos and checkpoints."""
-    if not path:
-        return None
-    root = to_absolute_location(path)
-    return LazyInputs(partial(_list_folder_inputs, root), partial(_may_be_folder_input, root))
+def iter_named_outputs(location: Location, names: Sequence[str]) -> Iterator[list[SavedOutput]]:
+    """Yield lists with the outputs that may have one of `names`: first a quick guess, then all of them.
+
+    Neither reads the sidecars of other videos.
+    """
+    folder = OutputFolder(open_storage(location), cache=_get_listing_cache(location))
+    yield list(_walk_outputs(folder, videos=names, try_default_path=True))
+    yield list(_walk_outputs(folder, videos=names))
 
 
-def _may_be_folder_input(root: Location, location: Location) -> bool:
-    """Rule out a text table that has no other name and is outside the folder. Listing 20,000 videos takes seconds."""
-    if not isinstance(location, Path) or not location.name.endswith(TEXT_TABLE_SUFFIXES):
-        return True
-    if not location.is_file() or location.is_symlink() or location.name.endswith(".index.json"):  # of a checkpoint
-        return True
-    with suppress(OSError), location.open("rb") as file:
-        parents = (*location.resolve().parents, *location.absolute().parents)
-        is_inside = isinstance(root, Path) and any(map(root.samefile, parents))
-        return is_inside or location.stat().st_nlink > 1 or b"\0" in file.read(SNIFFED_BYTES)
-    return True
-
-
-def _list_folder_inputs(root: Location) -> Iterator[Location]:
-    with suppress(OutputError):  # not a folder; the command reports that when it reads it
-        for output in iter_outputs(root):
-            yield from output.files
-            if metadata := output.stored_metadata:
-                yield metadata.source.path
-                yield from (weights.file for weights in metadata.provenance.weights.values())
-
-
-def find_matching_outputs(
-    location: Location, video: str | None, feature: str | None, limit: int = 2
-) -> list[SavedOutput]:
-    """Return at most `limit` outputs that match a file or folder. See `VideoQuery` for `video`."""
-
-    def select_feature(outputs: Iterable[SavedOutput]) -> Iterator[SavedOutput]:
-        return (output for output in outputs if output.matches(feature))
-
-    if video is not None and _is_output_file_in(location, video):
-        location, video = parse_location(video), None
-    query = None if video is None else VideoQuery(video)
-    if not is_folder(location):
-        outputs = select_feature(_list_outputs_of_file(location))
-        return list(islice(outputs if query is None else query.select_best(outputs), limit))
-    if query is None:
-        return list(islice(select_feature(_walk_outputs(OutputFolder(open_storage(location)))), limit))
-    # From the cheapest search to the one that reads every sidecar.
-    folder, names = OutputFolder(open_storage(location), cache=_get_listing_cache(location)), query.likely_names
-    at_default_paths = _walk_outputs(folder, videos=names, try_default_path=True)
-    matches = query.select_best(select_feature(at_default_paths), is_partial=True)
-    matches = matches or query.select_best(select_feature(_walk_outputs(folder, videos=names)))
-    if not matches and query.is_path:
-        matches = query.select_best(select_feature(_walk_outputs(folder)))
-    return matches[:limit]
-
-
-def _is_output_file_in(folder: Location, path: str) -> bool:
+def is_output_file_in(folder: Location, path: str) -> bool:
     """Return whether `path` is below `folder` and has the suffix of a file of saved features."""
     return path.endswith((SIDECAR_SUFFIX, *_list_array_suffixes())) and relative_parent(folder, path) is not None
 
 
-def _list_outputs_of_file(location: Location) -> Sequence[SavedOutput]:
+def list_outputs_of_file(location: Location) -> Sequence[SavedOutput]:
+    """Return the output that an array or a sidecar belongs to, or the outputs in a shard."""
     parent, name = split_location(location)
     if find_dataset_format(name) is not None and not _is_array_file(name):
         return list_shard_outputs(parent, name)
@@ -135,14 +103,14 @@ def _walk_outputs(
         if direct := _find_at_default_path(folder, video):
             yield from direct
             return
-    if any(name.endswith(DATASET_SUFFIXES) for name in folder.sorted_files):
+    if any(name.endswith(DATASET_SUFFIXES) for name in folder.files):
         outputs = list(iter_dataset_outputs(folder, seen_ids))
         seen_ids = {*seen_ids, *(output.version for output in outputs)}
         yield from outputs
     if videos:
         # Include the files of `v` when looking for `v_end`, see `get_colliding_names`.
         prefixes = tuple(f"{posixpath.basename(video).removesuffix('_end')}_" for video in videos)
-        names = tuple(name for name in folder.sorted_files if name.startswith(prefixes))
+        names = tuple(name for name in folder.files if name.startswith(prefixes))
         yield from _iter_array_outputs(OutputFolder(folder.storage, folder.name, only_files=names))
     else:
         yield from _iter_array_outputs(folder)
@@ -152,14 +120,21 @@ def _walk_outputs(
 
 def _iter_array_outputs(folder: OutputFolder) -> Iterator[SavedOutput]:
     """Yield the outputs in a folder that have one file per array, with or without a sidecar."""
-    covered = set[str]()
-    names = [name for name in folder.sorted_files if name.endswith(SIDECAR_SUFFIX)]
-    for name, sidecar in zip(names, folder.storage.map(partial(read_sidecar, folder), names), strict=True):
-        if sidecar is not None:
-            covered |= list_possible_files(*sidecar)
-            if (format := detect_array_format(folder, *sidecar)) is not None:
-                yield SidecarOutput(folder, name, *sidecar, format)
-    yield from iter_reference_outputs(folder, [name for name in folder.sorted_files if name not in covered])
+    formats = list_formats_by_preference()
+    sidecars, others = [], set(folder.files)
+    for name, stem, metadata in iter_sidecars(folder):
+        sidecars.append((stem, metadata))
+        others.discard(name)
+        if (found := find_array_files(folder, stem, metadata, formats)) is not None:
+            format, files = found
+            others.difference_update(files)
+            yield SidecarOutput(folder, name, stem, metadata, format)
+        elif folder.with_unfinished:
+            yield SidecarOutput(folder, name, stem, metadata, formats[0])
+    if any(name.endswith(format.suffix) for name in others for format in formats):
+        for stem, metadata in sidecars:  # copies in other formats, and unfinished outputs
+            others -= list_possible_files(stem, metadata)
+        yield from iter_reference_outputs(folder, sorted(others))
 
 
 def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]:
@@ -191,9 +166,10 @@ def _find_output_of_file(folder: OutputFolder, name: str) -> SavedOutput:
         sidecar = read_sidecar(folder, candidate)
         if sidecar is None or name not in {candidate, *list_possible_files(*sidecar)}:
             continue
-        if (format := detect_array_format(folder, *sidecar, preferred_suffix=Path(name).suffix)) is None:
+        found = find_array_files(folder, *sidecar, list_formats_by_preference(Path(name).suffix))
+        if found is None:
             raise OutputError(f"{location}: the outputs are unfinished, some files are missing; {RERUN_HINT}")
-        return SidecarOutput(folder, candidate, *sidecar, format)
+        return SidecarOutput(folder, candidate, *sidecar, found[0])
     if is_sidecar:
         raise DamagedError.at(location, "not a metadata file of saved features, or damaged")
     for output in iter_reference_outputs(folder, folder.sorted_files, include=name):

@@ -1,4 +1,4 @@
-"""`FeatureSet`: all saved embeddings of one model in an output folder, as the input to analysis."""
+"""`FeatureSet`: the outputs of one model in an output folder, as the input to analysis."""
 
 from __future__ import annotations
 
@@ -7,18 +7,14 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
-from os import PathLike, fspath
 
 from ...errors import OutputError, SettingsError
-from ...results.selectors import matches_selector
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
-from ...settings.parsing import check_not_empty
-from ...storage.locations import Location, canonical_location, display_location, parse_location
+from ...storage.locations import Location, canonical_location, display_location
 from ..provenance import Provenance
 from ..run_log import RunLog
 from .base import SavedOutput
-from .discovery import iter_outputs
 
 
 @dataclass(frozen=True)
@@ -64,41 +60,6 @@ class FeatureSet:
                     expected += run.videos or []
         done = {(video.source, video.metadata.source.segment) for video in self.videos}
         return len({(display_location(canonical_location(video.path)), video.segment) for video in expected} - done)
-
-
-def find_feature_sets(path: str | PathLike[str], feature: str | None = None) -> dict[str, FeatureSet]:
-    """Return the embeddings in a folder by model label, such as `clip ViT-B/32`. Ignores other outputs.
-
-    `feature` is a selector, see `matches_selector`. Raises OutputError if nothing is found.
-    """
-    check_not_empty("output_path", fspath(path))
-    root, models = parse_location(path), dict[str, dict[object, SavedOutput]]()
-    ignored: dict[str, SavedOutput] = {}  # one output per model
-    for output in iter_outputs(root):
-        metadata = output.metadata
-        if not output.has_embeddings:
-            ignored.setdefault(metadata.provenance.model_label, output)
-        else:
-            # A video that is saved in two formats counts once.
-            key = output.name, output.source, metadata.source.segment, str(metadata.provenance.get_compared_settings())
-            models.setdefault(metadata.provenance.model_label, {}).setdefault(key, output)
-    if labels := [label for label in models if matches_selector(feature, *label.partition(" ")[::2])]:
-        return {label: FeatureSet(root, list(models[label].values())) for label in labels}
-    location = display_location(root)
-    unusable = " and ".join(dict.fromkeys(output.feature for output in ignored.values() if output.matches(feature)))
-    if unusable and models:
-        raise OutputError(f"{location}: the outputs of {unusable} have no embeddings; choose {' or '.join(models)}")
-    if unusable:
-        raise OutputError(
-            f"{location}: no saved features with embeddings, only {unusable}; first extract some from the videos, "
-            "for example with `video-features extract dinov2`"
-        )
-    if models:
-        raise OutputError(f"{location}: no outputs of {feature!r}, only of {', '.join(models)}")
-    raise OutputError(
-        f"{location}: no saved features with embeddings; if these are videos, first run "
-        "`video-features extract` on them (for FVD, `extract --recipe fvd`), and pass its output folder here"
-    )
 
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from os import PathLike, fspath
 from pathlib import PurePath
 from typing import Any, Literal, get_args
@@ -16,9 +17,13 @@ from ...results import Features, LazyArrays, LazyFeatures
 from ...results.selectors import suggest_selector
 from ...settings import unknown_name_message
 from ...settings.choices import find_close_names
-from ...storage.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location
+from ...storage.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
 from .base import SavedOutput
-from .discovery import find_matching_outputs, is_folder, iter_outputs
+from .catalog import list_outputs
+from .discovery import is_folder, is_output_file_in, iter_named_outputs, iter_outputs, list_outputs_of_file
+from .index import OutputIndex, open_index, prefer_entire_videos
+from .saved_videos import drop_copies
+from .video_names import list_likely_output_names
 
 log = logging.getLogger(__name__)
 
@@ -52,8 +57,8 @@ def load_features(
     Args:
         path: Any file of the output (such as `video_clip.npy`, `video_timestamps_ms.npy` or `video_clip.json`), or a
             folder that contains it. A local path or an object storage URL (`s3://…`).
-        video: The video, if `path` holds several. Either a path or URL that `extract` printed (`videos/a.mp4`, or
-            `videos/a.mp4 [1-3 s]` for a segment), or its output name (`a`, or `folder/a` with `layout="mirror"`).
+        video: The video, if `path` holds several: its path or URL (`videos/a.mp4`, or `videos/a.mp4 [1-3 s]` for a
+            segment), the end of its path, or its output name (`a` or `folder/a`). See `OutputIndex.find`.
         feature: The name that was given to `extract`, if `path` holds several features of the video: a feature
             ("clip"), a model ("facebook/dinov2-small") or a well-known name ("dinov2").
         to: "numpy", or "torch" for tensors that share the memory maps. Modifying them does not change the files.
@@ -63,14 +68,49 @@ def load_features(
     """
     location = _parse_arguments(path, to)
     video = None if video is None else _parse_video(video)
-    outputs, path_text = find_matching_outputs(location, video, feature), display_location(location)
+    outputs, path_text = _find_outputs(location, video, feature), display_location(location)
     if len(outputs) > 1:
-        raise OutputError(f"{path_text}: {_describe_ambiguity(*outputs)}, or load all of them with iter_features")
+        raise OutputError(f"{path_text}: {_describe_ambiguity(*outputs[:2])}, or load all of them with iter_features")
     if not outputs:
         filters = "".join(f" of {display_location(name)!r}" for name in (feature, video) if name is not None)
         hint = _suggest_arguments(location, video, feature)
         raise OutputError(f"{path_text}: no finished outputs{filters} were found in this folder or below it{hint}")
     return _load_as(outputs[0], to)
+
+
+def _find_outputs(location: Location, video: str | None, feature: str | None) -> list[SavedOutput]:
+    """Return the outputs that the arguments of `load_features` may mean. A folder is listed only if it must be."""
+    if video is not None and is_output_file_in(location, video):
+        location, video = parse_location(video), None
+    if not is_folder(location):
+        return _select_outputs(split_location(location)[0], list_outputs_of_file(location), video, feature)
+    if video is None:
+        matching = (output for output in iter_outputs(location) if output.matches(feature))
+        return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
+    for outputs in iter_named_outputs(location, list_likely_output_names(video)):
+        if found := _select_outputs(location, outputs, video, feature, is_partial=True):
+            return found
+    return _select_outputs(location, list_outputs(location), video, feature)
+
+
+def _select_outputs(
+    root: Location, outputs: Sequence[SavedOutput], video: str | None, feature: str | None, *, is_partial: bool = False
+) -> list[SavedOutput]:
+    """With `is_partial`, the folder has further outputs, so only an exact match counts."""
+    index = OutputIndex(root, outputs if not is_partial else [one for one in outputs if one.matches(feature)])
+    videos = index.videos
+    if video is not None:
+        match = index.match(video)
+        videos = [] if is_partial and not match.is_exact else match.videos
+        if match.is_foreign and len({one.file_key for one in videos}) == 1:
+            index.match_paths([video])  # warns
+    videos = [one for one in videos if any(output.matches(feature) for output in one.all_outputs)]
+    found = []
+    for one in videos if video is None else prefer_entire_videos(videos):
+        outputs = [output for output in one.all_outputs if output.matches(feature)]
+        named = [output for output in outputs if output.name == video]
+        found += drop_copies(named or outputs)
+    return found
 
 
 def _parse_video(video: object) -> str:
@@ -81,7 +121,7 @@ def _parse_video(video: object) -> str:
 
 def _suggest_arguments(location: Location, video: str | None, feature: str | None) -> str:
     """Return the end of a message, which names existing outputs and keeps each argument that matches something."""
-    find = partial(find_matching_outputs, location, limit=MAX_HINT_OUTPUTS)
+    find = partial(_find_outputs, location)
     examples = []
     if video is not None and feature is not None and (outputs := find(video, None)):
         examples.append((display_location(video), _find_closest_selector(feature, outputs)))
@@ -134,6 +174,8 @@ def iter_features(
 ) -> Iterator[Features]:
     """Iterate over all finished outputs in a folder, sorted by subfolder and name.
 
+    A video that was renamed and extracted again is yielded once, under its new name.
+
     `name`, `source`, `feature`, `model_name`, `record` and `shapes` come from the metadata alone. The arrays are read
     on first access, which raises OutputError if they are damaged.
 
@@ -164,7 +206,7 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
     first_outputs: dict[tuple[str, str], SavedOutput | None] = {}  # by model; None after its one warning
     first_match: SavedOutput | None = None
     other_features = set[str]()
-    for output in iter_outputs(folder):
+    for output in open_index(folder).outputs:
         if not output.matches(feature):
             other_features.add(suggest_selector(output.feature, output.model_name))
             continue

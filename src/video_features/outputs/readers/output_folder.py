@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import posixpath
+import os
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
@@ -13,8 +13,8 @@ from ...storage import FileStat, Storage
 from ...storage.locations import Location, absolute_path
 
 T = TypeVar("T")
-# The files that previous scans parsed: {folder: {path: (stat at that time, parsed content)}}.
-ListingCache = dict[str, dict[str, tuple[FileStat, Any]]]
+CachedFile = tuple[str, Any]  # the version of a file, and its parsed content
+ListingCache = dict[str, dict[str, CachedFile]]  # the files that previous scans parsed, by folder and name
 
 
 @dataclass(frozen=True)
@@ -25,12 +25,14 @@ class OutputFolder:
         name: The path relative to the root of `storage`, or "" for the root itself.
         cache: Shared between scans, so that a rescan parses only the files that have changed.
         only_files: File names to use instead of listing the folder.
+        with_unfinished: Also find the sidecars that lack some of their arrays.
     """
 
     storage: Storage
     name: str = ""
     cache: ListingCache | None = field(default=None, compare=False, repr=False)
     only_files: tuple[str, ...] | None = None
+    with_unfinished: bool = False
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again
@@ -57,23 +59,45 @@ class OutputFolder:
         return OutputFolder(self.storage, self.name, only_files=existing)
 
     @cached_property
-    def _stats(self) -> dict[str, FileStat]:
-        return self.storage.stat_files(self.name, recursive=False)
+    def local_path(self) -> str | None:
+        """The real path, or None in object storage."""
+        path = self.storage.local_path(self.name)
+        return None if path is None else os.path.realpath(path)
 
     @cached_property
-    def _cached_contents(self) -> dict[str, tuple[FileStat, Any]]:
-        assert self.cache is not None
+    def _remote_stats(self) -> dict[str, FileStat]:
+        return self.storage.stat_files(self.name, recursive=False)
+
+    def get_file_version(self, name: str) -> str | None:
+        """Return a string that changes when a file is rewritten, or None if the file is missing."""
+        if self.local_path is None:
+            stat = self._remote_stats.get(self.path(name))
+            return None if stat is None else f"{stat.size_bytes} {stat.version}"
+        try:
+            status = os.stat(f"{self.local_path}/{name}")  # noqa: PTH116  # a Path takes longer than the system call
+        except OSError:
+            return None
+        return f"{status.st_size} {status.st_ino} {status.st_mtime_ns}"
+
+    @cached_property
+    def unchanged_contents(self) -> dict[str, CachedFile]:
+        """The cached files that have not changed since they were parsed, by name."""
+        if self.cache is None:
+            return {}
         cached = list(self.cache.get(self.name, {}).items())  # a copy: other threads may add to it
-        unchanged = self.cache[self.name] = {path: item for path, item in cached if self._stats.get(path) == item[0]}
+        unchanged = {name: item for name, item in cached if self.get_file_version(name) == item[0]}
+        self.cache[self.name] = unchanged
         return unchanged
 
-    def read_cached(self, path: str, read: Callable[[], T]) -> T:
-        """Return the result of `read`, from the cache if the file is unchanged. `path` is relative to the root."""
-        if self.cache is None or path not in self._stats:
-            return read()
-        if path not in self._cached_contents:
-            self._cached_contents[path] = self._stats[path], read()
-        return self._cached_contents[path][1]
+    def read_cached(self, name: str, read: Callable[[], T]) -> T:
+        """Return the result of `read`, from the cache if the file is unchanged."""
+        if name in self.unchanged_contents:
+            return self.unchanged_contents[name][1]
+        version = None if self.cache is None else self.get_file_version(name)
+        content = read()
+        if version is not None:
+            self.unchanged_contents[name] = version, content
+        return content
 
     @cached_property
     def files(self) -> frozenset[str]:
@@ -87,13 +111,12 @@ class OutputFolder:
     def list_subfolders(self) -> list[OutputFolder]:
         """Return the subfolders that are not hidden, sorted by name."""
         names = sorted(name for name, is_folder in self._entries.items() if is_folder and not name.startswith("."))
-        return [OutputFolder(self.storage, self.path(name), self.cache) for name in names]
+        return [replace(self, name=self.path(name), only_files=None) for name in names]
 
     def path(self, name: str) -> str:
         """Return the path of an entry, relative to the root of the storage."""
-        return posixpath.join(self.name, name)
+        return f"{self.name}/{name}" if self.name else name
 
     def get_version(self, names: Iterable[str]) -> str:
         """Return a string that changes when one of the files is created or modified."""
-        stats = ((path, self._stats.get(path)) for path in sorted(map(self.path, names)))
-        return " ".join(f"{path} {stat.size_bytes} {stat.version}" for path, stat in stats if stat)
+        return " ".join([self.name, *(f"{name} {self.get_file_version(name)}" for name in names)])

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
 from posixpath import basename
 
 from ...errors import OutputError, format_exception
@@ -12,13 +13,13 @@ from ...results import Features
 from ...storage.locations import Location, join_location
 from ..file_names import ExtraFiles, OutputPaths, get_model_folder
 from ..formats import SIDECAR_SUFFIX, Format, list_array_formats
-from ..provenance import OutputMetadata
+from ..provenance import OutputMetadata, Provenance, SourceMetadata
 from .array_files import load_array_files
 from .base import SavedOutput
 from .output_folder import OutputFolder
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False)
 class SidecarOutput(SavedOutput):
     """Array files with a sidecar."""
 
@@ -30,13 +31,10 @@ class SidecarOutput(SavedOutput):
 
     @property
     def name(self) -> str:
-        location = self.folder.location
-        parts = location.parts if isinstance(location, Path) else tuple(location.split("/"))
-        model_parts = tuple(get_model_folder(self.sidecar.provenance).split("/"))
-        for end in range(len(parts), len(model_parts) - 1, -1):
-            if parts[end - len(model_parts) : end] == model_parts:  # what follows was added by `layout=mirror`
-                return "/".join([*parts[end:], self.stem])
-        return self.stem
+        provenance = self.sidecar.provenance
+        return (
+            _get_name_prefix(self.folder.name, self.folder.parts, provenance.feature, provenance.model_name) + self.stem
+        )
 
     @property
     def feature(self) -> str:
@@ -48,7 +46,8 @@ class SidecarOutput(SavedOutput):
 
     @property
     def version(self) -> str:
-        return self.folder.get_version(self._list_files())
+        values = (f"{self.stem}_{key}{self.format.suffix}" for key in self.sidecar.shapes)
+        return self.folder.get_version([self.sidecar_name, *values])
 
     @property
     def stored_metadata(self) -> OutputMetadata:
@@ -57,6 +56,13 @@ class SidecarOutput(SavedOutput):
     @property
     def has_predictions(self) -> bool:
         return basename(OutputPaths(self.folder.name, self.stem, self.feature).predictions) in self.folder.files
+
+    @property
+    def local_folder(self) -> str | None:
+        return self.folder.local_path
+
+    def with_source(self, source: SourceMetadata) -> SidecarOutput:
+        return replace(self, sidecar=replace(self.sidecar, source=source))
 
     def load(self, *, verify: bool = False) -> Features:
         paths = OutputPaths(self.folder.name, self.stem, self.feature)
@@ -69,11 +75,31 @@ class SidecarOutput(SavedOutput):
         return [self.sidecar_name, *sorted(list_possible_files(self.stem, self.sidecar) & self.folder.files)]
 
 
+@lru_cache(maxsize=1024)
+def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_name: str) -> str:
+    """Return the subfolders of the model's folder, such as `2023/`, given a folder's relative and absolute path."""
+    model_folder = get_model_folder(Provenance(feature, {"model_name": model_name}, {}, {}))
+    if f"{folder}/".startswith(f"{model_folder}/"):  # even if the videos have a folder of that name too
+        return f"{folder}/".removeprefix(f"{model_folder}/")
+    model_parts = tuple(model_folder.split("/"))
+    for end in range(len(parts), len(model_parts) - 1, -1):
+        if parts[end - len(model_parts) : end] == model_parts:
+            return "".join(f"{part}/" for part in parts[end:])
+    return ""
+
+
+def iter_sidecars(folder: OutputFolder) -> Iterator[tuple[str, str, OutputMetadata]]:
+    """Yield the file name, the video's stem and the metadata of each readable sidecar in a folder, sorted by name."""
+    names = sorted(name for name in folder.files if name.endswith(SIDECAR_SUFFIX))
+    for name, sidecar in zip(names, folder.storage.map(partial(read_sidecar, folder), names), strict=True):
+        if sidecar is not None:
+            yield name, *sidecar
+
+
 def read_sidecar(folder: OutputFolder, name: str) -> tuple[str, OutputMetadata] | None:
     """Return the video's stem and the metadata, or None if the file is damaged or not a sidecar."""
-    file = folder.path(name)
     try:
-        metadata = folder.read_cached(file, lambda: OutputMetadata.from_json(json.loads(folder.storage.read(file))))
+        metadata = folder.read_cached(name, lambda: _parse_sidecar(folder.storage.read(folder.path(name))))
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return None  # being replaced, or some other JSON file
     except OSError as error:
@@ -83,17 +109,25 @@ def read_sidecar(folder: OutputFolder, name: str) -> tuple[str, OutputMetadata] 
     return (name.removesuffix(suffix), metadata) if name.endswith(suffix) and metadata.shapes else None
 
 
+def _parse_sidecar(content: bytes) -> OutputMetadata:
+    return OutputMetadata.from_json(json.loads(content))
+
+
 def list_possible_files(stem: str, metadata: OutputMetadata) -> set[str]:
     """Return the names of all files that may accompany a sidecar."""
     return OutputPaths("", stem, metadata.provenance.feature).list_all_formats(metadata.arrays)
 
 
-def detect_array_format(
-    folder: OutputFolder, stem: str, metadata: OutputMetadata, preferred_suffix: str = ""
-) -> Format | None:
-    """Return a format in which all arrays of a sidecar exist, or None."""
-    paths = OutputPaths("", stem, metadata.provenance.feature)
-    for format in sorted(list_array_formats(), key=lambda item: (item.suffix != preferred_suffix, not item.is_npy)):
-        if metadata.arrays and {paths.array(key, format) for key in metadata.arrays} <= folder.files:
-            return format
+def list_formats_by_preference(preferred_suffix: str = "") -> list[Format]:
+    return sorted(list_array_formats(), key=lambda format: (format.suffix != preferred_suffix, not format.is_npy))
+
+
+def find_array_files(
+    folder: OutputFolder, stem: str, metadata: OutputMetadata, formats: Sequence[Format]
+) -> tuple[Format, list[str]] | None:
+    """Return the first format in which all arrays of a sidecar exist, and their file names."""
+    for format in formats:
+        names = [f"{stem}_{key}{format.suffix}" for key in metadata.arrays]
+        if names and folder.files.issuperset(names):
+            return format, names
     return None

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from ...extraction import Extractor
 from ...inputs.videos import Task
 from ...outputs.base import Sink
+from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...results import Outcome
 from ...storage.atomic_write import remove_stale_temporaries
-from .decision import check_output
+from .conflicts import SourceMatch
+from .decision import OutputCheck, OutputState, check_output
 from .video_probe import VideoProbe
 
 SKIPPED_WITHOUT_METADATA = "outputs exist, without metadata; overwrite (--overwrite) extracts them again"
@@ -37,13 +40,25 @@ class ResumeChecker:
         self.sink = sink
         self.source_fps = source_fps
         self.provenance = {extractor.feature: extractor.provenance() for extractor in extractors}
+        self.fingerprints = LegacyFingerprints(sink.storage)
         self._overwrite = overwrite
         self._on_damage = on_damage
 
-    def known_outcomes(self, task: Task) -> dict[str, Outcome]:
-        """Return the outcomes, by feature, that are settled without extraction: `skipped` and `failed` ones."""
-        outcomes = (self._known_outcome(task, extractor) for extractor in self.extractors)
-        return {outcome.feature: outcome for outcome in outcomes if outcome is not None}
+    def known_outcomes(self, task: Task, *, with_moved: bool = True) -> dict[str, Outcome]:
+        """Return the outcomes, by feature, that are settled without extraction: `skipped` and `failed` ones.
+
+        Args:
+            with_moved: Include the outputs whose metadata still has the video's old path or modification time.
+        """
+        if task.error is not None:
+            return {feature: task.failed_outcome(feature, task.error) for feature in self.provenance}
+        outcomes = {}
+        for extractor in self.extractors:
+            check = self.check(task, extractor)
+            outcome = self.to_outcome(task, extractor.feature, check)
+            if outcome is not None and (with_moved or check.state is not OutputState.MOVED):
+                outcomes[extractor.feature] = outcome
+        return outcomes
 
     def is_finished(self, task: Task) -> bool:
         return len(self.known_outcomes(task)) == len(self.extractors)
@@ -59,23 +74,27 @@ class ResumeChecker:
         """Clean up after a process that died while it worked on these tasks."""
         remove_stale_temporaries(*(path for task in tasks for path in self.sidecar_paths(task)))
 
-    def _known_outcome(self, task: Task, extractor: Extractor) -> Outcome | None:
-        feature = extractor.feature
-        if task.error is not None:
-            return task.failed_outcome(feature, task.error)
+    def check(self, task: Task, extractor: Extractor) -> OutputCheck:
         check = check_output(
             self.sink,
             task.name,
-            self.provenance[feature],
+            self.provenance[extractor.feature],
             task.source_metadata(self.source_fps),
             extractor.extras,
             overwrite=self._overwrite,
             probe=VideoProbe(task, extractor, self.source_fps),
+            content=task.fingerprint,
+            fingerprints=self.fingerprints,
         )
         if check.damage is not None:
             self._on_damage(check.damage)
+        return check
+
+    def to_outcome(self, task: Task, feature: str, check: OutputCheck) -> Outcome | None:
+        """Return None if the feature has to be extracted."""
         if check.error is not None:
-            return task.failed_outcome(feature, check.error)
+            outcome = task.failed_outcome(feature, check.error)
+            return replace(outcome, change="changed") if check.match is SourceMatch.CHANGED else outcome
         if check.saved is None:
             return None
         reason = SKIPPED_WITHOUT_METADATA if check.lacks_metadata else "already extracted"

@@ -2,71 +2,129 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
 from datetime import datetime, timezone
-from pathlib import Path
+from enum import Enum, auto
+from typing import Any
 
+from ..._utils.option_names import preferred_option
 from ...errors import redact_location
+from ...media.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, segment_as_json
-from ...storage.locations import Location
+
+MAX_NAMED_SETTINGS = 3
 
 
-def find_conflict(
-    sidecar: Location, stored: OutputMetadata, provenance: Provenance, source: SourceMetadata
-) -> str | None:
-    """Return an error message if the metadata read from `sidecar` is for another video, settings or weights."""
-    if conflict := _find_source_conflict(sidecar, stored.source, source):
-        return conflict
-    old, new = stored.provenance.get_compared_settings(), provenance.get_compared_settings()
-    if source.fps is not None:  # set only for stills: a video file has its own frame rate
-        old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
-    changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
-    if not changed:
-        return None
-    changes = ", ".join(f"{key} was {old.get(key)} and is {new.get(key)}" for key in changed)
-    return (
-        f"has features that were extracted with other settings ({changes}; see {sidecar}); choose another "
-        "output_path (-o), or set overwrite (--overwrite) to replace the features"
-    )
+class SourceMatch(Enum):
+    """How a video relates to the one that an output was extracted from."""
+
+    SAME = auto()
+    TOUCHED = auto()  # the same path and content, with another modification time
+    MOVED = auto()  # the same content at another path
+    CHANGED = auto()  # the same path with other content, or with content that cannot be verified
+    OTHER_VIDEO = auto()
+    OTHER_SEGMENT = auto()
 
 
-def _find_source_conflict(sidecar: Location, stored: SourceMetadata, current: SourceMetadata) -> str | None:
-    """Compare two sources. A moved file counts as the same video if its size and modification time are unchanged."""
-    old, new = (stored.size_bytes, stored.modified_ns), (current.size_bytes, current.modified_ns)
+def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Content) -> SourceMatch:
+    """Compare a stored source with a video. Its `content` is read only if the path or the modification time differs."""
     path = redact_location(stored.path)  # legacy metadata may contain credentials
-    if path != current.path and (old != new or None in new or _are_different_files(path, current.path)):
+    pairs = (stored.size_bytes, current.size_bytes), (stored.modified_ns, current.modified_ns)
+    has_same_state = all(before == after for before, after in pairs if None not in (before, after))
+    if path == current.path or (has_same_state and _is_same_file(path, current.path)):
+        if has_same_state:
+            match = SourceMatch.SAME
+        else:
+            match = SourceMatch.TOUCHED if is_same_content(stored, content) else SourceMatch.CHANGED
+    else:
+        # Without a digest, the size and the time are enough only for a file that has left its old place.
+        is_comparable = stored.sample_digest is not None or not os.path.exists(path)  # noqa: PTH110  # never raises
+        if not is_comparable or not is_same_content(stored, content):
+            return SourceMatch.OTHER_VIDEO
+        match = SourceMatch.MOVED
+    is_same_segment = segment_as_json(stored.segment) == segment_as_json(current.segment)  # as stored, as floats
+    return match if is_same_segment else SourceMatch.OTHER_SEGMENT
+
+
+def _is_same_file(path: str, other: str) -> bool:
+    with suppress(OSError, ValueError):
+        return os.path.samefile(path, other)  # noqa: PTH121
+    return False
+
+
+def describe_source_conflict(
+    match: SourceMatch, stored: SourceMetadata, current: SourceMetadata, content: Content
+) -> str | None:
+    """Return an error message, unless the stored output belongs to this video."""
+    if match is SourceMatch.OTHER_VIDEO:
         return (
-            f"the outputs of this name belong to another video, {path} (see {sidecar}); choose another "
-            "output_path, or mirror the input folders (--layout mirror --input-root DIR), or set overwrite "
-            "(--overwrite) to replace them"
+            f"the outputs of this name belong to another video, {redact_location(stored.path)}; give its folder with "
+            "recursive (--recursive), choose another output_path (-o), or set overwrite (--overwrite) to replace them"
         )
-    if segment_as_json(stored.segment) != segment_as_json(current.segment):  # compared as stored, as floats
+    if match is SourceMatch.OTHER_SEGMENT:
         return (
             f"the outputs of this name belong to another segment: expected {_describe_segment(current.segment)}, found "
-            f"{_describe_segment(stored.segment)} (see {sidecar}); give each segment an id, or set overwrite "
-            "(--overwrite) to replace the outputs"
+            f"{_describe_segment(stored.segment)}; give each segment an id, or set overwrite (--overwrite) to replace "
+            "the outputs"
         )
-    if any(before != after for before, after in zip(old, new, strict=True) if None not in (before, after)):
+    if match is SourceMatch.CHANGED:
+        verb = "may have" if stored.sha256 is None and may_be_same_content(stored, content) else "has"
         return (
-            f"has changed since {sidecar} was written (then {_describe_file(*old)}, now {_describe_file(*new)}); set "
-            "overwrite (--overwrite) to extract the features again"
+            f"{verb} changed since it was extracted (then {_describe_file(stored)}, now {_describe_file(current)}); "
+            "set overwrite (--overwrite) to extract the features again"
         )
     return None
 
 
-def _are_different_files(path: str, other: str) -> bool:
-    """Return True if both paths exist and are different files."""
-    try:
-        return not Path(path).samefile(other)
-    except OSError:
-        return False
+def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, source: SourceMetadata) -> str | None:
+    """Return an error message if an output has other settings or weights than a run."""
+    old, new = stored.provenance.get_compared_settings(), provenance.get_compared_settings()
+    if source.fps is not None:  # set only for stills: a video file has its own frame rate
+        old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
+    if old == new:
+        return None
+    changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
+    # With other segments, the settings of the feature that finds them, such as `shots.threshold`, follow suit.
+    typed = [key for key in changed if "." not in key or "segments" not in changed]
+    changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in typed))
+    text = ", ".join(changes[:MAX_NAMED_SETTINGS]) + ", …" * (len(changes) > MAX_NAMED_SETTINGS)
+    return (
+        f"was extracted with other settings ({text}); choose another output_path (-o), or set overwrite (--overwrite) "
+        "to replace the features"
+    )
 
 
-def _describe_file(size_bytes: int | None, modified_ns: int | None) -> str:
-    if modified_ns is None:
-        return f"{size_bytes} bytes"
-    modified = datetime.fromtimestamp(modified_ns / 1e9, timezone.utc)
-    return f"{size_bytes} bytes written {modified:%Y-%m-%d %H:%M:%S.%f} UTC"
+def _describe_change(key: str, old: Any, new: Any) -> str:
+    """Name a setting by its option. Values that are saved as digests are left out."""
+    feature, _, setting = key.rpartition(".") if "weights of " not in key else ("", "", "weights")
+    if setting == "weights":
+        return "other weights"
+    if setting == "configuration":
+        return "another configuration of the model"
+    option = preferred_option(setting).replace("--", f"--{feature}." if feature else "--")
+    old_text, new_text = _describe_value(old), _describe_value(new)
+    if old_text == new_text:
+        return f"{option} had another table"
+    return f"{option} was {old_text} and is {new_text}"
+
+
+def _describe_value(value: Any) -> str:
+    if value is None:
+        return "not set"
+    if isinstance(value, list):
+        return ",".join(map(_describe_value, value))
+    if isinstance(value, str) and value.startswith("table "):  # followed by its digest
+        return "a table"
+    return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
+
+
+def _describe_file(source: SourceMetadata) -> str:
+    if source.modified_ns is None:
+        return f"{source.size_bytes} bytes"
+    modified = datetime.fromtimestamp(source.modified_ns / 1e9, timezone.utc)
+    return f"{source.size_bytes} bytes written {modified:%Y-%m-%d %H:%M:%S.%f} UTC"
 
 
 def _describe_segment(segment: Segment | None) -> str:

@@ -4,6 +4,7 @@
     ----------------------------------------------------  -------------  --------------------------------
     nothing, or only another format                       MISSING        MISSING
     same video and settings, files intact                 DONE           MISSING if it has a legacy defect
+    the same, but the video was moved or touched          MOVED          MISSING if it has a legacy defect
     same video and settings, files truncated or corrupt   DAMAGED        DAMAGED
     another video, other settings or other weights        CONFLICTING    MISSING
     arrays without metadata, from an interrupted run      MISSING        MISSING
@@ -20,11 +21,13 @@ from enum import Enum, auto
 from typing import Any, cast
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError
+from ...media.fingerprint import Content
 from ...outputs.base import BareArrays, Sink, SinkResult
 from ...outputs.file_names import ExtraFiles
+from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...storage.locations import display_location
-from .conflicts import find_conflict
+from .conflicts import SourceMatch, compare_sources, describe_settings_conflict, describe_source_conflict
 from .legacy_decoding import find_legacy_defect, may_have_legacy_defect
 from .reference_match import find_array_mismatch, find_unverifiable_setting
 from .video_probe import VideoProbe
@@ -35,6 +38,7 @@ KEPT_HINT = "they are kept: choose another output_path (-o), or set overwrite (-
 
 class OutputState(Enum):
     DONE = auto()  # skip the video
+    MOVED = auto()  # update the metadata, and skip the video
     MISSING = auto()  # extract it
     DAMAGED = auto()  # report the damage, and extract it again
     CONFLICTING = auto()  # fail it: the name is taken or unusable, or the storage cannot be checked
@@ -45,10 +49,11 @@ class OutputCheck:
     """The result of `check_output`.
 
     Attributes:
-        saved: The finished output. Set only for DONE.
+        saved: The finished output. Set only for DONE and MOVED.
         error: Why the output must not be written. Set only for CONFLICTING.
         damage: The location and cause of the damage, if any was found.
         lacks_metadata: Whether the state refers to arrays without metadata.
+        match: How the video compares with that of the stored output, if there is one.
     """
 
     state: OutputState
@@ -56,6 +61,7 @@ class OutputCheck:
     error: VideoFeaturesError | None = None
     damage: str | None = None
     lacks_metadata: bool = False
+    match: SourceMatch | None = None
 
 
 def check_output(
@@ -67,6 +73,8 @@ def check_output(
     *,
     overwrite: bool = False,
     probe: VideoProbe | None = None,
+    content: Content | None = None,
+    fingerprints: LegacyFingerprints | None = None,
 ) -> OutputCheck:
     """Compare what a sink holds under `name` with what a run would write there.
 
@@ -76,8 +84,10 @@ def check_output(
         extras: Files that must exist in addition to the features.
         probe: Opens the video when the stored files alone cannot settle the question. Without it, another tool's
             arrays always conflict, and legacy outputs are not checked for defects.
+        content: Reads the video if its path or time differs from the stored one. By default, `source` has the digests.
+        fingerprints: Has the digests that legacy outputs lack.
     """
-    damage = None
+    damage, match = None, None
     try:
         if getattr(type(sink), "find", Sink.find) is Sink.find:  # the legacy interface, in which the sink decides
             saved = cast(Any, sink).existing(name, provenance, source, extras)
@@ -86,25 +96,31 @@ def check_output(
             if (stored := sink.find(name, provenance, extras)) is None:
                 if not overwrite and (arrays := sink.find_bare_arrays(name, provenance)):
                     return _check_bare_arrays(arrays, probe)
-            elif conflict := find_conflict(stored.location, stored.metadata, provenance, source):
-                if not overwrite:
-                    return OutputCheck(OutputState.CONFLICTING, error=OutputError(conflict))
-            elif saved := stored.open():
-                return _check_finished(saved, probe, overwrite)
+            else:
+                known = fingerprints.complete(stored.metadata.source) if fingerprints else stored.metadata.source
+                match = compare_sources(known, source, content or source)
+                conflict = describe_source_conflict(match, known, source, content or source)
+                conflict = conflict or describe_settings_conflict(stored.metadata, provenance, source)
+                if conflict and not overwrite:
+                    return OutputCheck(OutputState.CONFLICTING, error=OutputError(conflict), match=match)
+                if not conflict and (saved := stored.open()):
+                    return _check_finished(saved, probe, overwrite, match)
         except DamagedError as error:
             damage = error.problem
         sink.check_name(name, provenance, extras)
     except OutputError as error:
         return OutputCheck(OutputState.CONFLICTING, error=error, damage=damage)
-    return OutputCheck(OutputState.MISSING if damage is None else OutputState.DAMAGED, damage=damage)
+    return OutputCheck(OutputState.MISSING if damage is None else OutputState.DAMAGED, damage=damage, match=match)
 
 
-def _check_finished(saved: SinkResult, probe: VideoProbe | None, overwrite: bool) -> OutputCheck:
+def _check_finished(
+    saved: SinkResult, probe: VideoProbe | None, overwrite: bool, match: SourceMatch = SourceMatch.SAME
+) -> OutputCheck:
     """Keep a matching output even with `overwrite`, so that such a run can resume, unless it has a legacy defect."""
     metadata = saved.features.record
     if overwrite and probe and may_have_legacy_defect(probe.task, metadata) and find_legacy_defect(probe, metadata):
-        return OutputCheck(OutputState.MISSING)
-    return OutputCheck(OutputState.DONE, saved)
+        return OutputCheck(OutputState.MISSING, match=match)
+    return OutputCheck(OutputState.DONE if match is SourceMatch.SAME else OutputState.MOVED, saved, match=match)
 
 
 def _check_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> OutputCheck:

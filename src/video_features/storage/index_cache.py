@@ -1,7 +1,8 @@
-"""An SQLite cache for the search index, so that the next search of a folder need not read its features again."""
+"""An SQLite cache of an output folder's listing and search index, so that the next command need not read it again."""
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import threading
 import time
@@ -9,11 +10,11 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from ...storage.atomic_write import short_hash
-from ...storage.disk_cache import cache_folder
-from ...storage.locations import Location, absolute_path, display_location
+from .atomic_write import short_hash
+from .disk_cache import cache_folder
+from .locations import Location, absolute_path, display_location
 
-CHUNK_FORMAT = 2  # version of the chunk layouts in indexed_output.py and spoken_words.py
+CHUNK_FORMAT = 3  # version of the chunk layouts in analysis/search/ and of the listing
 LISTING_KEY = "listing"  # the other keys are versions of outputs
 MAX_IDLE_SECONDS = 30 * 24 * 3600  # cache files unused for this long are deleted
 SCHEMA = """
@@ -32,9 +33,8 @@ class IndexCache:
     def __init__(self, root: Location) -> None:
         self._lock = threading.Lock()
         self._databases = [_connect("")]  # SQLite deletes an unnamed database itself, even after a kill
-        name = short_hash(f"{CHUNK_FORMAT} {absolute_path(root) if isinstance(root, Path) else display_location(root)}")
         with suppress(OSError, sqlite3.Error):
-            self._databases.insert(0, _open_cache_file(cache_folder() / "view" / f"{name}.sqlite"))
+            self._databases.insert(0, _open_cache_file(_get_cache_path(root)))
 
     def get(self, key: str, number: int) -> bytes | None:
         for db in self._databases:
@@ -60,6 +60,15 @@ class IndexCache:
         with self._lock:
             for db in self._databases:
                 db.close()
+
+
+def has_index_cache(root: Location) -> bool:
+    return os.path.exists(_get_cache_path(root))  # noqa: PTH110  # never raises
+
+
+def _get_cache_path(root: Location) -> Path:
+    name = short_hash(f"{CHUNK_FORMAT} {absolute_path(root) if isinstance(root, Path) else display_location(root)}")
+    return cache_folder() / "view" / f"{name}.sqlite"
 
 
 def _open_cache_file(path: Path) -> sqlite3.Connection:

@@ -1,0 +1,157 @@
+"""`Fingerprint`: identifies the content of a local video, whatever its name, folder and modification time."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Protocol
+
+from ..errors import MediaError
+from .identity import Identity, identify
+from .image_folders import list_images
+
+BLOCK_BYTES = 1 << 20
+SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
+SAMPLE_DIGITS = 16
+SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
+SECONDS_READ_PER_SEEK = 10  # a long distance between keyframes
+PLAYLIST_TAG = b"#EXT-X-"  # equal HLS playlists in two folders list different segments, so they get no digests
+
+
+class Content(Protocol):
+    """What is known about a video's content: a `Fingerprint`, or the saved metadata. Each value may be unknown."""
+
+    @property
+    def size_bytes(self) -> int | None: ...
+
+    @property
+    def modified_ns(self) -> int | None: ...
+
+    @property
+    def sample_digest(self) -> str | None: ...
+
+    @property
+    def sha256(self) -> str | None: ...
+
+
+def may_be_same_content(saved: Content, current: Content) -> bool:
+    """Return False if the sizes or the samples differ. This reads a few kilobytes at most."""
+    if saved.size_bytes is None or saved.size_bytes != current.size_bytes:
+        return False
+    return saved.sample_digest is None or current.sample_digest in (None, saved.sample_digest)
+
+
+def is_same_content(saved: Content, current: Content) -> bool:
+    """Compare by SHA-256 or, if none was saved, by modification time. A file is read in full only if it must be."""
+    if not may_be_same_content(saved, current):
+        return False
+    if saved.sha256 is not None and current.sha256 is not None:
+        return saved.sha256 == current.sha256
+    return saved.modified_ns is not None and saved.modified_ns == current.modified_ns
+
+
+def reads_most_of_file(
+    settings: Mapping[str, Any], size_bytes: int | None, seconds_read: float | None, duration: float | None
+) -> bool:
+    """Return whether an extraction reads so much of a file that reading all of it for its SHA-256 adds little.
+
+    Args:
+        settings: The recorded settings of the feature.
+        seconds_read: The total length of the time ranges that are extracted, or None for the entire video.
+    """
+    if (size_bytes or 0) <= SMALL_FILE_BYTES:
+        return True
+    if settings.get("first_clip"):
+        return False
+    if not duration:
+        return seconds_read is None
+    seconds = duration if seconds_read is None else seconds_read
+    frames = settings.get("extraction_total") or seconds * (settings.get("extraction_fps") or 1)
+    return min(seconds, frames * SECONDS_READ_PER_SEEK) >= duration / 2
+
+
+@dataclass
+class Fingerprint:
+    """The digests of a file or an image folder, each computed on first use.
+
+    They are None for a URL, an array and a playlist, and if the source cannot be read or no longer has `identity`.
+    """
+
+    identity: Identity
+    digests: dict[str, str | None] = field(default_factory=dict, repr=False)
+
+    @property
+    def size_bytes(self) -> int | None:
+        return self.identity.size_bytes
+
+    @property
+    def modified_ns(self) -> int | None:
+        return self.identity.modified_ns
+
+    @property
+    def sample_digest(self) -> str | None:
+        """A digest of three small blocks. It tells different videos apart, but misses an edit between the blocks."""
+        return self._get_digest("sample", _hash_samples)
+
+    @property
+    def sha256(self) -> str | None:
+        """The SHA-256 of the file, as `sha256sum` prints it, or of a folder's images one after another."""
+        return self.compute_sha256()
+
+    @property
+    def known_sha256(self) -> str | None:
+        """`sha256`, if it has been computed."""
+        return self.digests.get("sha256")
+
+    def compute_sha256(self, on_block: Callable[[], object] = lambda: None) -> str | None:
+        """Return `sha256`, and call `on_block` regularly while reading."""
+        if self.sample_digest is None:
+            return None
+        return self._get_digest("sha256", lambda files: _hash_files(files, on_block))
+
+    def assume(self, saved: Content) -> None:
+        """Take the digests that were saved for this path, size and modification time, instead of reading the file."""
+        if saved.sha256 is not None:
+            self.digests |= {"sample": saved.sample_digest, "sha256": saved.sha256}
+
+    def _get_digest(self, name: str, compute: Callable[[list[Path]], str | None]) -> str | None:
+        if name not in self.digests:
+            self.digests[name] = self._compute_digest(compute)
+        return self.digests[name]
+
+    def _compute_digest(self, compute: Callable[[list[Path]], str | None]) -> str | None:
+        if self.identity.modified_ns is None:  # not a local file
+            return None
+        path = Path(self.identity.address)
+        with suppress(OSError, MediaError):
+            digest = compute(list_images(path, str(path)).paths if path.is_dir() else [path])
+            after = identify(path)
+            if (after.size_bytes, after.modified_ns) == (self.size_bytes, self.modified_ns):
+                return digest
+        return None
+
+
+def _hash_samples(files: list[Path]) -> str | None:
+    digest = hashlib.sha256()
+    for share in (0, 0.5, 1):
+        with files[round(share * (len(files) - 1))].open("rb", buffering=0) as file:
+            size = file.seek(0, 2)
+            file.seek(round(share * max(0, size - SAMPLE_BYTES)))
+            block = file.read(SAMPLE_BYTES)
+        if share == 0 and PLAYLIST_TAG in block:
+            return None
+        digest.update(block)
+    return digest.hexdigest()[:SAMPLE_DIGITS]
+
+
+def _hash_files(files: list[Path], on_block: Callable[[], object]) -> str:
+    digest = hashlib.sha256()
+    for path in files:
+        with path.open("rb", buffering=0) as file:
+            while block := file.read(BLOCK_BYTES):
+                digest.update(block)
+                on_block()
+    return digest.hexdigest()

@@ -1,0 +1,65 @@
+"""The fingerprints of videos whose outputs were written without one.
+
+They are kept in a log beside the outputs, because adding them to the metadata would rewrite every sidecar and shard.
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+from contextlib import suppress
+from dataclasses import replace
+
+from ..errors import OutputError
+from ..storage import Storage
+from .provenance import SourceMetadata
+
+FINGERPRINTS_LOG = ".video_features/fingerprints"
+FileState = tuple[str, int | None, int | None]  # path, size and modification time
+
+
+class LegacyFingerprints:
+    """Reads and appends to the log of one output folder. It is read on first use."""
+
+    def __init__(self, storage: Storage | None) -> None:
+        self._storage = storage
+        self._digests: dict[FileState, tuple[str, str | None]] | None = None
+        self._unsaved: list[str] = []
+        self._lock = threading.Lock()
+
+    def complete(self, source: SourceMetadata) -> SourceMetadata:
+        """Return the metadata with the logged digests, if it lacks its own."""
+        if source.sample_digest is not None or not source.is_local:
+            return source
+        digests = self._get_digests().get((source.path, source.size_bytes, source.modified_ns))
+        return source if digests is None else replace(source, sample_digest=digests[0], sha256=digests[1])
+
+    def add(self, source: SourceMetadata, sample_digest: str, sha256: str | None) -> None:
+        state = source.path, source.size_bytes, source.modified_ns
+        self._get_digests()[state] = sample_digest, sha256
+        with self._lock:
+            self._unsaved.append(json.dumps([*state, sample_digest, sha256]) + "\n")
+
+    def save(self) -> None:
+        """Append what was added. Raises WriteError."""
+        with self._lock:
+            lines, self._unsaved = self._unsaved, []
+        if lines and self._storage is not None:
+            self._storage.append(FINGERPRINTS_LOG, "".join(lines).encode())
+
+    def _get_digests(self) -> dict[FileState, tuple[str, str | None]]:
+        with self._lock:
+            if self._digests is None:
+                self._digests = self._read()
+            return self._digests
+
+    def _read(self) -> dict[FileState, tuple[str, str | None]]:
+        digests, content = {}, b""
+        if self._storage is not None:
+            with suppress(OSError, OutputError):
+                content = self._storage.read_appended(FINGERPRINTS_LOG, 0)
+        for line in content.splitlines():
+            with suppress(ValueError, TypeError):  # truncated by a kill
+                path, size, modified, sample_digest, sha256 = json.loads(line)
+                digests[path, size, modified] = sample_digest, sha256
+        return digests

@@ -1,0 +1,106 @@
+"""Lists an output folder without reading the sidecar files that have not changed since the last listing.
+
+The catalog is only a cache, in the user's cache folder. An entry is used only while its sidecar has the same size and
+modification time, so deleting the catalog changes no answer.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from contextlib import closing, suppress
+from itertools import islice
+from pathlib import Path
+from typing import Any, TypeVar
+
+from ...media.timeline.segments import make_segment
+from ...storage.index_cache import LISTING_KEY, IndexCache, has_index_cache
+from ...storage.locations import Location
+from ..provenance import OutputMetadata, Provenance, SourceMetadata
+from .base import SavedOutput
+from .discovery import iter_outputs
+from .output_folder import ListingCache
+
+T = TypeVar("T")
+MIN_LOCAL_SIDECARS = 200  # fewer are read faster than the catalog is opened
+ENTRIES_PER_CHUNK = 10_000
+
+
+def list_outputs(
+    root: Location,
+    *,
+    subfolders: Collection[str] | None = None,
+    with_unfinished: bool = False,
+    limit: int | None = None,
+) -> list[SavedOutput]:
+    """Return the first `limit` outputs of `iter_outputs`, by default all."""
+    before = _read_catalog(root) if has_index_cache(root) else {}
+    listing = dict(before)  # a scan replaces the entries of each folder that it visits
+    outputs = list(islice(iter_outputs(root, listing, subfolders=subfolders, with_unfinished=with_unfinished), limit))
+    if subfolders is None and limit is None:
+        listing = {folder: files for folder, files in listing.items() if files is not before.get(folder)}
+    is_worthwhile = not isinstance(root, Path) or len(outputs) >= MIN_LOCAL_SIDECARS
+    if is_worthwhile and _list_versions(listing) != _list_versions(before):
+        _write_catalog(root, listing)
+    return outputs
+
+
+def _list_versions(listing: ListingCache) -> list[str]:
+    entries = (entry for files in listing.values() for entry in files.values())
+    return [version for version, content in entries if isinstance(content, OutputMetadata)]
+
+
+def _write_catalog(root: Location, listing: ListingCache) -> None:
+    entries = [
+        (folder, name, version, content)
+        for folder, files in listing.items()
+        for name, (version, content) in files.items()
+        if isinstance(content, OutputMetadata)  # a shard has its own index
+    ]
+    chunks = [entries[start : start + ENTRIES_PER_CHUNK] for start in range(0, len(entries), ENTRIES_PER_CHUNK)]
+    with closing(IndexCache(root)) as cache:
+        for number, chunk in enumerate(chunks):
+            cache.put(LISTING_KEY, number, _encode(chunk))
+        cache.put(LISTING_KEY, len(chunks), b"")
+
+
+def _encode(entries: list[tuple[str, str, str, OutputMetadata]]) -> bytes:
+    """Serialize sidecars as JSON. Most have the same provenance, which is written once."""
+    provenances: list[Provenance] = []
+    rows = []
+    for folder, name, version, metadata in entries:
+        if metadata.provenance not in provenances:
+            provenances.append(metadata.provenance)
+        fields = {**vars(metadata), "provenance": provenances.index(metadata.provenance)}
+        rows.append([folder, name, version, {**fields, "source": metadata.source.as_json()}])
+    return json.dumps([[provenance.as_json() for provenance in provenances], rows], separators=(",", ":")).encode()
+
+
+def _read_catalog(root: Location) -> ListingCache:
+    listing: ListingCache = {}
+    # If the catalog is damaged, the remaining sidecars are read from their files.
+    with closing(IndexCache(root)) as cache, suppress(ValueError, LookupError, TypeError, AttributeError):
+        number = 0
+        while chunk := cache.get(LISTING_KEY, number):
+            _decode(chunk, listing)
+            number += 1
+    return listing
+
+
+def _decode(chunk: bytes, listing: ListingCache) -> None:
+    provenances, rows = json.loads(chunk)
+    provenances = [Provenance.from_json(provenance) for provenance in provenances]
+    for folder, name, version, fields in rows:
+        source = fields["source"]
+        if "segment" in source:
+            source["segment"] = make_segment(**source["segment"])
+        fields["source"] = _restore(SourceMetadata, source)
+        fields["provenance"] = provenances[fields["provenance"]]
+        listing.setdefault(folder, {})[name] = version, _restore(OutputMetadata, fields)
+
+
+def _restore(cls: type[T], fields: dict[str, Any]) -> T:
+    """Create a dataclass from fields that were validated before, as `pickle` does. `__init__` is ten times slower."""
+    instance = object.__new__(cls)
+    object.__setattr__(instance, "__dict__", fields)
+    return instance

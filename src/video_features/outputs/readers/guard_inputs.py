@@ -1,0 +1,48 @@
+"""The files that a command must not write over while it reads an output folder."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from ...errors import OutputError
+from ...storage.locations import Location
+from ...storage.write_guard import LazyInputs, PathLike, to_absolute_location
+from .index import open_index
+
+TEXT_TABLE_SUFFIXES = (".csv", ".json", ".edl", ".otio", ".srt", ".vtt")
+SNIFFED_BYTES = 1024  # videos and checkpoints have a zero byte among the first of these
+
+
+def folder_inputs(path: PathLike | None) -> LazyInputs | None:
+    """Return the input of a `WriteGuard` for an output folder: its saved files, source videos and checkpoints."""
+    if not path:
+        return None
+    root = to_absolute_location(path)
+    return LazyInputs(partial(_list_folder_inputs, root), partial(_may_be_folder_input, root))
+
+
+def _may_be_folder_input(root: Location, location: Location) -> bool:
+    """Rule out a text table that has no other name and is outside the folder. Listing 20,000 videos takes seconds."""
+    if not isinstance(location, Path) or not location.name.endswith(TEXT_TABLE_SUFFIXES):
+        return True
+    if not location.is_file() or location.is_symlink() or location.name.endswith(".index.json"):  # of a checkpoint
+        return True
+    with suppress(OSError), location.open("rb") as file:
+        parents = (*location.resolve().parents, *location.absolute().parents)
+        is_inside = isinstance(root, Path) and any(map(root.samefile, parents))
+        return is_inside or location.stat().st_nlink > 1 or b"\0" in file.read(SNIFFED_BYTES)
+    return True
+
+
+def _list_folder_inputs(root: Location) -> Iterator[Location]:
+    with suppress(OutputError):  # not a folder; the command reports that when it reads it
+        for video in open_index(root).videos:
+            if video.sources:
+                yield video.path
+            for output in (*video.all_outputs, *video.former_outputs):
+                yield from output.files
+                if metadata := output.stored_metadata:
+                    yield from (weights.file for weights in metadata.provenance.weights.values())

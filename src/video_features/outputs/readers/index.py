@@ -1,0 +1,244 @@
+"""`OutputIndex`: the one reader of an output folder, on which every command and the viewer stand."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterable, Sequence
+from functools import cached_property
+from os import PathLike, fspath
+
+from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
+from ...media.timeline.segments import Segment
+from ...results import Features
+from ...results.selectors import suggest_selector
+from ...settings.parsing import check_not_empty
+from ...storage import open_storage
+from ...storage.locations import Location, display_location, parse_location, split_location
+from ..legacy_fingerprints import LegacyFingerprints
+from .base import SavedOutput
+from .catalog import list_outputs
+from .feature_set import FeatureSet
+from .saved_videos import SavedVideo, choose_outputs, group_by_video
+from .video_names import Match, VideoNames
+
+log = logging.getLogger(__name__)
+
+
+def open_index(path: str | PathLike[str]) -> OutputIndex:
+    """List the videos and features in an output folder, as every command sees them. No arrays are read.
+
+    Example:
+        ```python
+        index = open_index("features")
+        video = index.find("a.mp4")
+        print(video.path, video.is_missing, list(video.outputs))
+        features = index.load(video, "clip")
+        ```
+
+    Args:
+        path: The `output_path` of one or more runs, or a folder inside it, in any format. A local path or a URL.
+
+    Raises:
+        OutputError: The folder does not exist or cannot be read.
+    """
+    check_not_empty("output_path", fspath(path))
+    root = parse_location(path)
+    return OutputIndex(root, list_outputs(root))
+
+
+class OutputIndex:
+    """The content of an output folder at the time of `open_index`.
+
+    Attributes:
+        root: The folder or URL.
+    """
+
+    def __init__(self, root: Location, outputs: Sequence[SavedOutput]) -> None:
+        self.root = root
+        self._videos, self._positions = group_by_video(outputs, LegacyFingerprints(open_storage(root)))
+        self._other_settings = choose_outputs(self._videos)
+        self._names = VideoNames(self._videos)
+
+    def __repr__(self) -> str:
+        return f"OutputIndex({self.name!r}, {pluralize(len(self._videos), 'video')}, features={self.features})"
+
+    @property
+    def name(self) -> str:
+        """The folder, for messages."""
+        return display_location(self.root)
+
+    @cached_property
+    def videos(self) -> list[SavedVideo]:
+        """The videos, sorted by path and start time. One that was renamed appears once, under its current path."""
+        return sorted(self._videos, key=lambda video: (video.path, video.segment.start if video.segment else 0))
+
+    @property
+    def features(self) -> list[str]:
+        """What was extracted: one label for each feature and model, such as `clip ViT-B/32`."""
+        return list(self._feature_sets)
+
+    @cached_property
+    def outputs(self) -> list[SavedOutput]:
+        """All outputs in the order of their files, except for the copies under the former names of videos."""
+        return self._in_file_order(output for video in self._videos for output in video.all_outputs)
+
+    def find(self, video: str | PathLike[str]) -> SavedVideo:
+        """Return the video that a path, the end of a path or an output name means.
+
+        Args:
+            video: Such as `/data/day1/a.mp4`, `day1/a.mp4`, `a`, or `a.mp4 [1-3 s]` for a time range that was extracted
+                by itself. Paths and names from before a move still match.
+
+        Raises:
+            SettingsError: Several videos match.
+            OutputError: No video matches.
+        """
+        name = fspath(video)
+        videos = self.match_paths([name])[name]
+        if not videos:
+            example = f", but videos such as {self._videos[0].path}" if self._videos else ""
+            raise OutputError(f"{self.name}: has no features of {display_location(name)}{example}")
+        first, *others = prefer_entire_videos(videos)
+        if others:
+            raise SettingsError(f"{display_location(name)} may be {first.name} or {others[0].name}; use one of these")
+        return first
+
+    def match(self, name: str) -> Match:
+        """Return all videos that a path or an ID may mean."""
+        return self._names.match(name)
+
+    def match_paths(self, paths: Iterable[str]) -> dict[str, list[SavedVideo]]:
+        """Return, for each path or ID in a table, the video or its separately extracted time ranges, or [].
+
+        Warns once about paths that share only their end with a video. Raises SettingsError for an ambiguous one.
+        """
+        found: dict[str, list[SavedVideo]] = {}
+        foreign: dict[str, str] = {}  # {video: path}
+        for path in dict.fromkeys(paths):
+            match, shown = self.match(path), display_location(path)
+            found[path] = match.videos
+            files = list({video.file_key: video for video in match.videos}.values())
+            if len(files) > 1:
+                first, second = sorted(_get_distinct_names(files[0], files[1]))
+                raise SettingsError(f"{shown} may be {first} or {second}; use one of these paths")
+            if match.is_foreign and foreign.setdefault(files[0].path, shown) != shown:
+                other, video = foreign[files[0].path], files[0].path
+                raise SettingsError(
+                    f"{other} and {shown} may both be {video}; use that path, and remove the other's rows"
+                )
+        if foreign:
+            video, path = map(escape_unprintable, min(foreign.items()))
+            log.warning("found %s in another folder, such as %s at %s", pluralize(len(foreign), "video"), path, video)
+        return found
+
+    def load(self, video: SavedVideo | str | PathLike[str], feature: str | None = None) -> Features:
+        """Load the features of one video.
+
+        Args:
+            video: One of `videos`, or a name that `find` accepts.
+            feature: A label in `features`, a feature, a model or a well-known name. Not needed if there is only one.
+
+        Raises:
+            SettingsError: The name or the feature is ambiguous.
+            OutputError: There is no such output, or it is damaged.
+        """
+        if not isinstance(video, SavedVideo):
+            video = self.find(video)
+        outputs = [output for output in video.outputs.values() if output.matches(feature)]
+        if not outputs:
+            available = ", ".join(suggest_selector(one.feature, one.model_name) for one in video.outputs.values())
+            raise OutputError(f"{self.name}: no outputs of {short_repr(feature)} for {video.name}, only of {available}")
+        if len(outputs) > 1:
+            choices = " or ".join(f"feature={output.model_label!r}" for output in outputs)
+            raise SettingsError(f"{self.name} has several features of {video.name}; choose one with {choices}")
+        self._warn_about_other_settings(outputs[0].model_label)
+        return outputs[0].load().with_name(outputs[0].name)
+
+    def select(self, feature: str | None = None) -> dict[str, FeatureSet]:
+        """Return the outputs of each model that `feature` names, by label. Each video has at most one in a set."""
+        selected = {label: one for label, one in self._feature_sets.items() if one.videos[0].matches(feature)}
+        for label in selected:
+            self._warn_about_other_settings(label)
+        return selected
+
+    def select_embeddings(self, feature: str | None = None) -> dict[str, FeatureSet]:
+        """Like `select`, for the outputs that have embeddings. Raises OutputError if there are none."""
+        selected = self.select(feature)
+        if embeddings := _keep_embeddings(selected):
+            return embeddings
+        models = list(_keep_embeddings(self._feature_sets))
+        unusable = " and ".join(dict.fromkeys(one.videos[0].feature for one in selected.values()))
+        if unusable and models:
+            raise OutputError(
+                f"{self.name}: the outputs of {unusable} have no embeddings; choose {' or '.join(models)}"
+            )
+        if unusable:
+            raise OutputError(
+                f"{self.name}: no saved features with embeddings, only {unusable}; first extract some from the videos, "
+                "for example with `video-features extract dinov2`"
+            )
+        if models:
+            raise OutputError(f"{self.name}: no outputs of {feature!r}, only of {', '.join(models)}")
+        raise OutputError(
+            f"{self.name}: no saved features with embeddings; if these are videos, first run "
+            "`video-features extract` on them (for FVD, `extract --recipe fvd`), and pass its output folder here"
+        )
+
+    def get_video(self, output: SavedOutput) -> SavedVideo:
+        """Return the video that an output of this index belongs to."""
+        return self._video_by_output[output]
+
+    def warn_about_missing(self, videos: Collection[SavedVideo] | None = None) -> None:
+        """Log one warning if some of the videos, by default of all, are gone."""
+        paths = {video.path for video in (self._videos if videos is None else videos) if video.is_missing}
+        if paths:
+            advice = "`extract` finds moved videos, and `extract --prune` removes the outputs of deleted ones"
+            log.warning("%s: not found; %s", _describe_paths(paths), advice)
+
+    def warn_about_changed(self, videos: Collection[SavedVideo]) -> None:
+        """Log one warning if some of the videos have changed. This may read them, so pass only a few."""
+        if paths := {video.path for video in videos if video.is_changed}:
+            log.warning("%s: changed since extraction; run `extract --overwrite` on it", _describe_paths(paths))
+
+    @cached_property
+    def _video_by_output(self) -> dict[SavedOutput, SavedVideo]:
+        return {output: video for video in self._videos for output in (*video.all_outputs, *video.former_outputs)}
+
+    @cached_property
+    def _feature_sets(self) -> dict[str, FeatureSet]:
+        by_label: dict[str, list[SavedOutput]] = {}
+        for output in self._in_file_order(output for video in self._videos for output in video.outputs.values()):
+            by_label.setdefault(output.model_label, []).append(output)
+        return {label: FeatureSet(self.root, outputs) for label, outputs in by_label.items()}
+
+    def _in_file_order(self, outputs: Iterable[SavedOutput]) -> list[SavedOutput]:
+        return sorted(outputs, key=self._positions.__getitem__)
+
+    def _warn_about_other_settings(self, label: str) -> None:
+        if label in self._other_settings:
+            chosen, other = (display_location(split_location(one.files[0])[0]) for one in self._other_settings[label])
+            message = "%s has %s of the same videos with different settings: using those in %s, not in %s"
+            log.warning(message, self.name, label, chosen, other)
+            del self._other_settings[label]
+
+
+def prefer_entire_videos(videos: Sequence[SavedVideo]) -> list[SavedVideo]:
+    """Leave out the time ranges of a video if the entire video is among the matches too."""
+    return [video for video in videos if video.segment in (None, Segment())] or list(videos)
+
+
+def _get_distinct_names(first: SavedVideo, second: SavedVideo) -> tuple[str, str]:
+    return (first.name, second.name) if first.path == second.path else (first.path, second.path)
+
+
+def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSet]:
+    kept = {}
+    for label, feature_set in feature_sets.items():
+        if outputs := [output for output in feature_set.videos if output.has_embeddings]:
+            kept[label] = FeatureSet(feature_set.root, outputs)
+    return kept
+
+
+def _describe_paths(paths: set[str]) -> str:
+    others = f" (and {pluralize(len(paths) - 1, 'other video')})" if len(paths) > 1 else ""
+    return escape_unprintable(min(paths)) + others

@@ -1,0 +1,382 @@
+"""Groups outputs by video, and finds out where each video is now.
+
+    outputs                         saved sources                    videos
+    clip/a.npy, shots/a.npy   ──►   /old/a.mp4  (gone)        ─┐
+    clip/holiday.npy          ──►   /new/holiday.mp4,          ├─►   /new/holiday.mp4, with its clip and the shots of a
+                                    formerly /old/a.mp4       ─┘
+
+Nothing is written here. `extract` records that a video has moved, and `prune` removes outputs.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cache, cached_property
+from pathlib import Path
+
+from ...errors import MediaError
+from ...media.fingerprint import Fingerprint, is_same_content, may_be_same_content
+from ...media.identity import identify
+from ...media.timeline.segments import Segment
+from ...storage.locations import is_http_url, is_remote
+from ...weights.digests import get_file_digests
+from ..legacy_fingerprints import LegacyFingerprints
+from ..provenance import SourceMetadata
+from .base import SavedOutput
+
+
+@dataclass(eq=False, repr=False)
+class SavedVideo:
+    """A video with saved features, or a time range of a video that was extracted by itself.
+
+    Attributes:
+        path: Where the video is now or, if it is missing, where it was last. A URL has no credentials. Outputs without
+            metadata only give their name.
+        segment: The time range that was extracted, or None for the entire video.
+        is_missing: Whether the file is gone. URLs are not checked.
+        outputs: One output for each feature and model, by a label such as `clip ViT-B/32`.
+    """
+
+    path: str
+    segment: Segment | None
+    is_missing: bool
+    outputs: dict[str, SavedOutput] = field(default_factory=dict)
+    all_outputs: list[SavedOutput] = field(default_factory=list)  # also other formats, settings and names
+    former_outputs: list[SavedOutput] = field(default_factory=list)  # under former names; others have replaced them
+    sources: list[SavedSource] = field(default_factory=list)  # the current one first
+
+    def __repr__(self) -> str:
+        return f"SavedVideo(name={self.name!r}, path={self.path!r}, features={list(self.outputs)})"
+
+    @property
+    def name(self) -> str:
+        """The output name, or ID: `a` for `a.mp4`, or `folder/a` if the outputs keep the folders of the videos."""
+        return self.all_outputs[0].name
+
+    @property
+    def former_paths(self) -> list[str]:
+        """Where the video was before it was moved or renamed."""
+        paths = (path for source in self.sources for path in source.known_paths)
+        return [path for path in dict.fromkeys(paths) if path != self.path]
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether the file has other content than at extraction. A file with a new modification time is read, once."""
+        return any(source.is_changed for source in self.sources if not source.is_former)
+
+    @property
+    def file_key(self) -> Hashable:
+        """Equal for the time ranges of one file."""
+        has_own_name = self.segment is None and (not self.sources or _is_named_by_id(self.sources[0].metadata))
+        return (self.path, self.name.rpartition("/")[2]) if has_own_name else self.path
+
+
+@dataclass(eq=False)
+class SavedSource:
+    """One state of a file, as some outputs have recorded it, and the `path` at which that file is now."""
+
+    metadata: SourceMetadata
+    outputs: list[SavedOutput]
+    path: str = ""
+    is_missing: bool = False
+    is_former: bool = False  # the video has moved on, and other outputs have its current path
+
+    @property
+    def known_paths(self) -> list[str]:
+        return [*(self.metadata.former_paths or ()), self.metadata.path]
+
+    @cached_property
+    def is_gone(self) -> bool:
+        """Whether the file is missing, or another file has evidently taken its place."""
+        return self.is_missing or (self.metadata.is_local and not may_hold(self.path, self.metadata))
+
+    @cached_property
+    def is_changed(self) -> bool:
+        saved = self.metadata
+        if self.is_missing or not saved.is_local:
+            return False
+        current = get_fingerprint(self.path)
+        if current is None or current.size_bytes != saved.size_bytes:
+            return True
+        if current.modified_ns == saved.modified_ns:
+            return False
+        if saved.sha256 is None or not may_be_same_content(saved, current) or Path(self.path).is_dir():
+            return not is_same_content(saved, current)
+        try:
+            return get_file_digests(Path(self.path), with_git_blob=False, reread=False).sha256 != saved.sha256
+        except OSError:
+            return True
+
+
+def get_fingerprint(path: str) -> Fingerprint | None:
+    """Return the fingerprint of a local file or image folder, or None if there is no such video."""
+    try:
+        return None if is_remote(path) else Fingerprint(identify(path))
+    except MediaError:
+        return None
+
+
+def may_hold(path: str, saved: SourceMetadata) -> bool:
+    """Return whether a path has the saved size, and the saved modification time or sample."""
+    current = get_fingerprint(path)
+    if current is None or current.size_bytes != saved.size_bytes:
+        return False
+    if current.modified_ns == saved.modified_ns:
+        return True
+    return saved.sample_digest is not None and saved.sample_digest == current.sample_digest
+
+
+def split_path(path: str) -> list[str]:
+    """Return the folders and the name in a path of any operating system."""
+    return [part for part in re.split(r"[/\\]", path) if part not in ("", ".")]
+
+
+def get_relative_location(output: SavedOutput) -> str | None:
+    """Return where an output's video is if both were moved together."""
+    relative, folder = output.metadata.source.relative_path, output.local_folder
+    return None if relative is None or folder is None else os.path.normpath(f"{folder}/{relative}")
+
+
+def group_by_video(
+    outputs: Sequence[SavedOutput], fingerprints: LegacyFingerprints
+) -> tuple[list[SavedVideo], dict[SavedOutput, int]]:
+    """Return the videos of some outputs. `SavedVideo.outputs` is not filled in yet.
+
+    The outputs of a moved video are replaced by ones with its current path. So this also returns the position that each
+    output of the videos had in `outputs`.
+    """
+    sources: dict[Hashable, SavedSource] = {}
+    without_metadata: dict[str, SavedVideo] = {}
+    for output in outputs:
+        if output.stored_metadata is None:
+            video = without_metadata.setdefault(output.name, SavedVideo(output.name, None, is_missing=False))
+            video.all_outputs.append(output)
+            continue
+        saved = output.stored_metadata.source
+        name = output.name.rpartition("/")[2] if _is_named_by_id(saved) else ""
+        key = saved.path, saved.segment, saved.size_bytes, saved.modified_ns, name
+        if key not in sources:
+            sources[key] = SavedSource(saved, [])
+        elif len(saved.former_paths or ()) > len(sources[key].metadata.former_paths or ()):
+            sources[key].metadata = saved
+        sources[key].outputs.append(output)
+    _SourceLocator(sources.values(), fingerprints).locate_all()
+    videos = _merge_sources(list(sources.values()))
+    positions = {output: position for position, output in enumerate(outputs)}
+    for video in videos:
+        for source in video.sources:
+            _add_outputs(video, source, positions)
+    return [*videos, *without_metadata.values()], positions
+
+
+def _is_named_by_id(saved: SourceMetadata) -> bool:
+    """Equal arrays may be two samples of a dataset, and two URLs may differ only in the query, which is not saved."""
+    return not saved.is_local and (is_http_url(saved.path) or not is_remote(saved.path))
+
+
+class _SourceLocator:
+    """Sets `path` and `is_missing` of saved sources."""
+
+    def __init__(self, sources: Iterable[SavedSource], fingerprints: LegacyFingerprints) -> None:
+        self._sources = list(sources)
+        self._saved_paths = {source.metadata.path for source in self._sources}
+        self._fingerprints = fingerprints
+        self._is_folder = cache(os.path.isdir)
+        self._list_moved_folders = cache(self._find_moved_folders)
+
+    def locate_all(self) -> None:
+        for source in self._sources:
+            if source.metadata.is_local:
+                self._locate(source)
+            else:
+                source.path = source.outputs[0].source
+
+    def _locate(self, source: SavedSource) -> None:
+        source.path, output = source.metadata.path, source.outputs[0]
+        if source.metadata.sample_digest is None:
+            source.metadata = self._fingerprints.complete(source.metadata)
+        beside_outputs = get_relative_location(output)
+        if beside_outputs not in (None, source.path) and self._try_path(source, str(beside_outputs)):
+            return
+        if _exists(source.path):
+            return
+        folder, _, name = source.path.replace("\\", "/").rpartition("/")
+        moved_folders = self._list_moved_folders(folder, output.local_folder)
+        source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
+
+    def _try_path(self, source: SavedSource, path: str) -> bool:
+        if path in self._saved_paths and not self._is_known_move(source, path):  # a copy with its own outputs
+            return False
+        if not _exists(path) or not may_hold(path, source.metadata):
+            return False
+        source.path = path
+        return True
+
+    def _is_known_move(self, source: SavedSource, path: str) -> bool:
+        """Return whether other outputs of this name have recorded `path` since the video moved there."""
+        return source.outputs[0].name in self._names_by_path[path]
+
+    @cached_property
+    def _names_by_path(self) -> dict[str, set[str]]:
+        names = defaultdict[str, set[str]](set)
+        for source in self._sources:
+            names[source.metadata.path].update(output.name for output in source.outputs)
+        return names
+
+    def _find_moved_folders(self, folder: str, output_folder: str | None) -> list[Path]:
+        """Return where a folder may be if it moved with outputs that have no current relative path.
+
+        For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
+        """
+        if output_folder is None or self._is_folder(folder):
+            return []
+        parts, found = split_path(folder), []
+        for parent in Path(output_folder).parents:
+            found.append(parent)
+            for start in range(len(parts)):
+                is_possible = self._is_folder(f"{parent}/{parts[start]}")  # cached for all folders of an archive
+                if is_possible and self._is_folder(moved := parent.joinpath(*parts[start:])):
+                    found.append(moved)
+        return sorted(found, key=lambda moved: moved.name != parts[-1] if parts else False)
+
+
+def _exists(path: str) -> bool:
+    """A path that cannot be checked, for lack of permission or of a connection, does not count as missing."""
+    try:
+        os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return False
+    except OSError:
+        pass
+    return True
+
+
+def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
+    """Return one video for each file, with the sources that recorded it under former names or at other times."""
+    successors = _find_successors(sources)
+    at_path: dict[tuple[str, Segment | None], list[SavedVideo]] = {}
+    video_of: dict[SavedSource, SavedVideo] = {}
+    for source in sources:
+        if source in successors:
+            continue
+        candidates = at_path.setdefault((source.path, source.metadata.segment), [])
+        for video in candidates:
+            if any(_is_same_video(other, source) for other in video.sources):
+                break
+        else:
+            video = SavedVideo(source.path, source.metadata.segment, source.is_missing)
+            candidates.append(video)
+        video.sources.append(source)
+        video_of[source] = video
+    videos = [video for candidates in at_path.values() for video in candidates]
+    for video in videos:
+        if len(video.sources) > 1:
+            video.sources.sort(key=lambda source: source.is_gone)
+    for source, successor in successors.items():
+        source.is_former = True
+        video_of[successor].sources.append(source)
+    return videos
+
+
+def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
+    """Compare two sources at one path. A program may save many videos under one temporary path, each with an ID."""
+    if not {output.name for output in first.outputs}.isdisjoint(output.name for output in second.outputs):
+        return True
+    return first.metadata.is_local and may_be_same_content(first.metadata, second.metadata)
+
+
+def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOutput, int]) -> None:
+    """A feature that was not extracted again under the video's new name follows the video."""
+    replacing = {_get_output_kind(output) for output in video.all_outputs} if source.is_former else ()
+    for listed in source.outputs:
+        output = listed
+        if source.metadata.path != video.path and source.metadata.is_local:
+            saved = listed.metadata.source
+            former_paths = [path for path in (*(saved.former_paths or ()), saved.path) if path != video.path]
+            output = listed.with_source(replace(saved, path=video.path, former_paths=former_paths))
+            positions[output] = positions[listed]
+        if replacing and _get_output_kind(output) in replacing:
+            video.former_outputs.append(output)
+        else:
+            video.all_outputs.append(output)
+
+
+def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
+    """Of one video's outputs that differ only in their format or name, keep the first."""
+    kinds: dict[Hashable, SavedOutput] = {}
+    for output in outputs:
+        kinds.setdefault(_get_output_kind(output) if output.stored_metadata else output, output)
+    return list(kinds.values())
+
+
+def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
+    return output.feature, str(sorted(output.metadata.provenance.get_compared_settings().items()))
+
+
+def _find_successors(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
+    """Return `{source that is gone: the same video under its current path}`, for the moves that `extract` recorded."""
+    successors = {}
+    for group in _iter_linked_sources(sources):
+        current = min(group, key=lambda source: (source.is_gone, -len(source.known_paths)))
+        for source in group:
+            # If all are gone, a new modification time suggests two downloads of one video, rather than a rename.
+            is_renamed = not current.is_gone or source.metadata.modified_ns == current.metadata.modified_ns
+            if source is not current and source.is_gone and is_renamed:
+                successors[source] = current
+    return successors
+
+
+def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
+    """Yield the groups of sources with the same content that are connected by their former paths."""
+    moved = [source for source in sources if source.metadata.former_paths]
+    by_path = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
+    for source in sources if moved else ():
+        for path in {source.metadata.path, source.path}:
+            by_path[path, source.metadata.segment].append(source)
+    links = defaultdict[SavedSource, list[SavedSource]](list)
+    for source in moved:
+        for path in source.metadata.former_paths or ():
+            for other in by_path.get((path, source.metadata.segment), ()):
+                if other is not source and may_be_same_content(source.metadata, other.metadata):
+                    links[source].append(other)
+                    links[other].append(source)
+    seen = set[SavedSource]()
+    for first in links:
+        group, pending = [], [first]
+        while pending:
+            source = pending.pop()
+            if source not in seen:
+                seen.add(source)
+                group.append(source)
+                pending += links[source]
+        if group:
+            yield group
+
+
+def choose_outputs(videos: Sequence[SavedVideo]) -> dict[str, tuple[SavedOutput, SavedOutput]]:
+    """Fill in `SavedVideo.outputs`. Of several outputs of one model, those with the most common settings are chosen.
+
+    Returns:
+        By label, an example of a chosen output and of one that was left out because it has other settings.
+    """
+    contested: list[tuple[SavedVideo, SavedOutput]] = []
+    for video in videos:
+        for output in video.all_outputs:
+            if video.outputs.setdefault(output.model_label, output) is not output and video.sources:
+                contested.append((video, output))
+    if not contested:
+        return {}
+    kinds = {output: _get_output_kind(output) for video in videos if video.sources for output in video.all_outputs}
+    counts, examples = Counter(kinds.values()), {}
+    ranks = {kind: rank for rank, (kind, _) in enumerate(counts.most_common())}
+    for video, output in contested:
+        label = output.model_label
+        chosen, other = sorted([video.outputs[label], output], key=lambda one: ranks[kinds[one]])
+        video.outputs[label] = chosen
+        if kinds[chosen] != kinds[other]:
+            examples[label] = chosen, other
+    return examples

@@ -1,0 +1,207 @@
+"""`VideoNames`: the one rule for which saved video a path or an ID means.
+
+The first of these that matches decides. For a video at `/data/day1/a.mp4` with the output name `a`:
+
+    its path                     /data/day1/a.mp4, also relative or through a link
+    an output name               a, also the name before a rename
+    a former path                /old/day1/a.mp4
+    the end of its path          day1/a.mp4, a.mp4, day1/a; then the end of a former path
+    an output name and a suffix  a.mkv
+    a path of another machine    D:\\archive\\day1\\a.mp4, by the longest common end
+
+A path at which there is a different file never matches by its name.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import posixpath
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache, cached_property
+from pathlib import PurePath
+from unicodedata import normalize
+from urllib.parse import unquote
+
+from ...media.fingerprint import Fingerprint, may_be_same_content
+from ...media.timeline.segments import Segment
+from ...storage.locations import (
+    URL_PREFIX,
+    absolute_path,
+    canonical_location,
+    display_location,
+    is_http_url,
+    is_remote,
+    to_local_path,
+)
+from .saved_videos import SavedVideo, get_fingerprint, split_path
+
+TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
+VideosByName = dict[str, list[SavedVideo]]
+
+
+@dataclass(frozen=True)
+class Match:
+    """The videos that a name may mean.
+
+    Attributes:
+        is_exact: Whether the name is their path or output name, so that no other output of the folder matches better.
+        is_foreign: Whether the name is a path that shares only its end with theirs.
+    """
+
+    videos: list[SavedVideo]
+    is_exact: bool = False
+    is_foreign: bool = False
+
+
+class VideoNames:
+    """Looks up videos by name. Each lookup table is built when it is first needed."""
+
+    def __init__(self, videos: Sequence[SavedVideo]) -> None:
+        self._videos = videos
+        self._get_endings = cache(self._build_endings)
+
+    def match(self, name: str) -> Match:
+        """Return the videos that match best. `a.mp4 [1-3 s]` is a time range that was extracted by itself."""
+        time_range = TIME_RANGE_PATTERN.fullmatch(name)
+        if time_range is None or name in self._by_output_name:
+            return self._match_path(name)
+        match = self._match_path(time_range[1])
+        wanted = float(time_range[2]), float(time_range[3] or math.inf)
+        videos = [video for video in match.videos if all(map(math.isclose, wanted, _get_time_range(video)))]
+        return Match(videos, match.is_exact and bool(videos), match.is_foreign)
+
+    def _match_path(self, name: str) -> Match:
+        paths = _list_absolute_forms(name)
+        if videos := _look_up(self._by_path, paths):
+            return Match(_without_stale_videos(videos), is_exact=True)
+        file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
+        for match in self._iter_matches(name, paths, is_file=file is not None):
+            videos = [video for video in match.videos if file is None or _may_be_file(video, file)]
+            if videos:
+                return Match(videos, match.is_exact and file is None, match.is_foreign)
+        return Match([])
+
+    def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
+        shown = _normalize(display_location(name))
+        yield Match(self._by_output_name.get(shown, []), is_exact=True)
+        yield Match(self._by_former_output_name.get(shown, []), is_exact=True)
+        yield Match(_look_up(self._by_former_path, paths))
+        parts = [part for part in split_path(shown) if part != ".."]
+        if not parts:
+            return
+        yield from self._match_ending(parts)
+        yield Match(self._by_output_name.get(posixpath.splitext("/".join(parts))[0], []))
+        stem = posixpath.splitext(unquote(parts[-1]) if is_http_url(name) else parts[-1])[0]
+        yield Match([video for video in self._by_output_name.get(stem, []) if not video.sources])  # no path is known
+        if is_file or not self._is_known_folder(parts):
+            for start in range(1, len(parts)):
+                yield from self._match_ending(parts[start:], is_foreign=True)
+
+    def _match_ending(self, parts: list[str], *, is_foreign: bool = False) -> Iterator[Match]:
+        for is_former in (False, True):
+            yield Match(self._get_endings(len(parts), is_former).get("/".join(parts), []), is_foreign=is_foreign)
+
+    def _is_known_folder(self, parts: list[str]) -> bool:
+        """Return whether `day2/a.mp4` is another video than `day1/a.mp4`, because other videos are in `day2`."""
+        if len(parts) < 2 or parts[-2] not in self._folder_names:
+            return False
+        return not any(match.videos for match in self._match_ending(parts[-2:]))
+
+    @cached_property
+    def _folder_names(self) -> set[str]:
+        return {folder for video in self._videos for folder in split_path(_normalize(video.path))[-2:-1]}
+
+    @cached_property
+    def _by_path(self) -> VideosByName:
+        return _group([(video.path, video) for video in self._videos if video.sources])
+
+    @cached_property
+    def _by_former_path(self) -> VideosByName:
+        return _group([(path, video) for video in self._videos for path in video.former_paths])
+
+    @cached_property
+    def _by_output_name(self) -> VideosByName:
+        return _group([(output.name, video) for video in self._videos for output in video.all_outputs])
+
+    @cached_property
+    def _by_former_output_name(self) -> VideosByName:
+        return _group([(output.name, video) for video in self._videos for output in video.former_outputs])
+
+    def _build_endings(self, length: int, is_former: bool) -> VideosByName:
+        """Return the videos by the last `length` parts of their paths, with and without the suffix."""
+        endings = []
+        for video in self._videos:
+            for path in video.former_paths if is_former else [video.path]:
+                ending = "/".join(path.replace("\\", "/").rsplit("/", length)[-length:])
+                endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
+        return _group(endings)
+
+
+def list_likely_output_names(name: str) -> list[str]:
+    """Return the output names to try before the whole folder is listed. Those of time ranges start with the stem."""
+    time_range = TIME_RANGE_PATTERN.fullmatch(name)
+    path = name if time_range is None else time_range[1]
+    file_name = posixpath.basename(display_location(path) if is_remote(path) else to_local_path(path).as_posix())
+    stem = posixpath.splitext(unquote(file_name) if is_http_url(path) else file_name)[0]
+    is_relative = not (URL_PREFIX.match(name) or PurePath(name).anchor or ".." in PurePath(name).parts)
+    names = [name, posixpath.splitext(name)[0]] if is_relative else []
+    return list(dict.fromkeys([*names, stem]))
+
+
+def _normalize(name: str) -> str:
+    """macOS decomposes the accents in file names, and a spreadsheet does not."""
+    return name if name.isascii() else normalize("NFC", name)
+
+
+def _group(items: list[tuple[str, SavedVideo]]) -> VideosByName:
+    groups = defaultdict[str, list[SavedVideo]](list)
+    for name, video in items:
+        videos = groups[_normalize(name)]
+        if not videos or videos[-1] is not video:
+            videos.append(video)
+    return groups
+
+
+def _look_up(videos: VideosByName, names: list[str]) -> list[SavedVideo]:
+    for name in map(_normalize, names):
+        if name in videos:
+            return videos[name]
+    return []
+
+
+def _list_absolute_forms(name: str) -> list[str]:
+    """Return the forms in which the metadata may have a path."""
+    if is_remote(name):
+        return [display_location(canonical_location(name))]
+    forms = [name]
+    with suppress(OSError, ValueError):  # not a valid path on this system
+        path = os.path.expanduser(to_local_path(name))  # noqa: PTH111
+        forms += [str(absolute_path(path)), os.path.realpath(path)]
+    return forms
+
+
+def _without_stale_videos(videos: list[SavedVideo]) -> list[SavedVideo]:
+    """Of several videos that were at one path at different times, the path means the one that is there now."""
+    if len(videos) == 1:
+        return videos
+    return [video for video in videos if not video.sources[0].is_gone] or videos
+
+
+def _may_be_file(video: SavedVideo, file: Fingerprint) -> bool:
+    if not video.sources:
+        return True
+    saved = video.sources[0].metadata
+    if not may_be_same_content(saved, file):
+        return False
+    is_verified = saved.sample_digest is not None or saved.modified_ns in (None, file.modified_ns)
+    return is_verified or video.is_missing
+
+
+def _get_time_range(video: SavedVideo) -> tuple[float, float]:
+    segment = video.segment or Segment()
+    return float(segment.start), math.inf if segment.end is None else float(segment.end)
