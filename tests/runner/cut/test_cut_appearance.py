@@ -143,7 +143,7 @@ def test_interlaced_frames_keep_their_field_order(
     source = write_interlaced(tmp_path / name, order, size, options)
     clip = cut_one(source, tmp_path / "clips", crf=0)
     assert read_field_orders(clip) == read_field_orders(source) == {order}
-    assert describe(clip, "field_order") != ("progressive",)
+    assert describe(clip, "field_order") == ({"tff": "tt", "bff": "bb"}[order],)
     luma = "crop=96:64:0:0,extractplanes=y,setrange=full"
     assert np.abs(displayed(clip, luma, "gray10le") - displayed(source, luma, "gray10le")).mean() < 2  # of 1023
 

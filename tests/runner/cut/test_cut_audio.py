@@ -94,10 +94,10 @@ def write_microphones(path: Path, channels: int, options: str, layout: str | Non
     [
         *(("a.mkv", channels, None, ".mp4") for channels in (3, 4, 6, 7, 8)),
         ("a.mkv", 16, None, ".mov"),
-        ("a.mov", 3, "2.1", ".mp4"),
+        ("a.mov", 3, "2.1", ".mov"),
         ("a.mov", 5, "5.0", ".mp4"),
         ("a.mov", 6, "5.1", ".mp4"),
-        ("a.mov", 6, "hexagonal", ".mp4"),
+        ("a.mov", 6, "hexagonal", ".mov"),
         ("a.mov", 7, "6.1", ".mp4"),  # MOV's order is not FFmpeg's, so this is a custom layout
         ("a.mov", 8, "7.1", ".mp4"),
         ("a.wav", 6, None, ".flac"),

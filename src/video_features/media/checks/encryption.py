@@ -151,9 +151,17 @@ def _find_encrypted_spans(chunks: bytes, schemes: list[str | None], ticks: list[
     return spans
 
 
+def _get_stream_type(stream: Any) -> int:
+    """Return the type of a transport stream's stream, which FFmpeg reports as the first byte of the codec tag."""
+    try:
+        return ord(stream.codec_context.codec_tag[0])
+    except UnicodeDecodeError as error:  # PyAV 17 decodes the tag as ASCII
+        return error.object[0]
+
+
 def _detect_in_transport_stream(container: Container, stream: Any) -> str | None:
     """Return the scheme of a fully scrambled stream. Warns about a partly scrambled one, whose parts FFmpeg skips."""
-    if stream.codec_context is not None and ord(stream.codec_context.codec_tag[0]) in SAMPLE_AES_STREAM_TYPES:
+    if stream.codec_context is not None and _get_stream_type(stream) in SAMPLE_AES_STREAM_TYPES:
         return "SAMPLE-AES"
     is_scrambled: Counter[bool] = Counter()
     with container.open_binary() as file:

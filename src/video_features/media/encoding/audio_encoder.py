@@ -24,6 +24,7 @@ AAC_LAYOUTS = {"3.0", "4.0", "quad", "5.0", "5.0(side)"}
 AAC_LFE_LAYOUTS = {"5.1", "5.1(side)", "7.1"}
 NARROW_LFE_CODECS = {"aac", "aac_latm", "ac3", "eac3"}
 MAX_FLAC_CHANNELS = 8
+MP4_FLAC_LAYOUTS = {*AAC_LFE_LAYOUTS, "6.1"}  # in MP4, FLAC stores only the channel count, which implies these
 
 
 def to_audio_frame(waveform: npt.NDArray[np.float32], rate: int, layout: str) -> AudioFrame:
@@ -33,7 +34,7 @@ def to_audio_frame(waveform: npt.NDArray[np.float32], rate: int, layout: str) ->
     return frame
 
 
-def choose_audio_codec(track: AudioFileTrack) -> AudioCodec:
+def choose_audio_codec(track: AudioFileTrack, *, has_video: bool) -> AudioCodec:
     """Return the most widely supported codec that keeps all channels of a track, and its levels above full scale."""
     context = track.stream.codec_context
     codec = context.codec.canonical_name
@@ -42,9 +43,14 @@ def choose_audio_codec(track: AudioFileTrack) -> AudioCodec:
         return "pcm_f32le"
     if track.channels > MAX_FLAC_CHANNELS:
         return "pcm_f32le" if is_float else "pcm_s24le"
+    if not has_video:
+        return "flac"
     if track.channels <= 2 or track.layout in AAC_LAYOUTS:
         return "aac"
-    return "aac" if track.layout in AAC_LFE_LAYOUTS and codec in NARROW_LFE_CODECS else "flac"
+    if track.layout in AAC_LFE_LAYOUTS and codec in NARROW_LFE_CODECS:
+        return "aac"
+    has_no_name = " channels" in track.layout
+    return "flac" if has_no_name or track.layout in MP4_FLAC_LAYOUTS else "pcm_s24le"
 
 
 class AudioEncoder:

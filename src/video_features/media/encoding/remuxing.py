@@ -130,6 +130,7 @@ class Remuxer:
         self._streams = add_streams(self._container, suffix, video, audio)
         self._last_pts = max(span.packets)
         self.missing_packets = len(span.packets)
+        self.has_audio = False
 
     def add_video(self, packet: Packet[Any]) -> None:
         """Write a packet if it belongs to the range."""
@@ -150,6 +151,7 @@ class Remuxer:
         if self._span.start_seconds <= start + 2 * length and start < self._span.end_seconds:
             pts = round((start - self._span.start_seconds) / packet.time_base)
             self._write("audio", packet, pts, pts, packet.duration or 0)
+            self.has_audio = True
 
     def finish(self) -> None:
         """Complete the file after the last packet."""

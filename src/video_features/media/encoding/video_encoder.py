@@ -11,6 +11,7 @@ from typing import Any
 import av
 from av.codec.context import Flags
 from av.container import OutputContainer
+from av.filter import Graph
 from av.packet import Packet
 from av.video.frame import PictureType, VideoFrame
 
@@ -70,8 +71,10 @@ class VideoEncoder:
         context.width, context.height, context.pix_fmt = like.width, like.height, like.format.name
         context.time_base, context.sample_aspect_ratio = self._time_base, pixel_aspect
         context.thread_type = "AUTO"  # PyAV's default splits each frame into slices, which is slower and larger
-        if like.interlaced_frame:  # x264 takes the field order from each frame
+        if like.interlaced_frame:
             context.flags |= Flags.interlaced_dct | Flags.interlaced_me
+            if _is_bottom_field_first(like):  # x264 follows the frames' flags, but too late for the first ones
+                context.options["x264-params"] = "bff=1"
         for tag in COLOR_TAGS:
             setattr(context, tag, getattr(like, tag))
         self._last_pts = -1
@@ -92,3 +95,18 @@ class VideoEncoder:
         for packet in packets:
             packet.duration = self._durations.pop(packet.pts)  # the last frame has no successor to imply it
             self._container.mux(packet)
+
+
+def _is_bottom_field_first(frame: VideoFrame) -> bool:
+    """PyAV does not expose this flag, but FFmpeg's `select` filter tests it."""
+    graph = Graph()
+    graph.threads = 1
+    source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1))
+    select = graph.add("select", expr="eq(interlace_type,BOTTOMFIRST)")
+    graph.link_nodes(source, select, graph.add("buffersink")).configure()
+    graph.push(frame)
+    try:
+        graph.pull()
+    except BlockingIOError:  # the frame was not selected
+        return False
+    return True

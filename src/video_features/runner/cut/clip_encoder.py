@@ -140,7 +140,7 @@ class _Output:
         self.frames = 0
         self.formatter, self._fps = formatter, fps
         like, options = formatter.convert(first), {"crf": f"{settings.crf:g}", "preset": settings.preset}
-        codec = "aac" if audio is None else choose_audio_codec(audio.track)
+        codec = "aac" if audio is None else choose_audio_codec(audio.track, has_video=True)
         self.suffix = ".mov" if codec.startswith("pcm_") else ".mp4"  # few programs read PCM in MP4
         self.container = open_output(path, self.suffix)
         self._video = VideoEncoder(self.container, like, fps, options, pixel_aspect=formatter.pixel_aspect)
@@ -196,8 +196,7 @@ class _AudioWriter:
 
 def encode_audio_clip(path: Path, segment: Segment, source: MediaSource, reader: AudioReader) -> WrittenClip:
     """Write exactly the samples of a segment. Raises MediaError if it has none."""
-    codec = choose_audio_codec(reader.track)
-    return _encode_audio(path, segment, source, reader, "flac" if codec == "aac" else codec)
+    return _encode_audio(path, segment, source, reader, choose_audio_codec(reader.track, has_video=False))
 
 
 def _encode_audio(

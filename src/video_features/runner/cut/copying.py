@@ -147,6 +147,13 @@ class CopyingPass:
         if remuxer.missing_packets:
             raise self._error("some packets of this range were not found")
         remuxer.finish()
+        audio = self._audio
+        if (
+            audio
+            and not remuxer.has_audio
+            and audio.start_seconds <= copy.span.start_seconds < (audio.end_seconds or 0)
+        ):
+            self._source.warnings.add(f"a copy is silent, as no audio has timestamps in its range; {REENCODE_HINT}")
         span, suffix = copy.span, self._suffix
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
         return WrittenClip(copy.path, suffix, float(span.start_seconds), float(span.end_seconds), span.frames, widened)

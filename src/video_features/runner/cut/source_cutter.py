@@ -92,7 +92,7 @@ class SourceCutter:
                     return "transparency"
                 return "aspect ratio" if has_container_aspect(video) else None
             audio = self._find_audio(source)
-            codec = "aac" if audio is None else choose_audio_codec(audio)
+            codec = "aac" if audio is None else choose_audio_codec(audio, has_video=video is not None)
             if codec == "pcm_f32le":
                 return "audio levels above full scale"
             if video is None:
