@@ -1,6 +1,6 @@
 """Record what VideoMAE V2's authors' own code computes: python tests/golden/make_videomae_v2.py CHECKOUT
 
-CHECKOUT is a clone of https://github.com/OpenGVLab/VideoMAEv2 at 29eab1e8a588b1d3ec0cdec7b03a86cca491b74b. Its networks
+CHECKOUT is a clone of https://github.com/OpenGVLab/VideoMAEv2 at 29eab1e8a588d1b3ec0cdec7b03a86cca491b74b. Its networks
 (models/modeling_finetune.py) run on synthetic weights, as `extract_tad_feature.py` builds and
 calls them: 710 classes, mean pooling, `forward_features`. The transform of frames in that script runs on random frames;
 its two functions are compiled alone, because the script imports decord.

@@ -7,7 +7,7 @@ from ..weights.resolve import fetch_command, resolve_weights
 
 # The union of Kinetics-400, 600 and 700, in the order of the models' logits. No library ships these names.
 KINETICS_710_LABELS = Weights(
-    url="https://github.com/OpenGVLab/VideoMAEv2/raw/29eab1e8a588b1d3ec0cdec7b03a86cca491b74b/misc/label_map_k710.txt",
+    url="https://github.com/OpenGVLab/VideoMAEv2/raw/29eab1e8a588d1b3ec0cdec7b03a86cca491b74b/misc/label_map_k710.txt",
     git_blob="113bf5fd1486b41a3a3326f1e7caa78b45342714",
     content="labels",
 )
