@@ -147,3 +147,33 @@ def test_predictions_last_as_long_as_their_embeddings(monkeypatch: pytest.Monkey
 def test_dry_run_gives_an_upper_bound() -> None:
     (plan,) = video_features.plan([gray(0, 0, 0)], "colour", min_change=SUGGESTED, source_fps=1)
     assert plan.is_estimate and plan.frames == {"colour": 3}
+
+
+WORD_PAIRS = [("open", "done"), ("on", "no"), ("cat", "car"), ("form", "from"), ("2023", "2028"), ("left", "lift")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "ink", "paper"), [(14, "#444", "white"), (18, "#d4d4d4", "#1e1e1e")])
+def test_small_edited_words_count_in_1080p(tmp_path: Path, size: int, ink: str, paper: str) -> None:
+    font, rng = ImageFont.load_default(size), np.random.default_rng(size)
+    words = [before for before, _ in WORD_PAIRS]
+    places = [(int(rng.integers(1800)), 150 * line + int(rng.integers(100))) for line in range(len(words))]
+
+    def draw() -> Any:
+        image = Image.new("RGB", (1920, 1080), paper)
+        for place, word in zip(places, words, strict=True):
+            ImageDraw.Draw(image).text(place, word, fill=ink, font=font)
+        return np.asarray(image)
+
+    screens = [draw()]
+    for line, (_, after) in enumerate(WORD_PAIRS):
+        words[line] = after
+        screens.append(draw())
+    path = encode(tmp_path / "screen.mp4", (screen for screen in screens for _ in range(3)))
+    assert (extract(path).start_seconds * FPS).round().tolist() == list(range(0, 3 * len(screens), 3))
+
+
+@pytest.mark.slow
+def test_ringing_around_dense_text_does_not_count(tmp_path: Path) -> None:
+    page = slide([" ".join(word for pair in WORD_PAIRS * 2 for word in pair)] * 15)
+    assert len(extract(encode(tmp_path / "page.mp4", [page] * 12))) == 1

@@ -2,11 +2,14 @@
 
 Frames are compared as grids of cell means. Averaging within a cell removes noise. Taking the largest difference of any
 cell, instead of the mean over the frame, lets a small object or one line of text count as much as a cut.
+
+A small word that is replaced by one with as much ink leaves the means unchanged, so single pixels are compared too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
@@ -19,27 +22,40 @@ from ...media.source import YuvPlanes
 
 MAX_CELLS = 128  # along the longer side: 15 × 15 pixels at 1080p
 MIN_CELL_PIXELS = 8  # codecs preserve the mean of a transform block far better than its detail
+# Editing a word of 14 pixels changes the brightness of some pixel by over half the range. H.264's ringing around text
+# stays below 0.3 at usual quality, and below 0.4 at CRF 35. The weight puts min_change=0.04 between the two.
+PIXEL_WEIGHT = 0.1
+PIXEL_NOISE = 0.3  # smaller changes of a pixel never count
 LIMITED_RANGES = (219, 224, 224)  # the number of levels that Y, Cb and Cr span in limited-range video
 RGB_TO_YCBCR = np.array([[0.299, 0.587, 0.114], [-0.1687, -0.3313, 0.5], [0.5, -0.4187, -0.0813]], np.float32)
 
 CellMeans = npt.NDArray[np.float32]  # (rows, columns, 3): Y in 0 … 1, Cb and Cr in −0.5 … 0.5
 
 
+@dataclass(frozen=True)
+class FrameSummary:
+    """What is compared of a frame."""
+
+    cells: CellMeans
+    luma: npt.NDArray[np.uint8]  # (H, W)
+    luma_range: int  # the number of levels from black to white
+
+
 class ChangeFilter:
-    """Keeps a frame if some cell has changed by at least `min_change`. A frame is yielded once its end is known."""
+    """Keeps a frame if it has changed by at least `min_change`. A frame is yielded once its end is known."""
 
     def __init__(self, min_change: float) -> None:
-        self._min_change = min_change
-        self._kept: tuple[Frame, CellMeans] | None = None
+        self.min_change = min_change
+        self._kept: tuple[Frame, FrameSummary] | None = None
         self._end = Fraction(0)  # of the latest frame
 
     def push(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         for frame in frames:
-            cells = compute_cell_means(frame)
+            summary = summarize_frame(frame)
             follows_gap = frame.seconds > self._end  # no embedding may cover time that has no frames
-            if self._kept is None or follows_gap or self._has_changed(self._kept[1], cells):
+            if self._kept is None or follows_gap or self.has_changed(self._kept[1], summary):
                 yield from self.finish()
-                self._kept = frame, cells
+                self._kept = frame, summary
             self._end = frame.end_seconds
 
     def finish(self) -> Iterator[Frame]:
@@ -47,11 +63,22 @@ class ChangeFilter:
         if kept is not None:
             yield kept[0].retimed(kept[0].seconds, self._end)
 
-    def _has_changed(self, before: CellMeans, after: CellMeans) -> bool:
-        return before.shape != after.shape or measure_change(before, after) >= self._min_change
+    def has_changed(self, before: FrameSummary, after: FrameSummary) -> bool:
+        if before.cells.shape != after.cells.shape or measure_cell_change(before.cells, after.cells) >= self.min_change:
+            return True
+        return measure_pixel_change(before, after) >= self.min_change
 
 
-def measure_change(before: CellMeans, after: CellMeans) -> float:
+def measure_pixel_change(before: FrameSummary, after: FrameSummary) -> float:
+    """Return the largest difference in the brightness of a pixel, weighted to be comparable with that of cells."""
+    if (before.luma.shape, before.luma_range) != (after.luma.shape, after.luma_range):
+        return 0.0  # the video's format has changed
+    levels = np.maximum(before.luma, after.luma) - np.minimum(before.luma, after.luma)
+    change = min(1.0, int(levels.max()) / after.luma_range)
+    return PIXEL_WEIGHT * change if change >= PIXEL_NOISE else 0.0
+
+
+def measure_cell_change(before: CellMeans, after: CellMeans) -> float:
     """Return the largest difference in the brightness of a cell, or in the color of 2 × 2 cells."""
     difference = after - before
     # Video stores color at half the resolution, so it takes four cells to average out as much noise.
@@ -60,19 +87,32 @@ def measure_change(before: CellMeans, after: CellMeans) -> float:
     return float(max(np.abs(difference[..., 0]).max(), np.abs(chroma).max()))
 
 
-def compute_cell_means(frame: Frame) -> CellMeans:
-    """Return the mean color of each cell. Most videos need no conversion to RGB for this."""
+def summarize_frame(frame: Frame) -> FrameSummary:
+    """Most videos need no conversion to RGB for this."""
     if (planes := frame.planes()) is not None:
-        return _reduce_planes(planes)
-    return _reduce(frame.rgb, _choose_grid(*frame.rgb.shape[:2])) @ RGB_TO_YCBCR.T / np.float32(255)
+        return _summarize_planes(planes)
+    image = Image.fromarray(frame.rgb)
+    cells = _reduce(image, _choose_grid(image.height, image.width)) @ RGB_TO_YCBCR.T / np.float32(255)
+    return FrameSummary(cells, np.asarray(image.convert("L")), 255)
 
 
-def _reduce_planes(planes: YuvPlanes) -> CellMeans:
+def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
     layout, grid = planes.layout, _choose_grid(*planes.y.shape)
-    cells = np.stack([_reduce(plane, grid) for plane in (planes.y, planes.u, planes.v)], axis=-1)
+    y, u, v = (_to_array(plane) for plane in (planes.y, planes.u, planes.v))
+    ranges = (255, 255, 255) if layout.is_full_range else LIMITED_RANGES
+    cells = np.stack([_reduce(Image.fromarray(plane), grid) for plane in (y, u, v)], axis=-1)
     cells -= (0 if layout.is_full_range else 16, 128, 128)
-    cells /= 255 if layout.is_full_range else LIMITED_RANGES
-    return np.flip(cells.swapaxes(0, 1) if layout.is_transposed else cells, layout.mirrored)
+    cells /= ranges
+
+    def orient(array: npt.NDArray[Any]) -> npt.NDArray[Any]:
+        return np.flip(array.swapaxes(0, 1) if layout.is_transposed else array, layout.mirrored)
+
+    return FrameSummary(orient(cells), orient(y.copy()), ranges[0])  # the decoder may reuse the plane's memory
+
+
+def _to_array(plane: Any) -> npt.NDArray[np.uint8]:
+    """A GPU decoder's planes are tensors."""
+    return np.asarray(plane if isinstance(plane, np.ndarray) else plane.cpu())
 
 
 def _choose_grid(height: int, width: int) -> tuple[int, int]:
@@ -81,7 +121,6 @@ def _choose_grid(height: int, width: int) -> tuple[int, int]:
     return max(1, round(width / side)), max(1, round(height / side))
 
 
-def _reduce(pixels: Any, grid: tuple[int, int]) -> npt.NDArray[np.float32]:
-    """Average uint8 (H, W) or (H, W, 3), an array or a GPU decoder's tensor, over the cells of a grid."""
-    image = Image.fromarray(pixels if isinstance(pixels, np.ndarray) else pixels.cpu().numpy())
+def _reduce(image: Image.Image, grid: tuple[int, int]) -> npt.NDArray[np.float32]:
+    """Average an image over the cells of a grid."""
     return np.asarray(image.resize(grid, Image.Resampling.BOX, reducing_gap=2), np.float32)

@@ -69,7 +69,7 @@ class FrameSampler(Sampler):
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = TimestampFaults("gap")
         min_change = get_min_change(settings)
-        self._change_filter = None if min_change is None else ChangeFilter(min_change)
+        self.change_filter = None if min_change is None else ChangeFilter(min_change)
         self.has_uneven_steps = min_change is not None
 
     @property
@@ -169,12 +169,12 @@ class FrameSampler(Sampler):
 
     def finish(self) -> Iterator[Frame]:
         yield from self._filter(self._select_remaining())
-        if self._change_filter is not None:
-            yield from self._change_filter.finish()
+        if self.change_filter is not None:
+            yield from self.change_filter.finish()
 
     def _filter(self, frames: Iterator[Frame]) -> Iterator[Frame]:
         frames = self._apply_limit(frames)
-        return frames if self._change_filter is None else self._change_filter.push(frames)
+        return frames if self.change_filter is None else self.change_filter.push(frames)
 
     def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:
         for frame in islice(frames, self._limit - self.num_selected):
@@ -253,7 +253,7 @@ class FrameSampler(Sampler):
 
     @property
     def is_count_exact(self) -> bool:
-        if self._change_filter is not None:
+        if self.change_filter is not None:
             return False
         takes_all = self._requested_fps is None and self.segment == Segment()
         return self.track.is_length_stated and (takes_all or self._total is not None or self.track.has_constant_rate)

@@ -78,7 +78,7 @@ class KeyframeSampler(FrameSampler):
     @property
     def is_count_exact(self) -> bool:
         is_known = self._plan is not None or not isinstance(self.track, VideoFileTrack)
-        return is_known and self._change_filter is None
+        return is_known and self.change_filter is None
 
     @cached_property
     def _plan(self) -> _Plan | None:
