@@ -11,6 +11,7 @@ import pytest
 import torch
 
 from support.media_files import tones, write_audio
+from support.pooling import check_pooled_norm
 from support.random_checkpoints import SMALL, save_random
 from video_features import SettingsError, embed_text, extract, load, search
 from video_features.media import iter_samples, open_source
@@ -153,3 +154,7 @@ def test_saved_frames_are_searchable(checkpoint: Path, video: Path, tmp_path: Pa
 def test_unsupported_settings_are_refused(checkpoint: Path, settings: dict[str, Any], message: str) -> None:
     with pytest.raises(SettingsError, match=message):
         load("embeddinggemma", model_name=str(checkpoint), device="cpu", **settings)
+
+
+def test_pooling_keeps_unit_length(checkpoint: Path, video: Path, tmp_path: Path) -> None:
+    check_pooled_norm("embeddinggemma", video, 1, tmp_path, model_name=str(checkpoint), extraction_fps=2)

@@ -18,6 +18,7 @@ from safetensors.torch import load_file, save_file
 
 from plugins import command
 from support.media_files import gray_frames, tones, write_audio
+from support.pooling import check_pooled_norm
 from support.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2, small_wavlm
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.media.media_file import MediaFile
@@ -317,3 +318,8 @@ def test_hop_seconds_sets_the_window_stride(
 def test_hop_seconds_is_rejected_for_per_step_models(checkpoint: Callable[[str], Path]) -> None:
     with pytest.raises(SettingsError, match="hop_seconds and tail=all are for CLAP and AST"):
         load("hf_audio", model_name=str(checkpoint("wavlm")), hop_seconds=1)
+
+
+def test_pooling_keeps_unit_length_of_clap(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
+    path = write_audio(tmp_path / "a.wav", tones(20, 48_000), rate=48_000)
+    check_pooled_norm("hf_audio", path, 20, tmp_path, model_name=str(checkpoint("clap")))

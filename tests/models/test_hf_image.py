@@ -236,3 +236,15 @@ def test_clip_patch_tokens(tmp_path: Path) -> None:
     }
     assert largest_error(actual[None].values["clip"], pooled) <= 1e-5
     assert largest_error(actual[2].values["clip"], hidden[0][:, 1:].reshape(1, 4, 4, 64)) <= 1e-5
+
+
+@pytest.mark.parametrize("settings", [{"crop_size": 64}, {"resize": "64x64"}])
+def test_larger_input_matches_library(checkpoint: Callable[[str], Path], settings: dict[str, Any]) -> None:
+    folder, images = checkpoint("dinov3"), np.random.default_rng(0).integers(0, 256, (1, 64, 64, 3), np.uint8)
+    processor = transformers.AutoImageProcessor.from_pretrained(folder, size={"height": 64, "width": 64})
+    with torch.inference_mode():
+        inputs = processor(list(images), return_tensors="pt")
+        expected = transformers.AutoModel.from_pretrained(folder)(**inputs).last_hidden_state[:, 5:].mean(1).numpy()
+    extractor = load("hf_image", model_name=str(folder), pool="mean", device="cpu", runtime="torch", **settings)
+    actual = extractor.extract(images, source_fps=1).embeddings
+    assert np.abs(actual - expected).max() < 1e-4 * np.abs(expected).max()

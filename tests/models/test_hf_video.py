@@ -18,6 +18,7 @@ import yaml
 from safetensors.torch import load_file, save_file
 
 from support.media_files import write_video
+from support.pooling import check_pooled_norm
 from support.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2
 from support.servers import Request, serving
 from video_features import SettingsError, WeightsError, embed_text, extract, load
@@ -510,3 +511,10 @@ def test_shards_without_index_are_rejected(shards: Path) -> None:
 def test_missing_folder_is_rejected(name: str) -> None:
     with pytest.raises(SettingsError, match="no such folder; give the folder of a checkpoint, or a repository"):
         load("hf_video", model_name=name, device="cpu")
+
+
+def test_pooling_keeps_unit_length_of_videoprism(
+    checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8], tmp_path: Path
+) -> None:
+    path = write_video(tmp_path / "a.mp4", np.concatenate([frames[:8, :, :36], frames[:8, :, :36] // 4]))
+    check_pooled_norm("hf_video", path, 0.64, tmp_path, model_name=str(checkpoint("videoprism")), extraction_fps=25)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import numpy as np
 
+from support.pooling import check_pooled_norm
 from support.synthetic_weights import GOLDEN
 from video_features import load
 
@@ -16,3 +17,11 @@ def test_features_match_original_code(synthetic_checkpoint: Callable[[str, str],
     rows, expected = extractor.extract(bikes, end_seconds=0.08).values["sscd"], np.load(GOLDEN / "sscd.npy")
     allowed = 1e-4 * np.abs(expected).max()
     assert np.abs(rows - expected).max() < allowed < np.abs(expected[0] - expected[1]).max()
+
+
+def test_pooling_keeps_unit_length(
+    synthetic_checkpoint: Callable[[str, str], Path], bikes: Path, tmp_path: Path
+) -> None:
+    check_pooled_norm(
+        "sscd", bikes, 4, tmp_path, weights=synthetic_checkpoint("sscd", "disc_mixup"), extraction_fps=0.5
+    )

@@ -24,7 +24,7 @@ from support.servers import Clock, set_proxies
 from support.terminal import Terminal
 from video_features import WeightsError
 from video_features.cli.main import cli
-from video_features.models import r21d, s3d
+from video_features.models import r21d, registry, s3d
 from video_features.weights import http_download as downloads
 from video_features.weights.resolve import Weights, find_local_weights, resolve_weights, verify_weights
 
@@ -217,11 +217,12 @@ def test_all_proxy_counts_for_every_download(server: Server, monkeypatch: pytest
     assert resolve_weights(Weights(url=f"{server.url}/other.pth"), model="other").sha256 == DIGEST
 
 
-def test_partial_download_without_a_checksum_is_discarded(server: Server, cache: Path) -> None:
-    cache.mkdir(parents=True)
-    (cache / "any.pth.part").write_bytes(b"the beginning of something else")
-    assert resolve_weights(Weights(url=f"{server.url}/any.pth"), model="any").path.read_bytes() == CONTENT
-    assert server.ranges == [None]
+def test_partial_download_without_a_checksum_is_discarded(server: Server) -> None:
+    spec = Weights(url=f"{server.url}/any.pth")
+    path = resolve_weights(spec, model="any").path
+    path.rename(f"{path}.part").write_bytes(b"the beginning of something else")
+    assert resolve_weights(spec, model="any").path.read_bytes() == CONTENT
+    assert server.ranges == [None, None]
 
 
 FETCH = """
@@ -329,4 +330,36 @@ def test_labels_are_fetched_with_the_weights(server: Server, cache: Path, monkey
     labels = Weights(url=f"{server.url}/classes.txt", sha256=DIGEST, content="labels")
     monkeypatch.setattr(s3d.S3D, "published_weights", lambda name: replace(weights(server), labels=labels))
     assert invoke("weights", "fetch", "s3d").exit_code == 0
-    assert names(cache) == ["classes.txt", f"net-{DIGEST[:8]}.pth"]
+    assert (cache / f"net-{DIGEST[:8]}.pth").is_file() and find_local_weights(labels) is not None
+
+
+@pytest.mark.parametrize("has_checksum", [False, True])
+def test_urls_with_the_same_file_name_are_cached_apart(server: Server, has_checksum: bool) -> None:
+    contents = {"a/model.pth": b"first", "b/model.pth": b"second", "b/model.pth?version=2": b"third"}
+    for _ in range(2):
+        for path, content in contents.items():
+            server.content = content
+            spec = Weights(url=f"{server.url}/{path}", sha256=hashlib.sha256(content).hexdigest() * has_checksum)
+            assert resolve_weights(spec, model="net").path.read_bytes() == content
+    assert len(server.paths) == len(contents)
+
+
+def test_cached_file_of_unknown_origin_is_offered_but_not_used(server: Server, cache: Path) -> None:
+    cache.mkdir(parents=True)
+    (cache / "model.pth").write_bytes(b"of any model")
+    spec, server.statuses = Weights(url=f"{server.url}/model.pth"), [404]
+    with pytest.raises(WeightsError, match=r"or copy \S+model\.pth there") as raised:
+        resolve_weights(spec, model="net")
+    folder = Path(str(raised.value).partition("put it into ")[2].partition(" here")[0])
+    folder.mkdir(exist_ok=True)
+    (folder / "model.pth").write_bytes(b"copied")
+    assert resolve_weights(spec, model="net").path.read_bytes() == b"copied"
+
+
+@pytest.mark.parametrize("feature", ["i3d", "i3d_resnet50", "pwc", "s3d", "slowfast", "sscd", "synchformer", "vggish"])
+def test_built_in_weights_are_found_where_released_versions_cached_them(cache: Path, feature: str) -> None:
+    cache.mkdir(parents=True)
+    family = registry.family(feature)
+    for spec in map(family.published_weights, family.list_models()):
+        (path := cache / spec.url.rpartition("/")[2]).touch(exist_ok=False)
+        assert find_local_weights(spec) == path

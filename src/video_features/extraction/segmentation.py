@@ -30,6 +30,7 @@ from .sampling.frame_sampler import FrameSampler, build_frame_filter
 from .segment_processor import KeyedEmbeddings, SegmentProcessor
 from .stream import Stream, normalize_embeddings
 from .time_steps import EmbeddingSpan, TimedEmbedding
+from .zero_shot import to_unit_length
 
 MAX_PENDING_SEGMENTS = 8  # segments that have ended but still wait for their embeddings
 SEGMENT_MARGIN_SECONDS = 1  # far more than a boundary moves when it snaps to a frame
@@ -265,6 +266,7 @@ class _SegmentPooler:
         value, padding = self._nearest.value, self._nearest.span.padding
         if self._takes_mean:
             value, padding = (self._sum / self._total_weight).astype(np.float32), self._padding
-            if self._stream.postprocess is normalize_embeddings:
-                value = normalize_embeddings(value, ())
+            # Plug-ins that predate `is_normalized` declare it through their `postprocess`.
+            if self._stream.is_normalized or self._stream.postprocess is normalize_embeddings:
+                value = to_unit_length(value)
         return TimedEmbedding(EmbeddingSpan(start, end, padding, self._nearest.span.classes), value)

@@ -105,6 +105,7 @@ class Stream:
         collate_at: Returns the `collate` function for a video's average frame rate, if it depends on that.
         pad: Pads the last window, given the remaining items and the window size.
         postprocess: Maps features (B, …) and the shape of a preprocessed item to embeddings (B, *row_shape).
+        is_normalized: Whether the embeddings have unit length. Their mean over a segment is then normalized too.
         dtype: The dtype of the stored embeddings.
         over: The stream whose embeddings are this stream's items, as optical flow is for I3D.
         labels: The class names, if predictions were requested.
@@ -140,6 +141,7 @@ class Stream:
     collate_at: Callable[[Fraction], Callable[[Sequence[Any]], Any]] | None = None
     pad: Callable[[Sequence[Any], int], list[Any]] = repeat_last
     postprocess: Callable[[Array, tuple[int, ...]], Array] = identity
+    is_normalized: bool = False
     dtype: type[np.floating[Any]] = np.float32
     over: Stream | None = None
     labels: Sequence[str] | None = None

@@ -5,7 +5,7 @@ The converted transform is cached as JSON, so later runs can preprocess frames w
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
@@ -15,7 +15,7 @@ import numpy.typing as npt
 from ..errors import SettingsError, one_line_message
 from ..extraction import RGB, ImageTransform, from_pil
 from ..runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
-from ..settings import ResizeSettings, check_covers
+from ..settings import ResizeSettings
 
 TRANSFORM_LIBRARIES = ("torchvision", "timm", "open_clip")
 # Sizes of the random images on which a converted transform is verified: wide, tall, and smaller than any crop.
@@ -46,15 +46,17 @@ def build_image_transform(
     transform = ImageTransform(**{name: _lists_to_tuples(value) for name, value in fields.items()})
     if settings is None:
         return transform
-    transform = replace(transform, crops=settings.crops)
-    if settings.crop_size is not None:
-        transform = replace(transform, crop=(settings.crop_size, settings.crop_size))
-    if settings.resized:
-        if transform.crop:
-            check_covers(settings.resized, transform.crop)
-        interpolation = transform.interpolation or "bilinear"
-        transform = replace(transform, resize=settings.resized, longest=None, interpolation=interpolation)
+    transform = transform.with_settings(settings)
+    if settings.resized or transform.is_enlarged:  # a custom size is antialiased, also for torchvision's video models
+        transform = replace(transform, interpolation=transform.interpolation or "bilinear")
     return transform
+
+
+def get_input_size(transform: object, default: Sequence[int]) -> tuple[int, int]:
+    """Return the (height, width) of the images from `build_image_transform`, or `default` if it is not declared."""
+    declared = transform.output_size if isinstance(transform, ImageTransform) else ()
+    height, width = declared or default
+    return height, width
 
 
 def _lists_to_tuples(value: Any) -> Any:

@@ -32,7 +32,6 @@ from ..settings import (
     CropSettings,
     FeatureSettings,
     FrameSettings,
-    ResizeSettings,
     setting,
     unknown_name_message,
 )
@@ -67,6 +66,7 @@ class ModelFamily(ABC):
             A function or method of NumPy arrays works too; it is called from several threads at once.
         weights: The published checkpoint. A mapping from model names to checkpoints adds the setting `model_name`,
             whose default is the first name.
+        is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
         card: Text and citations for the family's page in the documentation.
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.
         settings: The settings of this instance.
@@ -77,6 +77,7 @@ class ModelFamily(ABC):
     dimension: int | tuple[int, ...] = _required()
     transform: Callable[[Any], Any] = _required()
     weights: ClassVar[Weights | Mapping[str, Weights]] = _required()
+    is_normalized: bool = False
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
 
@@ -158,6 +159,7 @@ class ModelFamily(ABC):
             "build_model": self._build_with_head,
             "embedding_shape": self._get_shape(),
             "postprocess": self._check_shape,
+            "is_normalized": self.is_normalized,
             "preprocess": self.get_transform(),
             "crops": self.settings.crops if isinstance(self.settings, CropSettings) else 1,
         }
@@ -173,10 +175,7 @@ class ModelFamily(ABC):
             return transform
         if not isinstance(transform, ImageTransform) or not transform.crop:
             raise SettingsError(f"{self.name} has crop settings, so it needs an ImageTransform with a crop")
-        if isinstance(settings, ResizeSettings):
-            resize, side = settings.sizes(transform.resize, transform.crop[0])
-            transform = replace(transform, resize=resize, crop=(side, side))
-        return replace(transform, crops=settings.crops)
+        return transform.with_settings(settings)
 
     def _get_shape(self) -> tuple[int, ...]:
         return (self.dimension,) if isinstance(self.dimension, int) else self.dimension

@@ -179,6 +179,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
             info["transform"], partial(checkpoint.load_processor, "AutoFeatureExtractor")
         ),
         steps=TimeSteps(seconds=Fraction(info["step"], info["rate"])) if has_steps else None,
+        is_normalized=is_clap,
         usual_length=window.size if takes_waveform else None,
         load_text_encoder=checkpoint.load_text_encoder if is_clap else None,
         labels=labels,

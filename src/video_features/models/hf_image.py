@@ -19,6 +19,7 @@ from ..errors import SettingsError
 from ..extraction import Extractor, ModelCard, Paper
 from ..settings import setting
 from ..weights import Weights
+from ._library_transforms import get_input_size
 from ._patches import PatchPool, PatchSettings
 from ._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, get_class_labels, open_checkpoint
 from ._transformers.image_processors import build_processor_transform, inspect_image_processor
@@ -99,13 +100,15 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     name = settings.model_name
     checkpoint = open_checkpoint("hf_image", settings, published_weights(name))
     info = checkpoint.inspect(_inspect_checkpoint)
-    size = info["size"] if settings.crop_size is None else (settings.crop_size,) * 2
     if info["type"] in UNSUPPORTED_TYPES:
         raise SettingsError(f"hf_image does not support {name}; use {UNSUPPORTED_TYPES[info['type']]}")
     texts, labels = checkpoint.resolve_classes(
         settings.pred_texts, info["labels"], has_text_encoder=info["has_text_encoder"], predict=predict
     )
     pool, grid = "embedding", (0, 0)
+    load_processor = partial(checkpoint.load_processor, "AutoImageProcessor")
+    transform = build_processor_transform(info["transform"], load_processor, settings)
+    size = get_input_size(transform, info["size"])
     shape = checkpoint.infer_output_shape(
         [3, *size],
         settings.layer,
@@ -118,12 +121,11 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         if pool == "cls" and not has_class_token:
             raise SettingsError(f"pool=cls: {name} has no class token; give mean or tokens")
     load_encoder = partial(checkpoint.load_encoder, "VisualEncoder", pool=pool, layer=settings.layer, grid=grid)
-    load_processor = partial(checkpoint.load_processor, "AutoImageProcessor")
     stream = checkpoint.build_stream(
         settings,
         build_model=partial(load_encoder, predict=predict, zero_shot=bool(texts)),
         embedding_shape=(*grid, shape[-1]) if pool == "tokens" else shape[-1:],
-        preprocess=build_processor_transform(info["transform"], load_processor, settings),
+        preprocess=transform,
         crops=settings.crops,
         load_text_encoder=checkpoint.load_text_encoder if pool == "embedding" else None,
         labels=labels,

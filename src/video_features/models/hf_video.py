@@ -20,6 +20,7 @@ from ..errors import SettingsError
 from ..extraction import Extractor, ModelCard, Paper, TimeSteps, Window, as_clip
 from ..settings import Bounds, ClipSettings, ResizeSettings, setting
 from ..weights import Weights
+from ._library_transforms import get_input_size
 from ._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, get_class_labels, open_checkpoint
 from ._transformers.image_processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
 
@@ -181,7 +182,6 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     name = settings.model_name
     checkpoint = open_checkpoint("hf_video", settings, published_weights(name))
     info = checkpoint.inspect(_inspect_checkpoint)
-    size = info["size"] if settings.crop_size is None else (settings.crop_size,) * 2
     traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
     texts, labels = checkpoint.resolve_classes(
         settings.pred_texts, info["labels"], has_text_encoder=traits.has_text_encoder, predict=predict
@@ -190,6 +190,9 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     window = Window(settings.stack_size or 1, settings.step_size or 1, settings.tail)
     pool, tubelet = settings.pool or "", info["frames_per_step"]
     _check_pool(settings, traits, window, tubelet, predict=predict)
+    load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
+    transform = build_processor_transform(info["transform"], load_processor, settings)
+    size = get_input_size(transform, info["size"])
     shape = checkpoint.infer_output_shape(
         [3, window.size, *size],
         settings.layer,
@@ -202,16 +205,16 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     if pool == "cls" and not has_class_token:
         raise SettingsError(f"pool=cls: {name} has no class token; give mean, step or tokens")
     load_encoder = partial(checkpoint.load_encoder, "VisualEncoder", pool=pool, layer=settings.layer, grid=grid)
-    load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
     stream = checkpoint.build_stream(
         settings,
         build_model=partial(load_encoder, space_first=traits.space_first, predict=predict, zero_shot=bool(texts)),
         embedding_shape=(*grid, shape[-1]) if pool == "tokens" else shape[-1:],
-        preprocess=build_processor_transform(info["transform"], load_processor, settings),
+        preprocess=transform,
         crops=settings.crops,
         window=window,
         steps=TimeSteps(frames=tubelet) if pool == "step" else None,
         collate=as_clip,
+        is_normalized=pool == "embedding" and info["is_normalized"],
         load_text_encoder=checkpoint.load_text_encoder if traits.has_text_encoder else None,
         labels=labels,
         prompts=checkpoint.build_prompts(texts),
@@ -266,6 +269,7 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     return {
         "type": config.model_type,
         "frames": getattr(vision, "frames_per_clip", None) or getattr(vision, "num_frames", None),
+        "is_normalized": getattr(vision, "apply_l2norm", False),  # VideoPrism's text-aligned embeddings
         "frames_per_step": tubelet if isinstance(tubelet, int) else tubelet[0],
         "labels": get_class_labels(config, "Classification") if config.model_type in CLASSIFIER_TYPES else None,
         **inspect_image_processor(checkpoint.load_processor(*VIDEO_PROCESSORS)),

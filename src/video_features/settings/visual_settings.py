@@ -156,13 +156,14 @@ class ResizeSettings(SizeSettings):
 
     crop_size: int | None = setting(
         None,
-        "Side of the square crop that is fed to the model, in pixels.  [default: the model's training resolution]",
+        "Side of the square crop that is fed to the model, in pixels. Unless resize is given, frames are resized "
+        "to at least this side.  [default: the model's training resolution]",
         metavar="PIXELS",
         bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
     )
 
     def sizes(self, resize: tuple[int, ...], crop: int) -> tuple[tuple[int, ...], int]:
-        """Return `resize` and `crop` with the user's overrides applied.
+        """Return `resize` and `crop` with the user's overrides applied, for a plug-in without an `ImageTransform`.
 
         Args:
             resize: The model's default frame size, as (height, width) or (shorter side,).
@@ -186,10 +187,16 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
     Raises:
         SettingsError: The crop is larger than the resized frame.
     """
-    if min(resize) < min(crop):
+    if len(resize) == 2:
+        covers = resize[0] >= crop[0] and resize[1] >= crop[1]
+        larger = f"{max(resize[1], crop[1])}x{max(resize[0], crop[0])}"
+    else:
+        covers, larger = resize[0] >= min(crop), str(max(crop))
+    if not covers:
         size = "x".join(map(str, reversed(resize)))
         raise SettingsError(
-            f"resize={size}: smaller than the crop of {crop[1]}x{crop[0]} pixels; give a larger resize (--resize)"
+            f"resize={size}: smaller than the crop of {crop[1]}x{crop[0]} pixels; give a larger resize "
+            f"(--resize {larger})"
         )
 
 
@@ -226,7 +233,8 @@ class FrameSettings(VisualSettings):
     min_change: float | None = processing_setting(
         None,
         "Skip a frame, and extend the previous embedding, unless the mean brightness or color of some small region "
-        "has changed by this fraction of the full range since the last embedded frame. 0.04 suits most videos.",
+        "has changed by this fraction of the full range since the last embedded frame, or one pixel by ten times as "
+        "much. 0.04 suits most videos.",
         metavar="FRACTION",
         bounds=Bounds(0, 1, "it is a fraction of the range from black to white; try 0.04"),
     )

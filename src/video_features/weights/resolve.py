@@ -11,6 +11,7 @@ from dataclasses import InitVar, dataclass, replace
 from pathlib import Path
 
 from ..errors import WeightsError, one_line_message
+from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import torch_hub_folder
 from ..storage.locations import why_not_a_file
 from .connectivity import check_reachable
@@ -36,6 +37,7 @@ REFERENCE_WEIGHTS_URL = (
     "https://github.com/v-iashin/video_features/raw/a2f61b7a4cf0ca6a2d91dcc2182f57e7cfd12664/models/"
 )
 
+MIN_HASH_DIGITS = 8  # of the SHA-256 in the name of a PyTorch checkpoint
 FETCH_COMMAND = "video-features weights fetch"
 OFFLINE_ADVICE_START = " On another machine, "  # follows the cause in the message of a failed download
 
@@ -47,7 +49,7 @@ class Weights:
     Set one location: `url`, `repository` with `filenames`, or `path`.
 
     Attributes:
-        url: A download URL. The file is cached in PyTorch's hub folder.
+        url: A download URL. The file is cached in PyTorch's hub folder, in a subfolder for this URL.
         repository: A Hugging Face Hub repository, such as "timm/resnet50.a1_in1k".
         filenames: Candidate files in the repository, in order of preference. Sharded versions are the fallback.
         path: A local file. For a sharded checkpoint, its index.
@@ -61,6 +63,8 @@ class Weights:
         trained_on: The names of the training datasets.
         size_bytes: The approximate download size, including all shards.
         revision: A branch, tag or commit of the repository. Empty means `main`.
+        has_unique_name: Whether no other checkpoint has the file name of `url`, as when it contains `sha256`. The file
+            is then cached under that name alone, and shared with `torch.hub`.
     """
 
     url: str = ""
@@ -77,6 +81,7 @@ class Weights:
     trained_on: str = ""
     size_bytes: int | None = None
     revision: str = ""
+    has_unique_name: bool = False
     license: InitVar[str] = ""
 
     def __post_init__(self, license: str) -> None:
@@ -192,8 +197,10 @@ def find_local_weights(weights: Weights) -> Path | None:
     if weights.path is not None:
         return weights.path
     if weights.url:
-        path = _torch_cache_path(weights.url)
-        return path if path.is_file() else None
+        paths = [_get_download_path(weights)]
+        if weights.sha256 or weights.git_blob:  # verification rejects another checkpoint of the same name
+            paths.append(_get_torch_hub_path(weights.url))
+        return next((path for path in paths if path.is_file()), None)
     if not weights.repository:
         return None
     cached = find_in_hub_cache(weights.repository, checkpoint_names(weights.filenames), weights.revision)
@@ -254,8 +261,16 @@ def _published_sha256(path: Path, weights: Weights) -> str:
     return weights.sha256 or sha256_in_name(path)
 
 
-def _torch_cache_path(url: str) -> Path:
+def _get_torch_hub_path(url: str) -> Path:
+    """Return where `torch.hub` caches a URL. Only the file name counts, so different URLs may share a path."""
     return torch_hub_folder() / "checkpoints" / Path(urllib.parse.urlsplit(url).path).name
+
+
+def _get_download_path(weights: Weights) -> Path:
+    path = _get_torch_hub_path(weights.url)
+    if weights.has_unique_name or (weights.sha256 and weights.sha256[:MIN_HASH_DIGITS] in path.name):
+        return path
+    return path.parent / f"url-{short_hash(weights.url, 16)}" / path.name
 
 
 def _setting_hint(setting: str | None, *, prefix: str) -> str:
@@ -287,9 +302,11 @@ def _describe_missing(weights: Weights) -> str:
 
 
 def _manual_download_hint(weights: Weights, command: str) -> str:
-    if weights.url:
-        return f"download {weights.url}, and put it into {_torch_cache_path(weights.url).parent} here"
-    return f"run `{command}`, and copy {repository_folder(weights.repository)} here"
+    if not weights.url:
+        return f"run `{command}`, and copy {repository_folder(weights.repository)} here"
+    hint = f"download {weights.url}, and put it into {_get_download_path(weights).parent} here"
+    namesake = _get_torch_hub_path(weights.url)
+    return f"{hint} (or copy {namesake} there, if it came from that URL)" if namesake.is_file() else hint
 
 
 def _download_url(weights: Weights) -> Path:
@@ -303,7 +320,7 @@ def _download_url(weights: Weights) -> Path:
     from .http_download import download_url
 
     check_reachable(weights.url)
-    path = _torch_cache_path(weights.url)
+    path = _get_download_path(weights)
     download_url(weights.url, path, check=check, resume=is_digest_published(path, weights))
     return path
 

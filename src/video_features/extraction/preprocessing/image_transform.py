@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import SettingsError
+from ...errors import MediaError, SettingsError
 from ...media import RGB
+from ...settings import CropSettings, ResizeSettings, SizeSettings, check_covers
 from .array_ops import channels_first, get_array_module, to_same_device
 from .crops import Size, center_offset, crop_region, take_crops
 from .resizing import ResizeBackend, resize_region
@@ -32,13 +33,14 @@ class ImageTransform:
         rounds_levels: Round the output of PyTorch's bilinear to integers, as PIL does.
         crop: The (height, width) of the center crop. Empty keeps the full image.
         rounds_centre_down: Round a crop offset of 1.5 down to 1, instead of to the even 2.
-        fill: The RGB color that pads images smaller than `crop`.
+        fill: The RGB color that pads images smaller than `crop`. If empty, they raise `MediaError`.
         is_bgr: Reverse the channels before normalization.
         mean: Per-channel mean, for pixels scaled to 0 … 1.
         std: Per-channel standard deviation.
         values: A lookup table of 256 outputs, for all channels or for each. It replaces `mean` and `std`.
         keeps_levels: Skip normalization, and return uint8 pixels.
         crops: See the `crops` setting. With several, the result is float32 (crops, 3, h, w).
+        is_enlarged: Set by `with_settings` if it has raised `resize` to fit the crop.
     """
 
     resize: tuple[int, ...] = ()
@@ -55,6 +57,7 @@ class ImageTransform:
     values: tuple[tuple[float, ...], ...] = ()
     keeps_levels: bool = False
     crops: int = 1
+    is_enlarged: bool = False
 
     def __post_init__(self) -> None:
         if self.crops > 1 and not self.crop:
@@ -63,6 +66,37 @@ class ImageTransform:
     def __call__(self, rgb: RGB) -> npt.NDArray[Any]:
         result: npt.NDArray[Any] = self.prepared(channels_first(rgb))
         return result
+
+    def with_settings(self, settings: CropSettings) -> ImageTransform:
+        """Return a copy with the user's `crops`, `resize` and `crop_size`, as far as the settings have them.
+
+        Other sizes than the model's own never lead to padding. Without `resize`, a shorter side or a square size
+        grows to fit `crop_size`.
+
+        Raises:
+            SettingsError: The crop is larger than the resized frame.
+        """
+        transform = self
+        resize = settings.resized if isinstance(settings, SizeSettings) else ()
+        side = settings.crop_size if isinstance(settings, ResizeSettings) else None
+        if resize:
+            transform = replace(transform, resize=resize, longest=None)
+        if side is not None and self.crop != (side, side):
+            transform = replace(transform, crop=(side, side))
+            if not resize and len(set(self.resize)) == 1 and self.resize[0] < side:
+                transform = replace(transform, resize=(side,) * len(self.resize), is_enlarged=True)
+        if transform != self and transform.crop:
+            if transform.resize:
+                check_covers(transform.resize, transform.crop)
+            if transform.longest is None:  # otherwise the model was trained on letterboxed images
+                transform = replace(transform, fill=())  # whether a frame covers the crop may depend on its shape
+        return replace(transform, crops=settings.crops)
+
+    @property
+    def output_size(self) -> tuple[int, ...]:
+        """The (height, width) of the result. Empty if it depends on the frame."""
+        is_resize_exact = len(self.resize) == 2 and self.longest is None
+        return self.crop or (self.resize if is_resize_exact else ())
 
     def size(self, height: int, width: int) -> Size:
         """Return the size after resizing, rounded as the original library does."""
@@ -123,6 +157,11 @@ class ImageTransform:
         library, (height, width), size = get_array_module(images), self.crop, images.shape[-2:]
         padded = max(height, size[0]), max(width, size[1])
         if padded != size:
+            if not self.fill:
+                raise MediaError(
+                    f"the resized frames are smaller than the crop of {width}x{height} pixels; give a larger resize "
+                    f"(--resize {max(self.crop)})"
+                )
             top, left = (padded[0] - size[0]) // 2, (padded[1] - size[1]) // 2
             canvas = to_same_device(images, library.empty((*images.shape[:-2], *padded), dtype=images.dtype))
             canvas[...] = to_same_device(images, np.array(self.fill)[:, None, None])

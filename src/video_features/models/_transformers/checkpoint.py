@@ -191,8 +191,11 @@ class TransformersCheckpoint:
             raise SettingsError(f"pred_texts: {self.name} has a fixed set of classes; leave pred_texts out")
         return texts or (), texts or labels
 
-    def build_stream(self, settings: Any, **fields: Any) -> Stream:
-        """Build a `Stream` from the family's `fields` and those that all checkpoints share."""
+    def build_stream(self, settings: Any, *, is_normalized: bool = False, **fields: Any) -> Stream:
+        """Build a `Stream` from the family's `fields` and those that all checkpoints share.
+
+        `is_normalized` says that the embeddings have unit length even without the setting `normalize`.
+        """
         if "postprocess" not in fields:
             fields["postprocess"] = normalize_embeddings if settings.normalize else identity
         return Stream(
@@ -200,6 +203,7 @@ class TransformersCheckpoint:
             model=self.display_name,
             weights=self.weights,
             configuration=self.digest,
+            is_normalized=is_normalized or settings.normalize,
             **fields,
         )
 

@@ -131,7 +131,7 @@ def published_weights(model_name: str) -> Weights:
     tag = split_model_name(model_name)[1]
     weights = Weights(trained_on=tag, paper=PAPER.url if tag == "openai" else "")
     if not location["repository"]:
-        return replace(weights, url=location["url"])
+        return replace(weights, url=location["url"], has_unique_name=True)
     repository, _, filename = location["repository"].rpartition("/")
     weights = replace(weights, repository=repository, licence=get_repository_license(repository))
     if filename:
@@ -165,6 +165,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         ),
         crops=settings.crops,
         postprocess=normalize_embeddings if settings.normalize else identity,
+        is_normalized=settings.normalize,
         labels=list(prompts) or None,
         prompts=ZeroShotPrompts(tuple(prompts.values()), load_head) if prompts else None,
         load_text_encoder=load_text_encoder if pool is None else None,

@@ -149,6 +149,7 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         window=window if has_frames else Window(),
         collate=collate,
         postprocess=partial(_truncate_and_normalize, width),
+        is_normalized=True,
         load_text_encoder=load_text_encoder,
         labels=labels,
         prompts=ZeroShotPrompts(texts, partial(build_zero_shot_head, load_text_encoder)) if texts else None,

@@ -30,7 +30,7 @@ from ...errors import SettingsError
 from ...extraction import Extractor, ImageTransform, ModelCard, Paper, Stream, Window, as_clip, take_crops
 from ...extraction.preprocessing.image_transform import normalize_pixels
 from ...runtimes.thread_pools import single_threaded_opencv
-from ...settings import Bounds, SizeSettings, check_covers, setting, unknown_name_message
+from ...settings import Bounds, SizeSettings, setting, unknown_name_message
 from ...settings.visual_settings import FirstClipSettings
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, select_weights
 from .. import pwc, raft
@@ -98,7 +98,8 @@ class Settings(SizeSettings, FirstClipSettings):
     )
     checkpoint: Literal["reference", "tfhub"] = setting(
         "reference",
-        "Published weights of the rgb stream: those of the reference tool, or tfhub, on which FVD is defined.",
+        "Published weights of the rgb stream, each with its own padding: those of the reference tool, or tfhub, on "
+        "which FVD is defined.",
         is_recorded_by_default=False,
     )
     logits: bool = setting(False, "Save the 400 class logits instead of the embedding.", is_recorded_by_default=False)
@@ -134,8 +135,7 @@ class Settings(SizeSettings, FirstClipSettings):
             raise SettingsError(f"preprocessing=ffmpeg keeps the aspect ratio: give one side, not resize={self.resize}")
         if self.stack_size < MIN_FRAMES:
             raise SettingsError(f"i3d needs a stack_size of at least {MIN_FRAMES}, got {self.stack_size}")
-        if self.resized:
-            check_covers(self.resized, CROP_SIZE)
+        preprocess_rgb.with_settings(self)  # checks `resize`, which the flow stream uses too
         if self.weights and "" in self.weights and self.streams != "rgb":
             parts = (*STREAMS, *(name for name in FLOW_MODELS if name == self.flow_type))
             files = ", ".join(f"weights.{part}=…" for part in parts)
@@ -199,15 +199,15 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
 
 def build_rgb_stream(settings: Settings, custom_weights: Mapping[str, Path], labels: Sequence[str] | None) -> Stream:
     interpolation = "" if settings.preprocessing == "torch" else preprocess_rgb.interpolation
-    resize, model = settings.effective_resize, CHECKPOINTS[settings.checkpoint]
+    model = CHECKPOINTS[settings.checkpoint]
     return Stream(
         key="rgb",
         model=model,
         weights=select_weights(custom_weights.get("rgb") or custom_weights.get(""), published_weights(model)),
         weights_setting="weights.rgb",
-        build_model=partial(_load_model, 3, settings),
+        build_model=partial(_load_model, 3, settings, tf_padding=settings.checkpoint == "tfhub"),
         embedding_shape=(400 if settings.logits else 1024,),
-        preprocess=replace(preprocess_rgb, resize=resize, interpolation=interpolation, crops=settings.crops),
+        preprocess=replace(preprocess_rgb, interpolation=interpolation).with_settings(settings),
         crops=settings.crops,
         window=get_rgb_window(settings),
         collate=lambda frames: as_clip(frames[: settings.stack_size]),
@@ -272,7 +272,7 @@ def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128) -> Any:
     return normalize_pixels(levels, preprocess_rgb.mean, preprocess_rgb.std)
 
 
-def _load_model(channels: int, settings: Settings, path: Path) -> nn.Module:
+def _load_model(channels: int, settings: Settings, path: Path, *, tf_padding: bool = False) -> nn.Module:
     from .modeling_i3d import load
 
-    return load(channels, settings.epsilon, path, logits=settings.logits)
+    return load(channels, settings.epsilon, path, logits=settings.logits, tf_padding=tf_padding)

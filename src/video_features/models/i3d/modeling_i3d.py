@@ -31,9 +31,9 @@ VIDEOGPT_NAMES = {
 }
 
 
-def load(channels: int, epsilon: float, path: Path, *, logits: bool = False) -> nn.Module:
+def load(channels: int, epsilon: float, path: Path, *, logits: bool = False, tf_padding: bool = False) -> nn.Module:
     """Load the model for 3 (rgb) or 2 (flow) channels, with this batch norm `epsilon`. It outputs `logits` if set."""
-    model = build_without_init(partial(InceptionI3d, channels))
+    model = build_without_init(partial(InceptionI3d, channels, tf_padding=tf_padding))
     for module in model.modules():
         if isinstance(module, nn.BatchNorm3d):
             module.eps = epsilon
@@ -51,11 +51,16 @@ def _to_videogpt_name(name: str) -> str:
 
 
 class InceptionI3d(nn.Module):
-    """Clips (B, channels, T, 224, 224), T ≥ 10 → features (B, 1024). `forward` skips the classifier `conv3d_0c_1x1`."""
+    """Clips (B, channels, T, 224, 224), T ≥ 10 → features (B, 1024). `forward` skips the classifier `conv3d_0c_1x1`.
 
-    def __init__(self, channels: int, classes: int = 400) -> None:
+    With `tf_padding`, layers with a stride pad as in TensorFlow. Otherwise they pad as in hassony2's conversion, which
+    is the same if T is a multiple of 4. See `pad_same`.
+    """
+
+    def __init__(self, channels: int, classes: int = 400, *, tf_padding: bool = False) -> None:
         super().__init__()
-        self.conv3d_1a_7x7 = Unit3d(channels, 64, 7, stride=2)
+        self.tf_padding = tf_padding
+        self.conv3d_1a_7x7 = Unit3d(channels, 64, 7, stride=2, tf_padding=tf_padding)
         self.conv3d_2b_1x1 = Unit3d(64, 64, 1)
         self.conv3d_2c_3x3 = Unit3d(64, 192, 3)
         self.mixed_3b = Mixed(192, 64, (96, 128), (16, 32), 32)
@@ -71,26 +76,29 @@ class InceptionI3d(nn.Module):
         self.conv3d_0c_1x1.add_module("conv3d", nn.Conv3d(1024, classes, 1))
 
     def forward(self, clip: Tensor) -> Tensor:
-        x = max_pool(self.conv3d_1a_7x7(clip), (1, 3, 3), (1, 2, 2))  # (B, 64, T/2, 56, 56)
-        x = max_pool(self.conv3d_2c_3x3(self.conv3d_2b_1x1(x)), (1, 3, 3), (1, 2, 2))  # (B, 192, T/2, 28, 28)
-        x = max_pool(self.mixed_3c(self.mixed_3b(x)), (3, 3, 3), (2, 2, 2))  # (B, 480, T/4, 14, 14)
+        pool = partial(max_pool, tf_padding=self.tf_padding)
+        x = pool(self.conv3d_1a_7x7(clip), (1, 3, 3), (1, 2, 2))  # (B, 64, T/2, 56, 56)
+        x = pool(self.conv3d_2c_3x3(self.conv3d_2b_1x1(x)), (1, 3, 3), (1, 2, 2))  # (B, 192, T/2, 28, 28)
+        x = pool(self.mixed_3c(self.mixed_3b(x)), (3, 3, 3), (2, 2, 2))  # (B, 480, T/4, 14, 14)
         x = self.mixed_4f(self.mixed_4e(self.mixed_4d(self.mixed_4c(self.mixed_4b(x)))))
-        x = max_pool(x, (2, 2, 2), (2, 2, 2))  # (B, 832, T/8, 7, 7)
+        x = pool(x, (2, 2, 2), (2, 2, 2))  # (B, 832, T/8, 7, 7)
         x = avg_pool3d(self.mixed_5c(self.mixed_5b(x)), (2, 7, 7), stride=1)  # (B, 1024, T/8 - 1, 1, 1)
         return x.mean(dim=(2, 3, 4))
 
 
 class Unit3d(nn.Module):
-    """3D convolution, batch norm and ReLU. The padding is TensorFlow's `SAME` padding of an even input size."""
+    """3D convolution, batch norm and ReLU."""
 
-    def __init__(self, channels_in: int, channels_out: int, kernel: int, stride: int = 1) -> None:
+    def __init__(
+        self, channels_in: int, channels_out: int, kernel: int, stride: int = 1, *, tf_padding: bool = False
+    ) -> None:
         super().__init__()
-        self.pads = same_padding((kernel,) * 3, (stride,) * 3)
+        self.pad = partial(pad_same, kernel=(kernel,) * 3, stride=(stride,) * 3, tf_padding=tf_padding)
         self.conv3d = nn.Conv3d(channels_in, channels_out, kernel, stride, bias=False)
         self.batch3d = nn.BatchNorm3d(channels_out)
 
     def forward(self, x: Tensor) -> Tensor:
-        return relu(self.batch3d(self.conv3d(pad(x, self.pads))))
+        return relu(self.batch3d(self.conv3d(self.pad(x))))
 
 
 class Mixed(nn.Module):
@@ -115,16 +123,23 @@ class MaxPool3x3(nn.Module):
 Size = tuple[int, int, int]
 
 
-def max_pool(x: Tensor, kernel: Size, stride: Size) -> Tensor:
-    """Max pooling with the zero padding of the convolutions. A partial window at the end is pooled too (ceil mode)."""
-    return max_pool3d(pad(x, same_padding(kernel, stride)), kernel, stride, ceil_mode=True)
+def max_pool(x: Tensor, kernel: Size, stride: Size, *, tf_padding: bool = False) -> Tensor:
+    """Max pooling, also of a partial window at the end. After a ReLU, padding with zeros never changes a maximum."""
+    return max_pool3d(pad_same(x, kernel, stride, tf_padding=tf_padding), kernel, stride, ceil_mode=True)
 
 
-def same_padding(kernel: Size, stride: Size) -> list[int]:
-    """Return the zero padding before and after each axis, last axis first, as `pad` expects it.
+def pad_same(x: Tensor, kernel: Size, stride: Size, *, tf_padding: bool) -> Tensor:
+    """Pad each axis of (B, C, T, H, W) with kernel − stride zeros in total; an odd one goes after.
 
-    An axis gets kernel − stride zeros in total; an odd one goes after. TensorFlow's `SAME` also depends on the input
-    size, but the implementation that the weights were published with does not.
+    TensorFlow's `SAME` (`tf_padding`) adds the zeros that round the size up to a multiple of the stride:
+
+        kernel 3, stride 2     a b c d e 0      →  abc cde
+        with `tf_padding`    0 a b c d e 0      →  0ab bcd de0
     """
-    totals = [max(k - s, 0) for k, s in zip(kernel, stride, strict=True)]
-    return [zeros for total in reversed(totals) for zeros in (total // 2, total - total // 2)]
+    pads: list[int] = []  # last axis first
+    for axis in (-1, -2, -3):
+        total = kernel[axis] - stride[axis]
+        if tf_padding and stride[axis] > 1:
+            total += -int(x.shape[axis]) % stride[axis]
+        pads += [total // 2, total - total // 2]
+    return pad(x, pads)

@@ -36,6 +36,7 @@ PAPER = Paper(
 WEIGHTS = {
     name: Weights(
         url=f"https://dl.fbaipublicfiles.com/video-nonlocal/i3d_{name}_32x2_IN_pretrain_400k.pkl",
+        has_unique_name=True,
         licence="cc-by-nc-4.0",
         paper=PAPER.url,
         trained_on="ImageNet-1k, then Kinetics-400",

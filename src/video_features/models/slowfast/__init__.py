@@ -84,7 +84,7 @@ class SlowFastFamily(ClipModel):
     dimension = 2304
     card = CARD
     weights: ClassVar = {  # both pytorchvideo and PySlowFast release them under Apache 2.0
-        name: Weights(url=url, licence="apache-2.0", paper=PAPER.url, trained_on="Kinetics-400")
+        name: Weights(url=url, has_unique_name=True, licence="apache-2.0", paper=PAPER.url, trained_on="Kinetics-400")
         for name, url in URLS.items()
     }
 

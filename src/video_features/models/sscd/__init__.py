@@ -30,13 +30,14 @@ PAPER = Paper(
     url="https://arxiv.org/abs/2202.10261",
 )
 URL = "https://dl.fbaipublicfiles.com/sscd-copy-detection/sscd_disc_mixup.torchvision.pt"
-WEIGHTS = {"disc_mixup": Weights(url=URL, licence="mit", paper=PAPER.url, trained_on="DISC")}
+WEIGHTS = {"disc_mixup": Weights(url=URL, has_unique_name=True, licence="mit", paper=PAPER.url, trained_on="DISC")}
 
 
 class SSCD(FrameModel):
     name = "sscd"
     dimension: int = 512
     transform = ImageTransform(resize=(320, 320), mean=(0.485, 0.456, 0.406), std=(0.229, 0.224, 0.225))
+    is_normalized = True
     weights = WEIGHTS
     card = ModelCard(
         row="One frame: a unit vector that changes little when the image is edited.",

@@ -52,6 +52,7 @@ class Synchformer(ClipModel):
     )
     weights = Weights(
         url="https://github.com/hkchengrex/MMAudio/releases/download/v0.1/synchformer_state_dict.pth",
+        has_unique_name=True,
         licence="cc-by-nc-4.0",  # of all MMAudio checkpoints, according to its README
         paper=PAPER.url,
         trained_on="Something-Something v2, then AudioSet",

@@ -96,7 +96,7 @@ def published_weights(model_name: str) -> Weights:
         return replace(weights, path=path, sha256=lite0.SHA256)
     if info["repository"]:
         return replace(weights, repository=info["repository"], filenames=tuple(info["filenames"]))
-    return replace(weights, url=info["url"])
+    return replace(weights, url=info["url"], has_unique_name=not _is_user_registered(model_name))
 
 
 def build(settings: Settings, *, predict: bool) -> Extractor:
