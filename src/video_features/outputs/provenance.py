@@ -39,6 +39,8 @@ OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recor
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
+REVISION = 2  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
+FIRST_REVISION = 1
 
 
 @dataclass(frozen=True)
@@ -67,12 +69,14 @@ class Provenance:
         settings: The JSON values of the settings that affect the features.
         weights: The checkpoint of each stream, by key.
         versions: The versions of Python and the relevant libraries.
+        revision: The REVISION at extraction.
     """
 
     feature: str
     settings: dict[str, Any]
     weights: dict[str, WeightsMetadata]
     versions: dict[str, str]
+    revision: int = FIRST_REVISION
 
     @property
     def model_name(self) -> str:
@@ -98,13 +102,17 @@ class Provenance:
 
     def as_json(self) -> dict[str, Any]:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}
-        return {**vars(self), "settings": dict(self.settings), "weights": weights, "versions": dict(self.versions)}
+        data = {**vars(self), "settings": dict(self.settings), "weights": weights, "versions": dict(self.versions)}
+        if self.revision == FIRST_REVISION:  # as older releases wrote it
+            data.pop("revision", None)
+        return data
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> Provenance:
         """Raises KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
         weights = {key: _from_known_keys(WeightsMetadata, item) for key, item in data["weights"].items()}
-        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})))
+        revision = int(data.get("revision", FIRST_REVISION))
+        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})), revision)
 
 
 @dataclass(frozen=True)
@@ -286,6 +294,12 @@ def get_recorded_settings(settings: Any) -> dict[str, Any]:
         if field.metadata["is_recorded_by_default"] or getattr(settings, field.name) != field.default
     }
     return {name: list(value) if isinstance(value, tuple) else value for name, value in recorded.items()}
+
+
+def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
+    """Whether FIRST_REVISION gave wrong features: TensorFlow pads differently where a stride leaves a remainder."""
+    is_tfhub = feature == "i3d" and settings.get("checkpoint") == "tfhub" and settings.get("streams") != "flow"
+    return is_tfhub and settings["stack_size"] % 4 != 0
 
 
 @cache

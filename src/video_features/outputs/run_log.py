@@ -26,7 +26,7 @@ from ..storage import open_storage
 from ..storage.atomic_write import short_hash
 from ..storage.locations import Location, display_location, to_stored_location
 from .formats import check_format
-from .provenance import RANGE_RULE_VERSION, Provenance
+from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
 
 OUTCOMES_LOG, CONFIGS_FOLDER = "outcomes", "configs"
 RUNS_FOLDER, CLAIMS_FOLDER = ".video_features/runs", ".video_features/claims"
@@ -47,7 +47,8 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
         **outcome.as_json(),
         "model_name": model,
         **key,
-        **({"range_rule": RANGE_RULE_VERSION} if outcome.status == "skipped" else {}),  # read by `runner.resume`
+        # Read by `runner.resume`
+        **({"range_rule": RANGE_RULE_VERSION, "revision": REVISION} if outcome.status == "skipped" else {}),
         "host": socket.gethostname(),
         "process": os.getpid(),
     }
@@ -63,6 +64,7 @@ class LoggedOutcome:
     location: str
     is_new: bool
     range_rule: int | None = None
+    revision: int | None = None
 
 
 class RunLog:
@@ -199,7 +201,8 @@ class RunLog:
                 line = json.loads(text)
                 key = _parse_video_key([line[name] for name in KEY_FIELDS])
                 location, reason = display_location(line["location"]), redact_urls(line["reason"])
-                outcome = LoggedOutcome(line["status"], reason, line["error"], location, is_new, line.get("range_rule"))
+                audited = line.get("range_rule"), line.get("revision")
+                outcome = LoggedOutcome(line["status"], reason, line["error"], location, is_new, *audited)
                 self._latest[line["feature"], line["model_name"], key] = outcome
 
     def _iter_videos(self, features: Iterable[Provenance]) -> Iterator[tuple[Video, LoggedOutcome]]:

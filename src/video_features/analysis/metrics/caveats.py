@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from ...errors import pluralize
+from ...outputs.provenance import FIRST_REVISION, has_legacy_i3d_padding
 from ...results.time_ranges import has_uneven_steps
 from .base import Metric
 from .bootstrap import MIN_GROUPS
@@ -19,6 +20,13 @@ def collect_caveats(
     sets: Sequence[ComparedSet], metrics: Sequence[Metric], sample_rows: int, with_baseline: Sequence[Metric]
 ) -> Iterator[str]:
     yield from (f"{side.metadata.location}: {remark}" for side in sets for remark in side.metadata.remarks)
+    for side in sets:
+        legacy = (provenance for provenance in side.metadata.made_by if provenance.revision == FIRST_REVISION)
+        if any(has_legacy_i3d_padding(provenance.feature, provenance.settings) for provenance in legacy):
+            yield (
+                f"{side.metadata.location}: outdated features, so these results are wrong: an older release did not "
+                "pad clips of this length as TensorFlow does. Recompute them with `video-features extract --overwrite`"
+            )
     if any(has_uneven_steps(provenance.settings) for side in sets for provenance in side.metadata.made_by):
         yield (
             "with keyframes or min_change, embeddings cover unequal times but count equally, so the values depend on "

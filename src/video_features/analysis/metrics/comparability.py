@@ -48,7 +48,8 @@ class SetMetadata:
         distinct: dict[str, Provenance] = {}
         circumstances: dict[str, dict[str, int]] = {}
         for sidecar in sidecars:
-            distinct[str(sorted(sidecar.provenance.get_compared_settings().items()))] = sidecar.provenance
+            configuration = sorted(sidecar.provenance.get_compared_settings().items()), sidecar.provenance.revision
+            distinct[str(configuration)] = sidecar.provenance
             for name, value in _get_circumstances(sidecar).items():
                 circumstances.setdefault(name, Counter())[value] += 1
         location, shapes, remarks = display_location(feature_set.root), sidecars[0].shapes, []

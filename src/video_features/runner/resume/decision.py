@@ -25,7 +25,7 @@ from ...outputs.file_names import ExtraFiles
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...storage.locations import display_location
 from .conflicts import find_conflict
-from .legacy_decoding import find_legacy_defect, may_have_legacy_defect
+from .legacy_defects import find_legacy_defect
 from .reference_match import find_array_mismatch, find_unverifiable_setting
 from .video_probe import VideoProbe
 
@@ -101,8 +101,7 @@ def check_output(
 
 def _check_finished(saved: SinkResult, probe: VideoProbe | None, overwrite: bool) -> OutputCheck:
     """Keep a matching output even with `overwrite`, so that such a run can resume, unless it has a legacy defect."""
-    metadata = saved.features.record
-    if overwrite and probe and may_have_legacy_defect(probe.task, metadata) and find_legacy_defect(probe, metadata):
+    if overwrite and probe and find_legacy_defect(probe, saved.features):
         return OutputCheck(OutputState.MISSING)
     return OutputCheck(OutputState.DONE, saved)
 

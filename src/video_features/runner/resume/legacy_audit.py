@@ -1,4 +1,4 @@
-"""Warns once about finished outputs whose video an older release decoded incorrectly."""
+"""Warns once about finished outputs that an older release got wrong."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from ...errors import escape_unprintable
 from ...inputs.videos import Task
-from ...outputs.provenance import RANGE_RULE_VERSION
+from ...outputs.provenance import RANGE_RULE_VERSION, REVISION
 from ...outputs.run_log import RunLog
 from ...results import Outcome
 from .checker import ResumeChecker
-from .legacy_decoding import find_legacy_defect, may_have_legacy_defect
+from .legacy_decoding import may_have_decoding_defect
+from .legacy_defects import find_legacy_defect, list_missing_corrections
 from .legacy_ranges import has_legacy_ranges
 from .video_probe import VideoProbe
 
@@ -23,6 +24,7 @@ class LegacyOutputAudit:
 
     def __init__(self, checker: ResumeChecker, run_log: RunLog | None) -> None:
         self._checker = checker
+        self._extractors = {extractor.feature: extractor for extractor in checker.extractors}
         self._run_log = run_log
         self._has_warned = False
 
@@ -31,11 +33,11 @@ class LegacyOutputAudit:
         if not self.needs_audit(task, outcome):
             return outcome
         assert outcome.features is not None
-        (extractor,) = (extractor for extractor in self._checker.extractors if extractor.feature == outcome.feature)
-        defect = find_legacy_defect(VideoProbe(task, extractor, self._checker.source_fps), outcome.features.record)
+        probe = VideoProbe(task, self._extractors[outcome.feature], self._checker.source_fps)
+        defect = find_legacy_defect(probe, outcome.features)
         if defect is None:
             return outcome
-        text = f"an older release read this file incorrectly ({defect}); set overwrite (--overwrite) to recompute it"
+        text = f"{defect}; set overwrite (--overwrite) to recompute it"
         if not self._has_warned:
             self._has_warned = True
             log.warning("%s: %s; outcomes.jsonl lists all affected files", escape_unprintable(task.location), text)
@@ -45,11 +47,15 @@ class LegacyOutputAudit:
         """Return True for a legacy output that no run has audited yet."""
         if self._run_log is None or not self._run_log.has_read or outcome.status != "skipped":
             return False
-        if outcome.features is None or not may_have_legacy_defect(task, outcome.features.record):
+        if outcome.features is None:
             return False
-        model = self._checker.provenance[outcome.feature].model_name
+        metadata, model = outcome.features.record, self._checker.provenance[outcome.feature].model_name
         logged = self._run_log.get_latest_outcome(outcome.feature, model, task.video)
-        if logged is None or logged.status != "skipped":
+        last_audit = logged if logged is not None and logged.status == "skipped" else None
+        # A release cannot have audited what it still got wrong itself.
+        knew_corrections = last_audit is not None and last_audit.revision == REVISION
+        if not knew_corrections and list_missing_corrections(self._extractors[outcome.feature], metadata):
             return True
-        # A release that used the legacy range rule itself cannot have audited the ranges.
-        return logged.range_rule != RANGE_RULE_VERSION and has_legacy_ranges(outcome.features.record)
+        if not may_have_decoding_defect(task, metadata):
+            return False
+        return last_audit is None or (last_audit.range_rule != RANGE_RULE_VERSION and has_legacy_ranges(metadata))

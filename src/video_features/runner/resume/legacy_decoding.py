@@ -19,18 +19,18 @@ MIN_STEP_RATIO = 0.95  # stored / expected embeddings; headers may be slightly o
 WAV_LIKE_FORMATS = {"wav", "w64", "aiff"}  # FFmpeg's names for a WAV file whose header we have replaced
 
 
-def may_have_legacy_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
+def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
     """Return True if an output is worth checking. Remote videos and other tools' outputs (no `weights`) never are."""
     is_legacy = metadata.get("source", {}).get("reader") != DECODER_VERSION or has_legacy_ranges(metadata)
     return "weights" in metadata and is_legacy and not is_remote(task.video.path)
 
 
-def find_legacy_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | None:
+def find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | None:
     """Describe what an older release got wrong, judging by the video's header and timestamps, or return None."""
     has_legacy_decoder = metadata.get("source", {}).get("reader") != DECODER_VERSION
     try:
         with probe.task.open(probe.source_fps) as source:
-            if has_legacy_decoder and (defect := _find_decoding_defect(source, probe.extractor, metadata)):
+            if has_legacy_decoder and (defect := _find_header_defect(source, probe.extractor, metadata)):
                 return defect
             if has_legacy_ranges(metadata) and (segment := find_changed_range(source, probe.extractor, metadata)):
                 return f"it selected wrong frames for the range {segment.describe()}"
@@ -42,7 +42,7 @@ def find_legacy_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | 
         return None
 
 
-def _find_decoding_defect(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> str | None:
+def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> str | None:
     sampler = extractor.sampler(source)
     track: Any = sampler.track
     fps, stored_fps = getattr(track, "fps", None), metadata["source"].get("fps")

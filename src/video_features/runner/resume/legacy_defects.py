@@ -1,0 +1,188 @@
+"""Detects finished outputs that an older release got wrong.
+
+`legacy_decoding` covers the reading of videos. For a correction of anything later, increment `REVISION` and add
+a row to `CORRECTIONS`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from typing import Any
+
+import numpy as np
+
+from ...errors import MediaError
+from ...extraction import Extractor, ImageTransform, normalize_embeddings
+from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
+from ...extraction.sampling.frame_sampler import FrameSampler
+from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
+from ...extraction.segmentation import build_segmented_frame_filter
+from ...media import Frame, MediaSource
+from ...media.timeline.segments import make_segment
+from ...models import registry
+from ...models.base import ModelFamily
+from ...outputs.provenance import FIRST_REVISION, has_legacy_i3d_padding
+from ...results import Features
+from ...settings import ResizeSettings, SizeSettings
+from ...settings.feature_settings import get_segmentation_settings
+from ...settings.visual_settings import get_min_change
+from ...storage.locations import is_remote
+from .legacy_decoding import find_decoding_defect, may_have_decoding_defect
+from .video_probe import VideoProbe
+
+# How far rounding moves the norm of a unit vector, by the setting `dtype`
+NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
+
+
+@dataclass(frozen=True)
+class Correction:
+    """A change of the computed values.
+
+    Attributes:
+        revision: The first `REVISION` that has the correction.
+        defect: What older releases did, for the warning.
+        applies: Whether it concerns this model with these settings. Must be fast.
+        changes: Whether it changes this output, if that depends on the video.
+    """
+
+    revision: int
+    defect: str
+    applies: Callable[[Extractor], bool]
+    changes: Callable[[VideoProbe, Features], bool] = lambda probe, features: True
+
+
+def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
+    """Describe what an older release got wrong in a stored output, or return None."""
+    metadata = features.record
+    if may_have_decoding_defect(probe.task, metadata) and (defect := find_decoding_defect(probe, metadata)):
+        return f"an older release read this file incorrectly ({defect})"
+    for correction in list_missing_corrections(probe.extractor, metadata):
+        with suppress(Exception):  # a check that fails is no evidence of a defect
+            if correction.changes(probe, features):
+                return f"outdated: an older release computed these features incorrectly ({correction.defect})"
+    return None
+
+
+def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) -> list[Correction]:
+    """Return the corrections that may change a stored output whose settings match the extractor's."""
+    if not metadata.get("weights"):  # another tool's output
+        return []
+    revision = metadata.get("revision", FIRST_REVISION)
+    newer = (correction for correction in CORRECTIONS if correction.revision > revision)
+    return [correction for correction in newer if correction.applies(extractor)]
+
+
+def _had_reference_padding(extractor: Extractor) -> bool:
+    return has_legacy_i3d_padding(extractor.feature, vars(extractor.settings))
+
+
+def _had_padded_crop(extractor: Extractor) -> bool:
+    transforms = (stream.preprocess for stream in extractor.streams)
+    return any(isinstance(transform, ImageTransform) and transform.is_enlarged for transform in transforms)
+
+
+def _had_wrong_sizes(extractor: Extractor) -> bool:
+    """Whether `ModelFamily` made a plug-in's crop square, or did not apply `resize` to the shorter side."""
+    settings, transform = extractor.settings, extractor.streams[0].preprocess
+    if not isinstance(settings, SizeSettings) or not isinstance(transform, ImageTransform) or not transform.crop:
+        return False
+    is_square = transform.crop[0] == transform.crop[1]
+    if is_square and not settings.resized:
+        return False
+    family: Any = registry.family(extractor.feature)
+    if getattr(family, "get_transform", None) is not ModelFamily.get_transform:
+        return False
+    own: ImageTransform = family(settings).transform
+    if not isinstance(settings, ResizeSettings):
+        return settings.resized not in ((), own.resize)
+    return not is_square or own.longest is not None
+
+
+def _pools_unit_vectors(extractor: Extractor) -> bool:
+    """Older releases normalized the mean only after `normalize_embeddings`."""
+    takes_mean = get_segmentation_settings(extractor.settings)[1] == "shot"
+    streams = (stream for stream in extractor.streams if stream.postprocess is not normalize_embeddings)
+    return takes_mean and any(stream.is_normalized for stream in streams)
+
+
+def _lacks_unit_length(probe: VideoProbe, features: Features) -> bool:
+    """False if every segment had a single embedding, or identical ones."""
+    tolerance = NORM_TOLERANCES[probe.extractor.settings.dtype]
+    for key in (stream.key for stream in probe.extractor.streams if stream.is_normalized):
+        norms = np.linalg.norm(np.asarray(features.values[key], np.float64), axis=-1)
+        if features.scales is not None:
+            norms = norms.T * features.scales[key]
+        if (np.abs(norms - 1) > tolerance).any():
+            return True
+    return False
+
+
+def _compares_pixels(extractor: Extractor) -> bool:
+    min_change = get_min_change(extractor.settings)
+    return min_change is not None and 0 < min_change <= PIXEL_WEIGHT
+
+
+class _DetailDetector(ChangeFilter):
+    """Notes whether it keeps a frame that older releases, which compared only cells, skipped."""
+
+    has_found_detail = False
+
+    def has_changed(self, before: FrameSummary, after: FrameSummary) -> bool:
+        has_changed = super().has_changed(before, after)
+        if has_changed and before.cells.shape == after.cells.shape:
+            self.has_found_detail |= measure_cell_change(before.cells, after.cells) < self.min_change
+        return has_changed
+
+
+def _skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
+    """Decode the video, without running the model, up to the first frame that was wrongly skipped."""
+    if is_remote(probe.task.video.path):
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        pending = deque(_create_samplers(source, probe.extractor, features.record))
+        for sampler in pending:
+            assert sampler.change_filter is not None
+            sampler.change_filter = _DetailDetector(sampler.change_filter.min_change)
+        wanted = build_keyframe_filter(pending) or build_segmented_frame_filter(pending)
+        active: list[FrameSampler] = []
+        for _, frame in source.samples({probe.extractor.track(source)}, wanted):
+            if isinstance(frame, MediaError):
+                raise frame
+            assert isinstance(frame, Frame)
+            while pending and pending[0].segment.start < frame.end_seconds:
+                active.append(pending.popleft())
+            if any(_finds_detail(sampler, frame) for sampler in active):
+                return True
+            active = [sampler for sampler in active if not sampler.is_done]
+            if not active and not pending:
+                break
+        return any(_finds_detail(sampler, None) for sampler in active)
+
+
+def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> list[Any]:
+    """Return a `FrameSampler` for each stored segment, or one for the source's time range."""
+    if "segments" not in metadata["source"]:
+        return [extractor.sampler(source)]
+    read_frame_times = cache(source.shown)
+    segments = (make_segment(start, end) for start, end in metadata["source"]["segments"] if start < end)
+    return [extractor.segment_sampler(source, segment, read_frame_times, has_own_grid=True) for segment in segments]
+
+
+def _finds_detail(sampler: FrameSampler, frame: Frame | None) -> bool:
+    """Give the sampler its next frame, or None at the end of the video."""
+    list(sampler.finish() if frame is None else sampler.push(frame))
+    assert isinstance(sampler.change_filter, _DetailDetector)
+    return sampler.change_filter.has_found_detail
+
+
+CORRECTIONS = (
+    Correction(2, "it did not pad clips as TensorFlow does", _had_reference_padding),
+    Correction(2, "it padded frames with black to fill crop_size", _had_padded_crop),
+    Correction(2, "it resized or cropped frames to other sizes than requested", _had_wrong_sizes),
+    Correction(2, "it did not normalize the pooled embeddings", _pools_unit_vectors, _lacks_unit_length),
+    Correction(2, "min_change skipped frames with small edits", _compares_pixels, _skipped_changed_frames),
+)

@@ -1,0 +1,117 @@
+"""Outputs that a correction changes are reported once, and are the only ones that `overwrite` recomputes."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from torch import nn
+
+from plugins import colour
+from support.media_files import write_video
+from video_features import extract
+from video_features.extraction import ImageTransform
+from video_features.extraction.sampling import change_filter
+from video_features.models import registry
+from video_features.models.base import FrameModel
+from video_features.settings import FrameSettings, ResizeSettings
+from video_features.weights import Weights
+
+
+class Wide(FrameModel):
+    name, dimension, weights = "wide", 3, Weights(path=Path(__file__))
+    transform = ImageTransform(resize=(32,), crop=(24, 36))
+
+    class Settings(ResizeSettings, FrameSettings):
+        pass
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
+
+
+@pytest.fixture
+def videos(tmp_path: Path) -> list[Path]:
+    """A still video, and one in which a thin line moves within a cell of `min_change`."""
+    still = np.full((10, 48, 64, 3), 255, np.uint8)
+    still[:, 16:24, 18] = 0
+    edited = still.copy()
+    edited[7:] = np.roll(still[7:], 3, axis=2)
+    return [write_video(tmp_path / f"{name}.mp4", frames) for name, frames in (("still", still), ("edited", edited))]
+
+
+def write_segments(videos: list[Path], bounds: list[list[str]]) -> str:
+    rows = [f"{video},{segment}\n" for video, segments in zip(videos, bounds, strict=True) for segment in segments]
+    table = videos[0].with_name("segments.csv")
+    table.write_text("".join(["path,start_seconds,end_seconds\n", *rows]))
+    return str(table)
+
+
+def run(videos: list[Path], feature: str, **settings: Any) -> list[Any]:
+    return list(extract(videos, feature, output_path=videos[0].parent / "out", runtime="torch", **settings))
+
+
+def check_outdated(videos: list[Path], expected: list[bool], feature: str, **settings: Any) -> None:
+    """Make the outputs look like those of an older release that has skipped them before, and run again."""
+    root = videos[0].parent / "out"
+    for sidecar in (root / feature).rglob("*.json"):
+        sidecar.write_text(json.dumps({k: v for k, v in json.loads(sidecar.read_text()).items() if k != "revision"}))
+    log = root / "outcomes.jsonl"
+    log.write_text(log.read_text().replace('"status": "done"', '"range_rule": 2, "status": "skipped"'))
+    assert ["outdated" in str(outcome.warnings) for outcome in run(videos, feature, **settings)] == expected
+    assert {(outcome.status, outcome.warnings) for outcome in run(videos, feature, **settings)} == {("skipped", ())}
+    for recomputed in (expected, [False, False]):
+        outcomes = run(videos, feature, overwrite=True, **settings)
+        assert [outcome.status == "done" for outcome in outcomes] == recomputed
+        assert not any(outcome.warnings for outcome in outcomes)
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_outdated"), [({}, True), ({"crop_size": 32}, False), ({"crop_size": 33}, True)]
+)
+def test_crops(videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: Any, is_outdated: bool) -> None:
+    monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
+    run(videos, "wide", **settings)
+    check_outdated(videos, [is_outdated] * 2, "wide", **settings)
+
+
+@pytest.mark.parametrize("dtype", ["float32", "float16", "int8"])
+def test_pooled_unit_vectors(videos: list[Path], monkeypatch: pytest.MonkeyPatch, dtype: str) -> None:
+    def find_line(rgb: Any) -> Any:
+        return np.eye(5, dtype=np.float32)[int(rgb[20, :, 0].argmin()) % 5]
+
+    settings = {"segments": write_segments(videos, [["0,0.4"]] * 2), "per": "shot", "dtype": dtype}
+    colour.change_stream(monkeypatch, preprocess=find_line)
+    run(videos, "colour", **settings)
+    colour.change_stream(monkeypatch, is_normalized=True)
+    check_outdated(videos, [False, True], "colour", **settings)
+    pooled = run(videos, "colour", **settings)[1].features.embeddings
+    assert np.sort(pooled[0])[-2:] == pytest.approx(np.array([3, 7]) / np.hypot(3, 7), abs=0.01)
+
+
+@pytest.mark.parametrize(
+    ("settings", "segments", "is_outdated"),
+    [
+        ({}, [], True),
+        ({"extraction_fps": 12.5}, [], True),
+        ({"keyframes": True, "max_gap_seconds": 0.1}, [], True),
+        ({"min_change": 0.2}, [], False),
+        ({"per": "shot"}, ["0,0.2", "0.2,0.4"], True),
+        ({}, ["0,0.28", "0.28,0.4"], False),  # the edit starts a segment
+    ],
+)
+def test_min_change(
+    videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: Any, segments: list[str], is_outdated: bool
+) -> None:
+    colour.change_stream(monkeypatch)
+    settings = {
+        "min_change": 0.04,
+        "segments": write_segments(videos, [segments] * 2) if segments else None,
+        **settings,
+    }
+    with monkeypatch.context() as legacy:
+        legacy.setattr(change_filter, "PIXEL_WEIGHT", 0)
+        run(videos, "colour", **settings)
+    check_outdated(videos, [False, is_outdated], "colour", **settings)
