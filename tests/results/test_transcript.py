@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from itertools import pairwise
+from itertools import accumulate, pairwise
 
 import pytest
 
@@ -48,6 +48,12 @@ def test_words_of_spaced_languages_are_stored_bare() -> None:
         ['He said "stop."', "Then he left."],
         ["Il a dit « non. »", "Ça va ?", "Oui."],
         ["Well... maybe 3.5 is enough.", "No"],
+        ["The U.S. Army left the U.K.", "Then it rained.", "She has a Ph.D. in the non-U.S. Midwest."],
+        ["We met at 5 p.m. Monday on Mt. Everest.", "Apple Inc. CEO Tim Cook was No. 1.", "No.", "Peter was."],
+        ["I am 30.", "Peter is 20.", "It was in 1990.", "Germany won.", "See example.com.", "Google did."],
+        ["Wir kommen am 3. Oktober zu seinem 50. Jubiläum.", "Ich bin 30.", "Peter kommt am 4.", "Dann gehen wir."],
+        ["Montag, 3. Oktober, z. B. Äpfel bzw. Birnen für ca. 30 Euro.", "Der 1. und 2. Preis ist weg."],
+        ["Это А. С. Пушкин.", "Да."],
         ["यह ठीक है।", "हाँ"],
     ],
 )
@@ -88,6 +94,34 @@ def test_chinese_cues_count_characters_twice_and_keep_punctuation_behind() -> No
     lines = [line for cue in cues for line in cue.text.split("\n")]
     assert "".join(lines) == text
     assert all(len(line) <= 21 and line[0] not in "，。" for line in lines)
+
+
+@pytest.mark.parametrize("seconds", [0.05, 0.12, 0.4])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "วัน|นี้|เรา|จะ|มา|พูด|ถึง|ประวัติศาสตร์|ของ|เมือง|เชียงใหม่|และ|การ|เปลี่ยน|แปลง|ทาง|เศรษฐกิจ|ที่|เกิด|ขึ้น|ใน|ช่วง|ห้า|สิบ|ปี|ที่|ผ่าน|มา",
+        "今日は|コンピューター|サイエンスの|歴史に|ついて|話したいと|思いますが|その|前に|機械|学習|アルゴリズムの|基本的な|考え方を|説明します。",
+        "今天|我们|讨论|如何|使用|梯度|下降|训练|神经|网络|以及|为什么|学习|速度|太大|的|时候|损失|不会|下降|反而|上升。",
+    ],
+)
+def test_cues_and_lines_break_between_words_in_scripts_without_spaces(text: str, seconds: float) -> None:
+    """The words are stored in pieces, here of one character."""
+    words, pieces = text.split("|"), list(text.replace("|", ""))
+    cues = split_cues(make_transcript(pieces, [(k * seconds, (k + 1) * seconds) for k in range(len(pieces))]))
+    lines = [line for cue in cues for line in cue.text.split("\n")]
+    assert len(lines) > 1 and "".join(lines) == "".join(words)
+    assert set(accumulate(map(len, lines))) <= set(accumulate(map(len, words)))
+
+
+def test_pause_does_not_separate_a_thai_vowel_from_its_consonant() -> None:
+    speech = make_transcript(["เ", "ร", "า"], [(0, 0.1), (3, 3.1), (4.5, 4.6)])
+    assert [cue.text for cue in split_cues(speech)] == ["เรา"]
+
+
+def test_pause_after_an_abbreviation_ends_the_sentence() -> None:
+    speech = make_transcript(["The", "U.S.", "Canada", "too."], [(0, 0.2), (0.2, 0.5), (1.5, 2), (2, 2.2)])
+    assert [sentence.text for sentence in split_sentences(speech)] == ["The U.S.", "Canada too."]
 
 
 def test_cues_end_at_pauses_and_stay_long_enough_to_be_read() -> None:

@@ -12,7 +12,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from .transcript import Phrase, get_words, join_words, score_text_break, split_sentences, split_until
+from .text_breaks import score_breaks
+from .transcript import Phrase, get_words, is_paused_before, join_words, restore_spacing, split_sentences, split_until
 from .vectors import FeaturesLike
 
 MAX_LINE_WIDTH = 42  # a Chinese or Japanese character counts twice
@@ -45,7 +46,7 @@ def _get_display_end(cue: Phrase, limit: float) -> float:
 def _split_at_pauses(speech: FeaturesLike, words: range) -> Iterator[range]:
     first = words.start
     for index in words[1:]:
-        if speech.start_seconds[index] - speech.end_seconds[index - 1] >= CUE_PAUSE_SECONDS:
+        if is_paused_before(speech, index, CUE_PAUSE_SECONDS):
             yield range(first, index)
             first = index
     yield range(first, words.stop)
@@ -62,14 +63,17 @@ def _break_lines(words: Sequence[str], indices: range) -> list[str]:
     line = join_words(words[indices.start : indices.stop])
     if len(indices) == 1 or _measure_width(line) <= MAX_LINE_WIDTH:
         return [line]
+    scores = score_breaks(list(restore_spacing(words[indices.start : indices.stop])))
 
     def break_before(index: int) -> list[str]:
         return [join_words(words[indices.start : index]), join_words(words[index : indices.stop])]
 
-    def rank(index: int) -> tuple[bool, float]:
+    def rank(index: int) -> tuple[bool, bool, float]:
+        """A line that is too wide is better than a broken word, since `_fits` then divides the cue."""
+        score = scores[index - indices.start]
         top, bottom = map(_measure_width, break_before(index))
         imbalance = abs(top - bottom) / MAX_LINE_WIDTH
-        return max(top, bottom) <= MAX_LINE_WIDTH, score_text_break(words[index - 1], words[index]) - imbalance
+        return score >= 0, max(top, bottom) <= MAX_LINE_WIDTH, score - imbalance
 
     return break_before(max(indices[1:], key=rank))
 

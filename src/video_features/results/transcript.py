@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from ..errors import SettingsError
+from .text_breaks import ends_sentence, score_breaks, splits_syllable
 from .vectors import FeaturesLike
 
 UNSPACED_CHARACTER = re.compile(
@@ -26,15 +27,11 @@ UNSPACED_CHARACTER = re.compile(
     "\uff00-\uff9f"  # full-width forms, half-width kana
     "]"
 )
-CLOSERS = "\"'”’»›)]}」』）】》 \u00a0\u202f"  # may follow the punctuation that ends a sentence
-SENTENCE_ENDS = tuple("!?。！？｡؟۔।॥։።။។")  # periods are ambiguous, see `_ends_sentence`
-CLAUSE_ENDS = tuple(",;:…—–、，；：،؛")
-# A period after these never ends a sentence: titles and initials, which precede a capitalized name, and "e.g.".
-ABBREVIATION = re.compile(r"\W*(Mrs?|Ms|Mme|Mlle|Dra?|Prof|Sra?|St|Nr|vs|e\.g|i\.e|z\.B|[A-HJ-Z])\.")
 SENTENCE_PAUSE_SECONDS = 2.0  # ends a sentence even without punctuation
 MAX_SENTENCE_SECONDS = 30.0  # models sometimes omit all punctuation, and Thai has none
 # Weights for choosing where to divide a long phrase, in seconds of pause.
-MAX_SCORED_PAUSE_SECONDS, CLAUSE_BONUS, IMBALANCE_PENALTY, PUNCTUATION_PENALTY = 1.0, 0.6, 1.5, 10.0
+MAX_SCORED_PAUSE_SECONDS, IMBALANCE_PENALTY = 1.0, 1.5
+CONTEXT_WORDS = 4  # before a period, to decide whether it ends a sentence: "der 1. und 2."
 
 
 @dataclass(frozen=True)
@@ -119,9 +116,12 @@ def split_sentences(speech: FeaturesLike) -> list[Phrase]:
     sentences: list[Phrase] = []
     pauses = (speech.start_seconds[1:] - speech.end_seconds[:-1]).tolist()
     for stop in range(1, len(words) + 1):
-        is_last = stop == len(words)
-        text = join_words(words[max(first, stop - 2) : stop])  # the last word may be only a quotation mark
-        if is_last or pauses[stop - 1] >= SENTENCE_PAUSE_SECONDS or _ends_sentence(text, words[stop]):
+        text = join_words(words[max(first, stop - CONTEXT_WORDS) : stop])
+        if (
+            stop == len(words)
+            or is_paused_before(speech, stop, SENTENCE_PAUSE_SECONDS)
+            or ends_sentence(text, words[stop], pauses[stop - 1])
+        ):
             sentences += split_until(speech, range(first, stop), _is_short_enough)
             first = stop
     return sentences
@@ -131,14 +131,12 @@ def _is_short_enough(phrase: Phrase) -> bool:
     return phrase.end_seconds - phrase.start_seconds <= MAX_SENTENCE_SECONDS
 
 
-def _ends_sentence(text: str, next_word: str) -> bool:
-    if not next_word.strip(CLOSERS):  # French sets its closing quotation mark apart
+def is_paused_before(speech: FeaturesLike, index: int, seconds: float) -> bool:
+    """Return whether a pause of this length precedes a word. One within a syllable is an error of alignment."""
+    if speech.start_seconds[index] - speech.end_seconds[index - 1] < seconds:
         return False
-    word = text.rstrip(CLOSERS).rpartition(" ")[2]
-    if word.endswith(SENTENCE_ENDS):
-        return True
-    next_letter = next(filter(str.isalnum, next_word), "")
-    return word.endswith((".", "…")) and not ABBREVIATION.fullmatch(word) and not next_letter.islower()
+    words = get_words(speech)
+    return not splits_syllable(words[index - 1], words[index])
 
 
 def split_until(speech: FeaturesLike, words: range, fits: Callable[[Phrase], bool]) -> Iterator[Phrase]:
@@ -147,21 +145,14 @@ def split_until(speech: FeaturesLike, words: range, fits: Callable[[Phrase], boo
     if len(words) == 1 or fits(phrase):
         yield phrase
         return
-    middle = max(words[1:], key=lambda index: _score_break(speech, words, index))
+    text_scores = score_breaks(list(restore_spacing(get_words(speech)[words.start : words.stop])))
+    middle = max(words[1:], key=lambda index: text_scores[index - words.start] + _score_timing(speech, words, index))
     yield from split_until(speech, range(words.start, middle), fits)
     yield from split_until(speech, range(middle, words.stop), fits)
 
 
-def _score_break(speech: FeaturesLike, words: range, index: int) -> float:
-    """Score a break before a word, in seconds of pause. Breaks at punctuation and near the middle score higher."""
-    texts = get_words(speech)
+def _score_timing(speech: FeaturesLike, words: range, index: int) -> float:
+    """Score a break before a word, in seconds of pause. Breaks near the middle score higher."""
     pause = min(float(speech.start_seconds[index] - speech.end_seconds[index - 1]), MAX_SCORED_PAUSE_SECONDS)
     imbalance = abs(2 * (index - words.start) / len(words) - 1)  # 0 in the middle, 1 at the ends
-    return pause + score_text_break(texts[index - 1], texts[index]) - IMBALANCE_PENALTY * imbalance**2
-
-
-def score_text_break(before: str, after: str) -> float:
-    """Return how well text can be broken between two words: best after a comma, and worst before punctuation."""
-    if not after.strip(CLOSERS + "".join((".", *SENTENCE_ENDS, *CLAUSE_ENDS))):
-        return -PUNCTUATION_PENALTY
-    return CLAUSE_BONUS if before.rstrip(CLOSERS).endswith(CLAUSE_ENDS) else 0.0
+    return pause - IMBALANCE_PENALTY * imbalance**2
