@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import sys
 import tracemalloc
+import wave
 from collections.abc import Callable
 from functools import cache, partial
 from importlib import metadata
@@ -22,6 +23,7 @@ import torch
 
 from support.ffmpeg_cli import ffmpeg
 from support.media_files import gray_frames, write_audio
+from support.model_hub import Hub, serving_hub
 from support.simulated_cuda import GPU, simulated_cuda
 from support.spoken_audio import (
     RATE,
@@ -215,6 +217,96 @@ def test_language_may_change_within_a_recording(transcribe: Transcribe) -> None:
     speech = transcribe(Recording().say(*SENTENCES[:5]).pause(6).say(*FRENCH[:2], language="fr"))
     assert speech.record["source"]["languages"] == ["en", "fr"]
     assert {"please", "vous"} <= set(get_words(speech))
+
+
+@pytest.mark.parametrize("pause", [0.3, 3])
+def test_language_may_change_within_a_window(transcribe: Transcribe, pause: float) -> None:
+    recording = Recording().say(*SENTENCES[:2], pause=pause).say(*FRENCH[:2], language="fr", pause=pause)
+    speech = transcribe(recording.say(SENTENCES[2]))
+    assert sorted(speech.record["source"]["languages"]) == ["en", "fr"]
+    words, last_sentence = get_words(speech), split_words(TEXTS[SENTENCES[2]])
+    assert words[:12] == recording.words[:12] and words[-4:] == last_sentence[-4:] and {"vous", "numéro"} <= set(words)
+    assert (speech.end_seconds[:-1] <= speech.start_seconds[1:]).all()
+
+
+def test_change_of_language_without_a_pause_is_reported(
+    transcribe: Transcribe, caplog: pytest.LogCaptureFixture
+) -> None:
+    speech = transcribe(Recording().say(*SENTENCES[:2], pause=0).say(*FRENCH[:2], language="fr", pause=0))
+    assert {"participant", "numéro"} <= set(get_words(speech)) and "is unclear" in caplog.text
+
+
+def test_unclear_second_language_is_reported(
+    transcribe: Transcribe, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Tiny recognizes that synthetic Spanish is not English, but not what it is."""
+    if shutil.which("espeak-ng") is None:
+        pytest.skip("needs espeak-ng")
+    text = "Buenos días a todos. Hoy vamos a hablar de la historia de nuestra ciudad."
+    subprocess.run(["espeak-ng", "-v", "es", "-s", "145", "-w", tmp_path / "es.wav", text], check=True)
+    with wave.open(str(tmp_path / "es.wav")) as file:
+        spanish = soxr.resample(np.frombuffer(file.readframes(-1), "<i2") / 32768, file.getframerate(), RATE)
+    speech = transcribe(Recording().say(*SENTENCES[:4]).add(spanish))
+    assert "es" in speech.record["source"]["languages"] or "is unclear" in caplog.text
+
+
+def copy_with_configs(source: Path, folder: Path, generation: dict[str, Any], **config: Any) -> str:
+    shutil.copytree(source, folder, copy_function=os.symlink)
+    for name, changes in {"generation_config.json": generation, "config.json": config}.items():
+        (folder / name).unlink()
+        (folder / name).write_text(json.dumps(json.loads((source / name).read_text()) | changes))
+    return str(folder)
+
+
+@pytest.mark.parametrize(
+    ("generation", "settings"),
+    [
+        ({"language": "english", "task": "transcribe"}, {}),
+        ({"language": "<|fr|>", "task": "translate"}, {}),
+        ({"task": "translate"}, {}),
+        ({"language": "en"}, {"language": "fr"}),
+        ({"forced_decoder_ids": [[1, 50265], [2, 50358], [3, 50363]]}, {}),  # French, translate
+        ({"forced_decoder_ids": [[1, 50259], [2, 50358]]}, {"language": "fr"}),  # English, translate
+        ({"forced_decoder_ids": None}, {}),  # config.json has English
+    ],
+)
+def test_generation_config_is_honored_as_by_transformers(
+    generation: dict[str, Any], settings: dict[str, Any], tiny_folder: Path, tmp_path: Path
+) -> None:
+    folder = copy_with_configs(tiny_folder, tmp_path / "tuned", generation)
+    recording = Recording().say(FRENCH[1], language="fr", pause=0.2)
+    processor = transformers.AutoProcessor.from_pretrained(folder)
+    inputs = processor(recording.to_pcm()[:, 0] / 32768, sampling_rate=RATE, return_tensors="pt").input_features
+    tokens = transformers.WhisperForConditionalGeneration.from_pretrained(folder).generate(inputs, **settings)
+    extractor = load("speech", model_name=folder, device="cpu", runtime="torch", **settings)
+    speech = extractor.extract(recording.write(tmp_path / "a.wav"))
+    assert join_words(speech.texts) == processor.decode(tokens[0], skip_special_tokens=True).strip()
+    assert speech.record["settings"].get("language") == settings.get("language")  # so that a rerun skips old outputs
+
+
+@pytest.mark.parametrize("settings", [{"language": "de"}, {"translate": True}])
+@pytest.mark.parametrize(
+    ("generation", "config"),
+    [({"language": "<|en|>", "task": "transcribe"}, {"decoder_layers": 2}), ({"is_multilingual": False}, {})],
+)
+def test_distilled_model_with_language_tokens_is_english_only(
+    generation: dict[str, Any], config: dict[str, Any], settings: dict[str, Any], tiny_folder: Path, tmp_path: Path
+) -> None:
+    folder = copy_with_configs(tiny_folder, tmp_path / "student", generation, **config)
+    with pytest.raises(SettingsError, match="English-only"):
+        load("speech", model_name=folder, **settings)
+
+
+def test_fine_tuned_model_with_the_older_tokenizer_files(tiny_folder: Path, tmp_path: Path) -> None:
+    """Before transformers 4.34, only added_tokens.json listed the special tokens, and many have no tokenizer.json."""
+    files = {path.name: path.read_bytes() for path in tiny_folder.iterdir() if path.suffix in (".json", ".txt")}
+    del files["tokenizer.json"]
+    files["tokenizer_config.json"] = b'{"tokenizer_class": "WhisperTokenizer"}'
+    recording = Recording().say("transfer")
+    with serving_hub(Hub({"a" * 40: files}), tmp_path / "hub") as hub:
+        weights = str(tiny_folder / "model.safetensors")
+        extractor = load("speech", model_name=hub.repository, weights=weights, device="cpu", runtime="torch")
+    assert_matches(extractor.extract(recording.write(tmp_path / "a.wav")), recording)
 
 
 def test_language_can_be_set(transcribe: Transcribe) -> None:

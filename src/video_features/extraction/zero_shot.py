@@ -16,8 +16,6 @@ from .text_cache import load_or_compute
 
 log = logging.getLogger(__name__)
 
-HEAD_FORMAT = 2  # version of the fields of a cached head
-
 
 def to_unit_length(vectors: Array) -> Array:
     """L2-normalize vectors (…, D). NaN and infinity propagate, so that `FiniteCheck` reports them."""
@@ -72,7 +70,7 @@ class ZeroShotPrompts:
             head = self.build_head(self.texts, checkpoint)
             return {**vars(head), "texts": base64.b64encode(head.texts.astype("<f4").tobytes()).decode()}
 
-        fields = load_or_compute([HEAD_FORMAT, model_key, self.texts], build)
+        fields = load_or_compute([model_key, self.texts], build)
         texts = np.frombuffer(base64.b64decode(fields.pop("texts")), "<f4").reshape(len(self.texts), -1)
         head = ZeroShotHead(texts, **fields)
         if head.warning:

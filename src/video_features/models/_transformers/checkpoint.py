@@ -38,7 +38,13 @@ T = TypeVar("T")
 WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
 CONFIG_FILE = "config.json"
 VOCABULARY_FILES = ("tokenizer.json", "vocab.json", "spiece.model")
-TOKENIZER_FILES = ("tokenizer_config.json", "merges.txt", *VOCABULARY_FILES)
+TOKENIZER_FILES = (
+    "tokenizer_config.json",
+    "added_tokens.json",
+    "special_tokens_map.json",
+    "merges.txt",
+    *VOCABULARY_FILES,
+)
 PROCESSOR_FILES = ("processor_config.json", "video_preprocessor_config.json", "preprocessor_config.json")
 
 

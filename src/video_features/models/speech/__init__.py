@@ -2,7 +2,7 @@
 
 Any Whisper checkpoint in the format of transformers works, from the Hub or a local folder.
 
-    audio → voice_activity → windows → decoding → alignment → words
+    audio → voice_activity → windows → languages → decoding → alignment → words
 
     speech   float32 (N, 1): the probability of each word. The words are in `Features.texts`
 """
@@ -31,7 +31,15 @@ from .._transformers.audio_processors import build_audio_transform
 from .._transformers.checkpoint import VOCABULARY_FILES, TransformersCheckpoint, get_catalog_weights, open_checkpoint
 from .alignment import FRAME
 from .transcriber import Transcriber
-from .vocabulary import GENERATION_CONFIG, Vocabulary, get_architecture, inspect_whisper, tokenize_prompt
+from .vocabulary import (
+    GENERATION_CONFIG,
+    TaskDefaults,
+    Vocabulary,
+    choose_task,
+    get_architecture,
+    inspect_whisper,
+    tokenize_prompt,
+)
 from .voice_activity import SAMPLE_RATE, load_vad_weights
 from .windows import WINDOW, SpeechSplitter
 from .words import WordJoiner
@@ -73,7 +81,8 @@ class Settings(AudioSettings):
     )
     language: str | None = setting(
         None,
-        "Spoken language, as a code or an English name, such as fr or French.  [default: detected from the speech]",
+        "Spoken language, as a code or an English name, such as fr or French.  "
+        "[default: that of a fine-tuned model, or else detected]",
         metavar="LANGUAGE",
         changes_network=False,
     )
@@ -112,12 +121,11 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
     if not info["has_alignment_heads"]:
         log.warning("%s: %s lists no usable alignment_heads, so word times are less accurate", name, GENERATION_CONFIG)
     vocabulary = Vocabulary(**info["vocabulary"])
-    language = vocabulary.resolve_language(settings.language, name)
-    if settings.translate and not vocabulary.languages:
-        raise SettingsError(f"translate: {name} is English-only; use a multilingual model")
+    language = None if settings.language is None else vocabulary.resolve_language(settings.language)
+    defaults = TaskDefaults(**info["task_defaults"])
+    language_token, translate = choose_task(vocabulary, defaults, name, language, translate=settings.translate)
     compute_spectrogram = build_audio_transform(**info["transform"])
     prompt = _encode_prompt(checkpoint, settings.prompt, vocabulary)
-    language_token = vocabulary.languages.get(language or "")
     stream = Stream(
         key="speech",
         model=name,
@@ -126,12 +134,12 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
         build_model=partial(_load_model, checkpoint.folder, info["alignment_heads"]),
         embedding_shape=(1,),
         preprocess=compute_spectrogram,
-        generate=Transcriber(vocabulary, compute_spectrogram, language_token, settings.translate, prompt),
+        generate=Transcriber(vocabulary, compute_spectrogram, language_token, translate, prompt),
         join=WordJoiner,
         has_texts=True,
     )
     # Two translations of the same audio need not share a word, so their windows could not be joined.
-    create_splitter = partial(_create_splitter, overlap=not settings.translate)
+    create_splitter = partial(_create_splitter, overlap=not translate)
     return Extractor(
         feature="speech",
         settings=replace(settings, model_name=name, language=language),

@@ -5,17 +5,21 @@ Each step also returns its cross-attention, so aligning the words needs no furth
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 
 from ...errors import MediaError
 from ...runtimes.session import Session
+from .alignment import FRAME
 from .vocabulary import Vocabulary
 from .voice_activity import Floats
 
+# Whisper's own rule: a window has no speech if the model says so and is unsure of its text.
+NO_SPEECH_PROBABILITY, MIN_LOG_PROBABILITY = 0.6, -1.0
 # A text is in a loop once it ends in this many copies of some tokens, and these add up to this many tokens.
 MIN_LOOP_COPIES, MIN_LOOP_TOKENS = 3, 20
 
@@ -51,27 +55,38 @@ class BatchDecoder:
             self._audio = self._audio or [session.zeros((size, *output.shape[1:]), output) for output in outputs]
             for batch, output in zip(self._audio, outputs, strict=True):
                 batch[row] = output[0]
-        _, heads, _, width = self._audio[0].shape
+        _, heads, num_frames, width = self._audio[0].shape
+        self._no_mask = np.zeros((size, num_frames), np.int64)
         self._cache = [session.zeros((size, heads, vocabulary.max_tokens, width), like) for like in self._audio]
 
-    def classify(self) -> tuple[Floats, Floats]:
-        """Return the probabilities of `vocabulary.languages` (B, languages), and those of no speech (B,)."""
-        logits, _ = self._step([self._vocabulary.start] * self._count, 0)
+    def classify(self, ignored: Sequence[Sequence[range]] = ()) -> tuple[Floats, Floats]:
+        """Return the probabilities of `vocabulary.languages` (B, languages), and those of no speech (B,).
+
+        Args:
+            ignored: For each window, the ranges of samples that the decoder does not attend to.
+        """
+        mask = self._no_mask.copy()
+        for row, ranges in enumerate(ignored):
+            for samples in ranges:
+                mask[row, samples.start // FRAME : samples.stop // FRAME] = 1
+        logits, _ = self._step([self._vocabulary.start] * self._count, 0, mask)
         languages = logits[:, list(self._vocabulary.languages.values())]
         return np.exp(_log_softmax(languages)), np.exp(_log_softmax(logits)[:, self._vocabulary.no_speech])
 
-    def decode(self, prefixes: Sequence[Sequence[int]]) -> list[Hypothesis]:
-        """Continue each window's prefix, all of one length, until its text ends."""
+    def decode(self, prefixes: Sequence[Sequence[int]], skipped: Collection[int] = ()) -> list[Hypothesis]:
+        """Continue each window's prefix, all of one length, until its text ends. `skipped` rows get no text."""
         vocabulary, end = self._vocabulary, self._vocabulary.end
+        hypotheses = [Hypothesis() for _ in prefixes]
+        active = {row: hypothesis for row, hypothesis in enumerate(hypotheses) if row not in skipped}
+        if not active:
+            return hypotheses
         *forced, tokens = zip(*prefixes, strict=True)
         for position, column in enumerate(forced):
-            self._step(column, position)
+            self._step(column, position, self._no_mask)
         bias = np.zeros(end + 1, np.float32)  # no special token other than the end is ever generated
         bias[[token for token in vocabulary.suppressed if token < end]] = -np.inf
-        hypotheses = [Hypothesis() for _ in prefixes]
-        active = dict(enumerate(hypotheses))
         for position in range(len(forced), vocabulary.max_tokens):
-            logits, attention = self._step(tokens, position)
+            logits, attention = self._step(tokens, position, self._no_mask)
             scores = logits[:, : end + 1] + bias
             if position == len(forced):
                 scores[:, end] = -np.inf
@@ -91,10 +106,10 @@ class BatchDecoder:
                 break
         return hypotheses
 
-    def _step(self, tokens: Sequence[int], position: int) -> tuple[Floats, Floats]:
+    def _step(self, tokens: Sequence[int], position: int, mask: npt.NDArray[np.int64]) -> tuple[Floats, Floats]:
         """Return the logits (B, vocabulary) and the cross-attention (B, heads, frames) after one more token."""
         padded = np.pad(np.array(tokens, np.int64), (0, self._size - self._count))
-        inputs = [padded, np.array([position], np.int64), *self._audio, *self._cache]
+        inputs = [padded, np.array([position], np.int64), mask, *self._audio, *self._cache]
         logits, attention, *entries = self._session.call("step", inputs)
         for cache, entry in zip(self._cache, entries, strict=True):
             cache[:, :, position : position + 1] = entry

@@ -36,14 +36,16 @@ class Whisper(nn.Module):
         """Decode one token per window.
 
         Args:
-            inputs: The tokens (B,), their position (1,), the outputs of `encode`, and the self-attention keys and
-                values of earlier tokens, 2 L of (B, H, P, d). Entries from the position on are ignored.
+            inputs: The tokens (B,), their position (1,), a mask (B, T) that is 1 for the encoder frames to ignore,
+                the outputs of `encode`, and the self-attention keys and values of earlier tokens, 2 L of
+                (B, H, P, d). Entries from the position on are ignored.
 
         Returns:
             The logits (B, vocabulary), the cross-attention of the alignment heads (B, heads, T), and the self-attention
             keys and values of these tokens, 2 L of (B, H, 1, d).
         """
-        tokens, position, *tensors = inputs
+        tokens, position, mask, *tensors = inputs
+        is_masked = mask[:, None, None] > 0
         audio, cache = tensors[: len(tensors) // 2], tensors[len(tensors) // 2 :]
         hidden = (self.decoder.embed_tokens(tokens) + self.decoder.embed_positions.weight[position])[:, None]
         is_unused = torch.arange(cache[0].shape[2], device=tokens.device) >= position
@@ -55,7 +57,7 @@ class Whisper(nn.Module):
             )
             hidden = hidden + update
             update, weight = self._attend_to_audio(
-                layer.encoder_attn, layer.encoder_attn_layer_norm(hidden), audio[pair]
+                layer.encoder_attn, layer.encoder_attn_layer_norm(hidden), audio[pair], is_masked
             )
             hidden = hidden + update
             hidden = hidden + layer.fc2(layer.activation_fn(layer.fc1(layer.final_layer_norm(hidden))))
@@ -76,11 +78,13 @@ class Whisper(nn.Module):
         of_earlier, of_own = torch.split(weights, [keys.shape[2], 1], dim=-1)
         return attention.out_proj(self._merge(of_earlier @ values + of_own * value)), key, value
 
-    def _attend_to_audio(self, attention: Any, hidden: Tensor, audio: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
+    def _attend_to_audio(
+        self, attention: Any, hidden: Tensor, audio: Sequence[Tensor], is_masked: Tensor
+    ) -> tuple[Tensor, Tensor]:
         """Return the output, and the attention weights (B, H, 1, T)."""
         keys, values = audio
         query = self._split(attention.q_proj(hidden) * attention.scaling)
-        weights = (query @ keys.transpose(2, 3)).softmax(-1)
+        weights = (query @ keys.transpose(2, 3)).masked_fill(is_masked, -torch.inf).softmax(-1)
         return attention.out_proj(self._merge(weights @ values)), weights
 
     def _split(self, states: Tensor) -> Tensor:

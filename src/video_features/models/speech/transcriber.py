@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
+from itertools import islice
+from typing import Any
 
 import numpy as np
 
@@ -14,7 +16,8 @@ from ...extraction.sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...runtimes.session import Session
 from .alignment import align_tokens, list_speech_frames, measure_unattended_speech, place_words
-from .decoding import BatchDecoder, Hypothesis
+from .decoding import MIN_LOG_PROBABILITY, NO_SPEECH_PROBABILITY, BatchDecoder, Hypothesis
+from .languages import LanguageDetector, WindowLanguages
 from .vocabulary import Vocabulary
 from .voice_activity import SAMPLE_RATE, Floats
 from .windows import SpeechWindow
@@ -22,12 +25,8 @@ from .words import group_tokens, trim_overlap
 
 log = logging.getLogger(__name__)
 
-# Whisper's own rule: a window has no speech if the model says so and is unsure of its text.
-NO_SPEECH_PROBABILITY, MIN_LOG_PROBABILITY = 0.6, -1.0
 # The model is often fairly sure of a single invented word, so for this little speech its first verdict is enough.
 BRIEF_SPEECH, BRIEF_NO_SPEECH_PROBABILITY = SAMPLE_RATE, 0.75
-# A window has its own language, rather than that of its recording, if it is this clear from this many samples.
-CLEAR_LANGUAGE_PROBABILITY, CLEAR_LANGUAGE_SPEECH = 0.9, 3 * SAMPLE_RATE
 MAX_UNATTENDED_SPEECH = 2 * SAMPLE_RATE  # more means that the model skipped words
 MAX_RETRY_DEPTH = 2
 MIN_RETRY_WINDOW = 4 * SAMPLE_RATE
@@ -41,10 +40,23 @@ class _Task:
     origin: Fraction
     language: int | None
     spectrogram: Floats
+    depth: int = 0  # how often it was halved
 
     def get_span(self, samples: range, text: str = "", language: str = "") -> EmbeddingSpan:
         start, end = (Fraction(self.window.start + index, SAMPLE_RATE) for index in (samples.start, samples.stop))
         return EmbeddingSpan(self.origin + start, self.origin + end, text=text, language=language)
+
+    def get_part_span(self, part: SpeechWindow) -> EmbeddingSpan:
+        return self.get_span(range(part.start - self.window.start, part.stop - self.window.start))
+
+
+@dataclass
+class _Attempt:
+    """A window's words, the times whose language is in doubt, and the parts to transcribe instead, if any."""
+
+    result: TimedEmbedding
+    doubtful: list[EmbeddingSpan]
+    parts: list[_Task] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
@@ -69,62 +81,51 @@ class Transcriber:
             window = excerpt.context
             origin = excerpt.seconds - Fraction(window.start, SAMPLE_RATE)
             tasks[window] = _Task(window, origin, self.language, spectrogram)
-        results = dict(zip(tasks, self._transcribe(session, list(tasks.values()), len(batch), 0), strict=True))
+        results = dict(zip(tasks, self._transcribe(session, list(tasks.values()), len(batch)), strict=True))
         return [results[excerpt.context] for _, excerpt in batch]
 
-    def _transcribe(self, session: Session, tasks: Sequence[_Task], size: int, depth: int) -> list[TimedEmbedding]:
-        """Transcribe any number of windows. One that fails is transcribed again in two parts."""
-        results: list[TimedEmbedding] = []
-        retries: dict[int, list[_Task]] = {}  # by the index of the result to replace
+    def _transcribe(self, session: Session, tasks: Sequence[_Task], size: int) -> list[TimedEmbedding]:
+        """Transcribe any number of windows. One that fails, or has several languages, is transcribed in parts."""
+        attempts: list[_Attempt] = []
         for start in range(0, len(tasks), size):
-            for task, hypothesis in self._decode(session, tasks[start : start + size], size):
-                result = self._to_words(task, hypothesis)
-                if self._should_retry(task.window, hypothesis, depth):
-                    retries[len(results)] = self._halve(task)
-                elif not hypothesis.is_complete:
-                    _warn_incomplete(result)
-                results.append(result)
-        if retries:
-            parts = self._transcribe(session, [part for pair in retries.values() for part in pair], size, depth + 1)
-            for index, first, second in zip(retries, parts[::2], parts[1::2], strict=True):
-                first, second = trim_overlap(first, second)
-                values, steps = np.concatenate([first.value, second.value]), first.steps + second.steps
-                results[index] = replace(results[index], value=values, steps=steps)
+            attempts += self._attempt(session, tasks[start : start + size], size)
+        parts = [part for attempt in attempts for part in attempt.parts]
+        part_results = iter(self._transcribe(session, parts, size) if parts else ())
+        results = []
+        for attempt in attempts:
+            result = attempt.result
+            if attempt.parts:
+                result = _join_parts(result.span, list(islice(part_results, len(attempt.parts))))
+            for span in attempt.doubtful:
+                _warn_doubtful_language(span, result)
+            results.append(result)
         return results
 
-    def _decode(self, session: Session, tasks: Sequence[_Task], size: int) -> list[tuple[_Task, Hypothesis]]:
-        """Return the tasks with their languages, and their hypotheses. That of a window without speech is empty."""
+    def _attempt(self, session: Session, tasks: Sequence[_Task], size: int) -> list[_Attempt]:
+        """Decode one batch."""
         decoder = BatchDecoder(session, self.vocabulary, [task.spectrogram for task in tasks], size)
-        languages, no_speech = decoder.classify()
+        probabilities, no_speech = decoder.classify()
+        detected = [WindowLanguages([]) for _ in tasks]
         if self.vocabulary.languages and tasks[0].language is None:
-            tasks = self._choose_languages(session, tasks, languages, size)
-        hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks])
-        return [
-            (task, Hypothesis(is_complete=True) if _is_invented(task.window, hypothesis, probability) else hypothesis)
-            for task, hypothesis, probability in zip(tasks, hypotheses, no_speech.tolist(), strict=True)
-        ]
-
-    def _choose_languages(
-        self, session: Session, tasks: Sequence[_Task], probabilities: Floats, size: int
-    ) -> list[_Task]:
-        """Give each window its own language if that is clear, and otherwise that of its recording."""
-        tokens = list(self.vocabulary.languages.values())
-        for task, row in zip(tasks, probabilities, strict=True):
-            if (sample := task.window.language) is not None and sample.samples is task.window.samples:
-                sample.token = tokens[row.argmax()]
-        chosen = []
-        for task, row in zip(tasks, probabilities, strict=True):
-            sample, token = task.window.language, tokens[row.argmax()]
-            is_clear = (
-                row.max() >= CLEAR_LANGUAGE_PROBABILITY and task.window.num_speech_samples >= CLEAR_LANGUAGE_SPEECH
-            )
-            if sample is not None and not is_clear:
-                if sample.token is None:  # its batch is still running; waiting for it could deadlock
-                    decoder = BatchDecoder(session, self.vocabulary, [self.compute_spectrogram(sample.samples)], size)
-                    sample.token = tokens[decoder.classify()[0].argmax()]
-                token = sample.token
-            chosen.append(replace(task, language=token))
-        return chosen
+            detector = LanguageDetector(session, self.vocabulary, self.compute_spectrogram, size)
+            detected = detector.detect(decoder, [task.window for task in tasks], probabilities)
+            tasks = [replace(task, language=found.parts[0][1]) for task, found in zip(tasks, detected, strict=True)]
+        mixed = {row for row, found in enumerate(detected) if len(found.parts) > 1}
+        hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks], skipped=mixed)
+        attempts = []
+        for row, (task, hypothesis, found) in enumerate(zip(tasks, hypotheses, detected, strict=True)):
+            if row in mixed or _is_invented(task.window, hypothesis, float(no_speech[row])):
+                hypothesis = Hypothesis(is_complete=True)
+            attempt = _Attempt(self._to_words(task, hypothesis), [task.get_part_span(part) for part in found.doubtful])
+            if row in mixed:
+                attempt.parts = [self._with_window(task, part, language=token) for part, token in found.parts]
+            elif self._should_retry(task.window, hypothesis, task.depth):
+                halves = task.window.cut(len(task.window.samples) * 2 // 3, overlap=not self.translate)
+                attempt.parts = [self._with_window(task, half, depth=task.depth + 1) for half in halves]
+            elif not hypothesis.is_complete:
+                _warn_incomplete(attempt.result)
+            attempts.append(attempt)
+        return attempts
 
     def _build_prefix(self, language: int | None) -> list[int]:
         vocabulary = self.vocabulary
@@ -144,9 +145,8 @@ class Transcriber:
         unattended = measure_unattended_speech(np.stack(hypothesis.attention), list_speech_frames(window.regions))
         return unattended > MAX_UNATTENDED_SPEECH
 
-    def _halve(self, task: _Task) -> list[_Task]:
-        parts = task.window.cut(len(task.window.samples) * 2 // 3, overlap=not self.translate)
-        return [replace(task, window=part, spectrogram=self.compute_spectrogram(part.samples)) for part in parts]
+    def _with_window(self, task: _Task, window: SpeechWindow, **changes: Any) -> _Task:
+        return replace(task, window=window, spectrogram=self.compute_spectrogram(window.samples), **changes)
 
     def _to_words(self, task: _Task, hypothesis: Hypothesis) -> TimedEmbedding:
         window = task.window
@@ -162,6 +162,26 @@ class Transcriber:
             task.get_span(range(len(window.samples))),
             np.array([probabilities[word.tokens].mean() for word in words], np.float32).reshape(-1, 1),
             tuple(task.get_span(span, word.text, language) for span, word in zip(spans, words, strict=True)),
+        )
+
+
+def _join_parts(span: EmbeddingSpan, parts: Sequence[TimedEmbedding]) -> TimedEmbedding:
+    trimmed = [parts[0]]
+    for part in parts[1:]:
+        trimmed += trim_overlap(trimmed.pop(), part)
+    steps = tuple(step for part in trimmed for step in part.steps)
+    return TimedEmbedding(span, np.concatenate([part.value for part in trimmed]), steps)
+
+
+def _warn_doubtful_language(span: EmbeddingSpan, result: TimedEmbedding) -> None:
+    steps = [step for step in result.steps if span.seconds <= step.seconds < span.end_seconds] or result.steps
+    if steps:
+        log.warning(
+            "speech: the language at %.1f-%.1f s is unclear, so %s may be translated or incomplete; "
+            "to correct it, extract the time range of each language with its own --language",
+            span.seconds,
+            span.end_seconds,
+            short_repr("".join(step.text for step in steps).strip()),
         )
 
 

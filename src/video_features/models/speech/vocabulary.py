@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from ...errors import SettingsError, WeightsError, short_repr
 from ...runtimes.fallbacks import ConversionError, unwrap_conversion
 from ...settings import unknown_name_message
 from .._transformers.audio_processors import describe_audio_processor
-from .._transformers.checkpoint import TransformersCheckpoint
+from .._transformers.checkpoint import CONFIG_FILE, TransformersCheckpoint
 from .voice_activity import SAMPLE_RATE
 from .windows import WINDOW
 
+log = logging.getLogger(__name__)
+
+DISTIL_WHISPER_PREFIX = "distil-whisper/distil-"
 GENERATION_CONFIG = "generation_config.json"
 MULTILINGUAL_VOCABULARY_SIZE = 51865  # English-only models have one token less
 
@@ -50,19 +54,81 @@ class Vocabulary:
         """Return the code for a language token. An English-only model has none."""
         return next((code for code, each in self.languages.items() if each == token), "en")
 
-    def resolve_language(self, language: str | None, model: str) -> str | None:
+    def resolve_language(self, language: str) -> str:
         """Return the code for a language's code or English name. Raises SettingsError if the model lacks it."""
-        if language is None:
-            return None
         code = self.language_names.get(language.lower(), language.lower())
-        if not self.languages and code != "en":
-            raise SettingsError(f"language={short_repr(language)}: {model} is English-only; use a multilingual model")
         if self.languages and code not in self.languages:
             names = [name for name, code in self.language_names.items() if code in self.languages]
             message = unknown_name_message("language", language, [*self.languages, *names])
             hint = "give a code without a region, such as pt, or an English name, such as Portuguese"
             raise SettingsError(message if message.endswith("?") else f"{message}; {hint}")
         return code
+
+
+@dataclass(frozen=True)
+class TaskDefaults:
+    """What a checkpoint's configs declare about its language and task.
+
+    Attributes:
+        language: A code or an English name.
+        task: "transcribe" or "translate".
+        forced_tokens: The tokens of `forced_decoder_ids`, the older way to declare both.
+        forced_by: The file that has them.
+        is_distilled: Whether the decoder was reduced to two layers, as by Distil-Whisper.
+    """
+
+    language: str | None
+    task: str | None
+    forced_tokens: Sequence[int | None]
+    forced_by: str
+    is_multilingual: bool
+    is_distilled: bool
+
+
+def choose_task(
+    vocabulary: Vocabulary, defaults: TaskDefaults, model: str, language: str | None, *, translate: bool
+) -> tuple[int | None, bool]:
+    """Return the language token, or None to detect it, and whether to translate.
+
+    As in transformers, the settings override the generation config's `language` and `task`, and `forced_decoder_ids`
+    counts only if none of the four is set.
+
+    Raises:
+        SettingsError: The model is English-only, and the settings need another language.
+    """
+    if _is_english_only(vocabulary, defaults, model):
+        if language not in (None, "en"):
+            raise SettingsError(f"language={short_repr(language)}: {model} is English-only; use a multilingual model")
+        if translate:
+            raise SettingsError(f"translate: {model} is English-only; use a multilingual model")
+        return vocabulary.languages.get("en"), False
+    if language or translate or defaults.language or defaults.task:
+        code = language or _resolve_declared_language(vocabulary, defaults, model)
+        return vocabulary.languages.get(code or ""), translate or defaults.task == "translate"
+    token = next((token for token in defaults.forced_tokens if token in vocabulary.languages.values()), None)
+    if token is not None and defaults.forced_by == CONFIG_FILE:  # often a leftover of OpenAI's, which has English
+        message = "%s: forced_decoder_ids in %s sets the language to %s; for another one, pass --language"
+        log.warning(message, model, CONFIG_FILE, vocabulary.get_language(token))
+    return token, vocabulary.translate in defaults.forced_tokens
+
+
+def _resolve_declared_language(vocabulary: Vocabulary, defaults: TaskDefaults, model: str) -> str | None:
+    if defaults.language is None:
+        return None
+    try:
+        return vocabulary.resolve_language(defaults.language)
+    except SettingsError as error:
+        raise WeightsError(
+            f"{model}: {GENERATION_CONFIG} has the unknown language {short_repr(defaults.language)}; pass --language"
+        ) from error
+
+
+def _is_english_only(vocabulary: Vocabulary, defaults: TaskDefaults, model: str) -> bool:
+    """Distil-Whisper keeps the language tokens of its teacher, but writes English whichever it is given."""
+    if not vocabulary.languages or not defaults.is_multilingual or model.startswith(DISTIL_WHISPER_PREFIX):
+        return True
+    declares_english = (defaults.language or "").lower() in ("en", "english")
+    return declares_english and (defaults.is_distilled or "distil" in model.lower())
 
 
 def get_architecture(checkpoint: TransformersCheckpoint) -> str:
@@ -72,7 +138,7 @@ def get_architecture(checkpoint: TransformersCheckpoint) -> str:
 
 
 def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
-    """Return the fields of `Vocabulary`, the spectrogram, and the alignment heads. See `checkpoint.inspect`."""
+    """Return `Vocabulary` and `TaskDefaults` as fields, the spectrogram, and the alignment heads."""
     config = checkpoint.load_config()
     extractor = checkpoint.load_processor("AutoFeatureExtractor")
     needs = f"{checkpoint.name}: speech needs Whisper's usual spectrogram, of 30 s at 16 kHz"
@@ -95,7 +161,26 @@ def inspect_whisper(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         "alignment_heads": declared if are_valid else upper_heads,
         "has_alignment_heads": are_valid,
         "vocabulary": {**_inspect_tokenizer(checkpoint, config), "suppressed": suppressed},
+        "task_defaults": asdict(_read_task_defaults(checkpoint, config, generation)),
     }
+
+
+def _read_task_defaults(checkpoint: TransformersCheckpoint, config: Any, generation: dict[str, Any]) -> TaskDefaults:
+    language, task = generation.get("language"), generation.get("task")
+    if task not in (None, "transcribe", "translate"):
+        path = checkpoint.folder / GENERATION_CONFIG
+        raise WeightsError(f"{path}: unknown task {short_repr(task)}; change it to transcribe or translate")
+    forced, forced_by = generation.get("forced_decoder_ids"), GENERATION_CONFIG
+    if forced is None:
+        forced, forced_by = getattr(config, "forced_decoder_ids", None), CONFIG_FILE
+    return TaskDefaults(
+        language=str(language).strip("<|>") if language else None,
+        task=task,
+        forced_tokens=[token for _position, token in forced or ()],
+        forced_by=forced_by,
+        is_multilingual=generation.get("is_multilingual") is not False,
+        is_distilled=config.decoder_layers == 2 and config.encoder_layers > 2,
+    )
 
 
 def _read_generation_config(checkpoint: TransformersCheckpoint) -> dict[str, Any]:

@@ -34,10 +34,10 @@ LANGUAGE_SPEECH = 10 * SAMPLE_RATE  # enough speech to detect the language of a 
 
 @dataclass(eq=False)
 class LanguageSample:
-    """The audio that determines the language of a recording, and its language token once that is detected."""
+    """The audio that determines the language of a recording, and that language's index once it is detected."""
 
     samples: Floats
-    token: int | None = None
+    index: int | None = None
 
 
 @dataclass(frozen=True, eq=False)
@@ -83,11 +83,11 @@ class SpeechWindow:
         elif overlap:
             stop, start = limit, limit - min(OVERLAP, limit // 2)
         else:
-            stop = start = _find_quietest(self.samples, limit - min(OVERLAP, limit // 2), limit)
+            stop = start = find_quietest(self.samples, limit - min(OVERLAP, limit // 2), limit)
         return self.crop(0, stop), self.crop(start, len(self.samples))
 
 
-def _find_quietest(samples: Floats, start: int, stop: int) -> int:
+def find_quietest(samples: Floats, start: int, stop: int) -> int:
     """Return the middle of the quietest frame between two indices."""
     frames = samples[start : stop - (stop - start) % FRAME].reshape(-1, FRAME)
     return start + int(np.square(frames).sum(axis=1).argmin()) * FRAME + FRAME // 2
