@@ -309,6 +309,21 @@ def test_fine_tuned_model_with_the_older_tokenizer_files(tiny_folder: Path, tmp_
     assert_matches(extractor.extract(recording.write(tmp_path / "a.wav")), recording)
 
 
+def test_legacy_transcript_in_another_language_than_declared_is_reported(tiny_folder: Path, tmp_path: Path) -> None:
+    folder = copy_with_configs(tiny_folder, tmp_path / "tuned", {"language": "french"})
+    videos = [Recording().say(name, language="fr").write(tmp_path / f"{name}.wav") for name in FRENCH[:2]]
+    run = partial(extract, videos, "speech", model_name=folder, runtime="torch", output_path=tmp_path / "out")
+    list(run())
+    for video, detected in zip(videos, ("fr", "it"), strict=True):
+        sidecar = next((tmp_path / "out").rglob(f"{video.stem}_speech.json"))
+        metadata = json.loads(sidecar.read_text())
+        del metadata["revision"]
+        metadata["source"]["languages"] = [detected]
+        sidecar.write_text(json.dumps(metadata))
+    outcomes = [(outcome.status, "outdated" in str(outcome.warnings)) for outcome in run()]
+    assert outcomes == [("skipped", False), ("skipped", True)]
+
+
 def test_language_can_be_set(transcribe: Transcribe) -> None:
     speech = transcribe(Recording().say("digits/6", language="fr"), language="French")
     assert speech.record["source"]["languages"] == ["fr"] and speech.record["settings"]["language"] == "fr"

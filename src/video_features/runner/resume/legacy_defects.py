@@ -179,10 +179,34 @@ def _finds_detail(sampler: FrameSampler, frame: Frame | None) -> bool:
     return sampler.change_filter.has_found_detail
 
 
+def _takes_task_from_checkpoint(extractor: Extractor) -> bool:
+    """Whether Whisper's language or task comes from its generation config, which older releases ignored."""
+    if extractor.feature != "speech":
+        return False
+    from ...models.speech.transcriber import Transcriber  # other runs need not load this family
+
+    transcriber, settings = extractor.streams[0].generate, vars(extractor.settings)
+    if not isinstance(transcriber, Transcriber):  # a plug-in
+        return False
+    declares_language = transcriber.language is not None and settings["language"] is None
+    return declares_language or transcriber.translate != settings["translate"]
+
+
+def _had_other_task(probe: VideoProbe, features: Features) -> bool:
+    transcriber: Any = probe.extractor.streams[0].generate
+    languages = set(features.record["source"].get("languages", ()))
+    if transcriber.translate != vars(probe.extractor.settings)["translate"] and languages - {"en"}:
+        return True
+    if transcriber.language is None:
+        return False
+    return bool(languages - {transcriber.vocabulary.get_language(transcriber.language)})
+
+
 CORRECTIONS = (
     Correction(2, "it did not pad clips as TensorFlow does", _had_reference_padding),
     Correction(2, "it padded frames with black to fill crop_size", _had_padded_crop),
     Correction(2, "it resized or cropped frames to other sizes than requested", _had_wrong_sizes),
     Correction(2, "it did not normalize the pooled embeddings", _pools_unit_vectors, _lacks_unit_length),
     Correction(2, "min_change skipped frames with small edits", _compares_pixels, _skipped_changed_frames),
+    Correction(2, "it ignored the language or task of the checkpoint", _takes_task_from_checkpoint, _had_other_task),
 )
