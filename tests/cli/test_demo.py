@@ -15,15 +15,11 @@ from click.testing import CliRunner
 from PIL import Image
 
 from support.media_files import gray_frames, write_video
-from video_features import Features, load
 from video_features.cli.demo import demo_runner as demo
 from video_features.cli.demo import demo_videos
-from video_features.cli.demo.figure import draw_figure
 from video_features.cli.demo.findings import confident_labels, most_frequent_labels, most_similar_pair
 from video_features.cli.demo.panel import pairs_by_distance
-from video_features.cli.demo.video_timeline import VideoTimeline
 from video_features.cli.main import cli
-from video_features.errors import WriteError
 from video_features.results import ClassScore, Prediction
 from video_features.results.vectors import cosine_similarity_matrix
 
@@ -145,14 +141,11 @@ def test_missing_packages_are_installed_once(tmp_path: Path, monkeypatch: pytest
     assert last == "other==1"
 
 
-def test_unwritable_figure_raises_write_error(tmp_path: Path) -> None:
-    video, times = write_video(tmp_path / "grey.mp4", gray_frames(5)), np.arange(6) / 25
-    predictions, metadata = {"timm": [row(start, ("wall", 1.0)) for start in times[:-1]]}, {"width": 64, "height": 48}
-    frames = Features({"timm": np.ones((5, 2))}, times[:-1], times[1:], 25, None, predictions, {"source": metadata})
-    found = VideoTimeline(video, frames, quality=load("quality").extract(video))
-    (tmp_path / "demo.png").mkdir()
-    with pytest.raises(WriteError, match=r"demo\.png: the figure cannot be written \(Is a directory\)|\(Permission"):
-        draw_figure([found], tmp_path / "demo.png")
+def test_another_file_in_place_of_the_figure_is_kept(tmp_path: Path) -> None:
+    (tmp_path / "demo.png").write_text("my own image")
+    done = CliRunner().invoke(cli, ["demo", "-o", str(tmp_path)])
+    assert done.exit_code == 1 and "demo.png was not written by `demo`" in done.output
+    assert (tmp_path / "demo.png").read_text() == "my own image"
 
 
 @pytest.mark.processes

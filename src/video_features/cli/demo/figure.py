@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ...storage import Storage
-from .canvas import WIDTH, Canvas
+from .canvas import SCALE, WIDTH, Canvas
 from .panel import GUTTER, Panel, Tracks
 from .video_timeline import VideoTimeline
 
@@ -32,7 +32,7 @@ def draw_figure(videos: Sequence[VideoTimeline], path: Path) -> None:
 def is_demo_figure(storage: Storage, name: str) -> bool:
     """Recognize the figure by the width and the software in its PNG header."""
     header = storage.read(name, 200)
-    return b"IHDR" + WIDTH.to_bytes(4, "big") in header and b"Matplotlib" in header
+    return b"IHDR" + (WIDTH * SCALE).to_bytes(4, "big") in header and b"Matplotlib" in header
 
 
 def _rows(videos: Sequence[VideoTimeline], per_second: float) -> list[list[VideoTimeline]]:
