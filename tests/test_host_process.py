@@ -81,6 +81,17 @@ if __name__ == "__main__":
         else:
             raise AssertionError("OpenVINO ran in a forked process")
 """
+COMPILED = """
+import multiprocessing
+import torch._inductor.compile_fx  # as after any compilation, which would take a minute
+
+def get_runtime():
+    return extractor.extract(FRAMES, source_fps=1).record["runtime"]["timm"]
+
+extractor = load("compile")
+with multiprocessing.get_context("fork").Pool(1) as pool:
+    assert pool.apply(get_runtime).startswith("torch ")
+"""
 GLOBAL_STATE = """
 import logging, os, random, signal, warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -146,6 +157,13 @@ def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_pat
     if choice == "auto":
         pytest.importorskip("openvino")
     run_script(tmp_path, WORKERS, weights, choice)
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+@pytest.mark.skipif(sys.platform != "linux", reason="forking is safe only on Linux")
+def test_forked_worker_does_not_use_the_compiler_of_its_parent(weights: Path, tmp_path: Path) -> None:
+    run_script(tmp_path, COMPILED, weights)
 
 
 @pytest.mark.slow

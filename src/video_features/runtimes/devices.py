@@ -184,7 +184,21 @@ def _leak_openvino_runtimes() -> None:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(runtime))
 
 
+_is_compiler_inherited = False
+
+
+def is_compiler_inherited() -> bool:
+    """Whether this process was forked from one that used torch.compile, which then hangs as well."""
+    return _is_compiler_inherited
+
+
+def _note_inherited_compiler() -> None:
+    global _is_compiler_inherited
+    _is_compiler_inherited = "torch._inductor.compile_fx" in sys.modules
+
+
 on_fork(in_child=_leak_openvino_runtimes)
+on_fork(in_child=_note_inherited_compiler)
 
 
 def is_device_failure(error: BaseException | None) -> bool:

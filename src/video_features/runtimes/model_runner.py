@@ -14,7 +14,7 @@ import numpy as np
 from ..errors import SettingsError
 from .base import Array, ModelSpec, Placement, Runtime
 from .cache_limit import get_cache_limit
-from .devices import has_openvino, is_openvino_inherited, is_out_of_memory
+from .devices import has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
 from .session import Session
 
 if TYPE_CHECKING:
@@ -135,6 +135,11 @@ def create_runtime(spec: ModelSpec, placement: Placement) -> Runtime:
         from .openvino import OpenVinoRuntime
 
         return OpenVinoRuntime(spec, placement, lambda model: create_torch_runtime(spec, placement, model))
+    if name == "compile" and is_compiler_inherited():
+        log.warning(
+            "%s: torch.compile does not survive a fork; running uncompiled. To compile, %s", spec.model, SPAWN_ADVICE
+        )
+        name = "torch"
     return create_torch_runtime(spec, placement, compiled=name == "compile")
 
 

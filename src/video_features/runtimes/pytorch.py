@@ -165,6 +165,7 @@ class CompiledTorchRuntime(TorchRuntime):
     """A `Runtime` that uses torch.compile. If compilation fails, it warns and runs the model uncompiled."""
 
     pads = True
+    survives_fork = False
 
     def __init__(self, model: nn.Module, placement: Placement, model_name: str) -> None:
         super().__init__(model, placement)
