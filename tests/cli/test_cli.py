@@ -336,4 +336,4 @@ def test_a_failure_is_explained_once(tmp_path: Path, video: Path) -> None:
     other = write_video(tmp_path / "other" / video.name, gray_frames(3))
     words = ("--model-name", "tf_efficientnet_lite0", "--output-path", tmp_path / "out")
     told = invoke("extract", "timm", video, other, *words).stderr
-    assert told.count("its outputs would have the same names as those") == 2 and told.count("--layout mirror") == 1
+    assert told.count("its outputs would have the same names as those") == 2 and told.count("--recursive") == 1

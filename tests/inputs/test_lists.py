@@ -130,7 +130,7 @@ def test_folder_with_a_pattern(videos: list[Path], tmp_path: Path) -> None:
     folder = tmp_path / "in"
     assert [video.source for video in collect_videos(folder, "**/*.mp4")] == sorted(videos)
     assert [video.source for video in collect_videos([folder / "two", videos[0]], "*.mp4")] == [*videos[1:], videos[0]]
-    with pytest.raises(SettingsError, match=r"in: no file in it matches pattern=\*\.mp4 \('\*\*/\*\.mp4' searches"):
+    with pytest.raises(SettingsError, match=r"in: no file in it matches pattern=\*\.mp4 \(--recursive searches"):
         collect_videos(folder, "*.mp4")
 
 
@@ -231,7 +231,7 @@ def test_videos_in_subfolders_are_skipped_with_a_warning(tmp_path: Path, caplog:
     first, *_ = touch_files(tmp_path, "a.mp4", "one/notes.txt", "one/more/b.MP4", "one/more/c.mp4")
     assert sources(tmp_path) == [first]
     (warning,) = caplog.messages
-    assert "skipped subfolders" in warning and "--pattern '**/*.mp4'" in warning
+    assert "skipped subfolders" in warning and "--recursive" in warning
     assert len(sources(tmp_path, "**/*.mp4")) == 3
 
 

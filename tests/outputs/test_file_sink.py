@@ -141,11 +141,11 @@ def test_damaged_output_is_recomputed(tmp_path: Path, damage: str) -> None:
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"settings": {"extraction_fps": 5.0}}, r"other settings \(extraction_fps was None and is 5\.0"),
-        ({"sha256": "cd"}, r"other settings \(weights of clip was ab and is cd"),
+        ({"settings": {"extraction_fps": 5.0}}, r"other settings \(--fps was not set and is 5\)"),
+        ({"sha256": "cd"}, r"other settings \(other weights\)"),
         (
             {"source": {"path": "/videos/other/a.mp4"}},
-            r"outputs of this name belong to another video, /videos/a\.mp4 \(see",
+            r"outputs of this name belong to another video, /videos/a\.mp4; ",
         ),
         ({"source": {"size_bytes": 11}}, r"^has changed since .* \(then 10 bytes, now 11 bytes\)"),
     ],

@@ -106,7 +106,7 @@ def _select_outputs(
             index.match_paths([video])  # warns
     videos = [one for one in videos if any(output.matches(feature) for output in one.all_outputs)]
     found = []
-    for one in videos if video is None else prefer_entire_videos(videos):
+    for one in sorted(videos, key=lambda one: one.name) if video is None else prefer_entire_videos(videos):
         outputs = [output for output in one.all_outputs if output.matches(feature)]
         named = [output for output in outputs if output.name == video]
         found += drop_copies(named or outputs)

@@ -3,10 +3,10 @@
 The first of these that matches decides. For a video at `/data/day1/a.mp4` with the output name `a`:
 
     its path                     /data/day1/a.mp4, also relative or through a link
-    an output name               a, also the name before a rename
+    an output name               a, also the name before a rename, and with the video's suffix
     a former path                /old/day1/a.mp4
     the end of its path          day1/a.mp4, a.mp4, day1/a; then the end of a former path
-    an output name and a suffix  a.mkv
+    another suffix               a.mkv
     a path of another machine    D:\\archive\\day1\\a.mp4, by the longest common end
 
 A path at which there is a different file never matches by its name.
@@ -94,8 +94,10 @@ class VideoNames:
         parts = [part for part in split_path(shown) if part != ".."]
         if not parts:
             return
+        named = self._by_output_name.get(posixpath.splitext("/".join(parts))[0], [])
+        yield Match([video for video in named if split_path(_normalize(video.path))[-1:] == parts[-1:]], is_exact=True)
         yield from self._match_ending(parts)
-        yield Match(self._by_output_name.get(posixpath.splitext("/".join(parts))[0], []))
+        yield Match(named)
         stem = posixpath.splitext(unquote(parts[-1]) if is_http_url(name) else parts[-1])[0]
         yield Match([video for video in self._by_output_name.get(stem, []) if not video.sources])  # no path is known
         if is_file or not self._is_known_folder(parts):

@@ -28,7 +28,7 @@ from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...storage.locations import display_location
 from .conflicts import SourceMatch, compare_sources, describe_settings_conflict, describe_source_conflict
-from .legacy_decoding import find_legacy_defect, may_have_legacy_defect
+from .legacy_defects import find_legacy_defect
 from .reference_match import find_array_mismatch, find_unverifiable_setting
 from .video_probe import VideoProbe
 
@@ -117,8 +117,7 @@ def _check_finished(
     saved: SinkResult, probe: VideoProbe | None, overwrite: bool, match: SourceMatch = SourceMatch.SAME
 ) -> OutputCheck:
     """Keep a matching output even with `overwrite`, so that such a run can resume, unless it has a legacy defect."""
-    metadata = saved.features.record
-    if overwrite and probe and may_have_legacy_defect(probe.task, metadata) and find_legacy_defect(probe, metadata):
+    if overwrite and probe and find_legacy_defect(probe, saved.features):
         return OutputCheck(OutputState.MISSING, match=match)
     return OutputCheck(OutputState.DONE if match is SourceMatch.SAME else OutputState.MOVED, saved, match=match)
 
