@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 import released_runs
 
+from support.legacy_outputs import read_without_location
 from video_features import extract, iter_features, status
 
 # The mean of red and green is 8 + 7.5, and blue is 100 + 10 k in frame k. A frame lasts 40 ms.
@@ -29,7 +30,7 @@ def contents(folder: Path) -> dict[str, bytes]:
     """Return the feature files, without run logs and saved settings."""
     paths = (path for path in folder.rglob("*") if path.is_file() and path.parent != folder)
     records = {".video_features", "configs"}
-    return {str(path): path.read_bytes() for path in paths if not records & {*path.parts}}
+    return {str(path): read_without_location(path) for path in paths if not records & {*path.parts}}
 
 
 def test_rerun_skips_every_video(folder: Path) -> None:

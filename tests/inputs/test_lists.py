@@ -221,10 +221,14 @@ def test_folder_of_frame_folders_is_a_set_of_clips(tmp_path: Path, caplog: pytes
         (["walk/a.flac"], ["walk/a.flac"]),
     ],
 )
-def test_pattern_suggested_for_subfolders_works(files: list[str], clips: list[str], tmp_path: Path) -> None:
-    touch_files(tmp_path, *files)
+def test_option_suggested_for_subfolders_works(files: list[str], clips: list[str], tmp_path: Path) -> None:
+    for path in touch_files(tmp_path, *files):
+        if path.suffix == ".gif":
+            write_animation(path)
     (task,) = iter_tasks(collect_videos(tmp_path), RunSettings())
-    assert sources(tmp_path, suggested_pattern(task.error)) == [tmp_path / name for name in clips]
+    is_recursive = "--recursive" in str(task.error)
+    found = collect_videos(tmp_path, None if is_recursive else suggested_pattern(task.error), recursive=is_recursive)
+    assert [video.source for video in found] == [tmp_path / name for name in clips]
 
 
 def test_videos_in_subfolders_are_skipped_with_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

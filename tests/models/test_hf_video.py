@@ -388,7 +388,7 @@ def test_sharded_checkpoint_matches_single_file(
     shard = next(shards.glob("model-*.safetensors"))
     save_file({name: tensor * 2 for name, tensor in load_file(shard).items()}, shard)
     (changed,) = extract(video, "hf_video", **options)
-    assert changed.status == "failed" and "with other settings (weights of hf_video was" in changed.reason
+    assert changed.status == "failed" and "with other settings (other weights)" in changed.reason
 
 
 @pytest.mark.parametrize("is_split", [False, True])
@@ -487,7 +487,7 @@ def test_changed_config_conflicts_with_existing_output(
     config = json.loads((folder / "config.json").read_text())
     (folder / "config.json").write_text(json.dumps({**config, "hidden_act": "relu"}))
     (changed,) = extract(video, "hf_video", **options)
-    assert changed.status == "failed" and "with other settings (configuration was" in changed.reason
+    assert changed.status == "failed" and "with other settings (another configuration" in changed.reason
 
 
 def test_remote_code_is_never_run(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:

@@ -270,7 +270,7 @@ def test_other_settings_are_refused_or_replaced_never_skipped(tmp_path: Path) ->
     video = write_video(tmp_path / "grey.mp4", gray_frames(6))
     run(video, tmp_path / "out")
     (refused,) = run(video, tmp_path / "out", extraction_fps=5)
-    assert refused.status == "failed" and "extraction_fps was None and is 5.0" in refused.reason
+    assert refused.status == "failed" and "--fps was not set and is 5)" in refused.reason
     (replaced,) = run(video, tmp_path / "out", extraction_fps=5, overwrite=True)
     assert replaced.status == "done"
     assert len(np.load(tmp_path / "out" / FOLDER / "grey_timm.npy")) == 1

@@ -316,7 +316,10 @@ def damage_output(folder: Path, how: str) -> Path:
     ("how", "message"),
     [
         ("missing", r"b_clip\.npy: no such file or folder$"),
-        ("truncated", r"a_clip\.json: features cannot be read \(ValueError: a_clip\.npy: .*\); the command that wrote"),
+        (
+            "truncated",
+            r"a_clip\.json: features cannot be read \(ValueError: a_clip\.npy: .*\); .* the command that wrote",
+        ),
         ("no record", r"a_clip\.npy: the outputs are unfinished, they have no metadata file; rerun the command"),
         ("no times", r"a_clip\.npy: the outputs are unfinished, some files are missing; rerun the command"),
         ("empty record", r"a_clip\.json: not a metadata file of saved features, or damaged; "),

@@ -130,7 +130,7 @@ def test_every_video_name_is_packed(format: str, tmp_path: Path) -> None:
     names = ["a.avi", "a/colour.avi", ".hidden.avi", "50% 'off'.avi", os.fsdecode(b"caf\xe9.avi")]
     for name in names:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        write_video(folder / "new.avi", gray_frames(2))
+        write_video(folder / "new.avi", gray_frames(2 + names.index(name)))
         (folder / "new.avi").rename(folder / name)
     settings = {"output_path": tmp_path / "out", "on_extraction": f"save_{format}", "device": "cpu"}
     paths = [str(folder / name) for name in names]

@@ -145,8 +145,8 @@ def change_content(video: Path, weights: Path) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (change_settings, r"extraction_fps was None and is 5\.0"),
-        (change_weights, r"weights of trouble was 7692c3ad\w{56} and is 3fc4ccfe\w{56}"),
+        (change_settings, r"--fps was not set and is 5\)"),
+        (change_weights, r"other settings \(other weights\)"),
         (
             change_time,
             r"has changed since .* \(then \d+ bytes written 20\S+ \S+ UTC, now \d+ bytes written 2001-09-09 01:46:40",
@@ -196,7 +196,7 @@ def test_moved_video_is_still_done(videos: list[Path], tmp_path: Path) -> None:
     assert statuses(run(videos[0].rename(tmp_path / "moved" / "a.mp4"), tmp_path)) == ["skipped"]
     other = write_video(tmp_path / "a.mp4", gray_frames(7))
     (refused,) = run(other, tmp_path)
-    assert f"{other}: the outputs of this name belong to another video, {videos[0]} (see " in refused.reason
+    assert f"{other}: the outputs of this name belong to another video, {tmp_path}/moved/a.mp4; " in refused.reason
 
 
 def test_retry_failed_runs_only_failed_videos(videos: list[Path], tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ outputs/test_legacy_outputs.py checks that later versions skip these outputs ins
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 from collections.abc import Iterator
@@ -62,6 +63,16 @@ def calls(folder: Path) -> Iterator[tuple[Any, str, dict[str, Any]]]:
     moving = np.stack([np.roll(make_image(0, 128), 2 * k, axis=1) for k in range(2)])
     raft = {"weights": weights(folder, "raft", "raft"), "preview": True, "flow_dtype": "float16"}
     yield {"moving": moving}, "raft", raft
+
+
+def read_without_location(path: Path) -> Any:
+    """Return a file's bytes, or a sidecar without the place of its video, which a run updates for a moved one."""
+    if path.suffix != ".json":
+        return path.read_bytes()
+    metadata = json.loads(path.read_bytes())
+    for key in ("path", "former_paths", "relative_path", "sample_digest", "sha256"):
+        metadata["source"].pop(key, None)
+    return metadata
 
 
 def main() -> None:

@@ -105,6 +105,13 @@ class Sink(Protocol):
             OutputError: Writing failed.
         """
 
+    def is_intact(self, output: SavedOutput) -> bool:
+        """Check an output that was listed below `root`, as `find` would. Returns False if it has another format.
+
+        Raises:
+            OutputError: The output is damaged or inaccessible.
+        """
+
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         """Atomically replace the metadata of a finished output's video, which has moved.
 
@@ -145,6 +152,9 @@ class NullSink:
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
         return SinkResult(features, ())
+
+    def is_intact(self, output: SavedOutput) -> bool:
+        return False
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         pass

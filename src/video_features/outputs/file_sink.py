@@ -29,7 +29,9 @@ from .formats import Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
 from .readers.array_files import get_lazy_array, load_array_files
+from .readers.base import SavedOutput
 from .readers.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
+from .readers.sidecar_outputs import SidecarOutput
 
 if TYPE_CHECKING:
     from .flow_preview import FlowPreviewWriter
@@ -123,6 +125,13 @@ class FileSink:
                 values[key] = get_lazy_array(self.storage, file, tuple(metadata.shapes[key]), sizes[basename(file)])
             features = replace(features, values=LazyArrays({key: values[key] for key in features.values}))
         return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
+
+    def is_intact(self, output: SavedOutput) -> bool:
+        if not isinstance(output, SidecarOutput) or output.format.suffix != self._format.suffix:
+            return False
+        paths = OutputPaths(output.folder.name, output.stem, output.feature)
+        check_sidecar_output(self.storage, paths, output.sidecar, self._format, ExtraFiles(), verify=self._verify)
+        return True
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         paths = OutputPaths.for_video(name, provenance)

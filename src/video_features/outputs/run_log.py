@@ -183,11 +183,6 @@ class RunLog:
     def list_logged_videos(self, feature: Provenance) -> list[Video]:
         return [video for video, _ in self._iter_videos([feature])]
 
-    def iter_latest_outcomes(self) -> Iterator[tuple[str, str, str, LoggedOutcome]]:
-        """Yield (feature, model, path, latest outcome) for every video that has a path."""
-        self.read()
-        return ((feature, model, key[0], last) for (feature, model, key), last in self._latest.items() if key[0])
-
     def read(self) -> None:
         """Read the entries that were appended since the last call, skipping damaged lines."""
         is_new, self.has_read = self.has_read, True

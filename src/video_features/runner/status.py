@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -15,6 +13,7 @@ from typing import Any
 
 from ..errors import (
     LongNameError,
+    OutputError,
     SettingsError,
     VideoFeaturesError,
     escape_unprintable,
@@ -22,23 +21,26 @@ from ..errors import (
     failure_reason,
     pluralize,
 )
-from ..inputs.videos import Task, get_output_name, iter_tasks
-from ..media import Identity
-from ..media.video_spec import Video
-from ..outputs.base import Sink, SinkResult
+from ..inputs.videos import Task
+from ..media.timeline.frame_rates import as_fraction
+from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
+from ..outputs.legacy_fingerprints import LegacyFingerprints
 from ..outputs.provenance import Provenance, WeightsMetadata
-from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
+from ..outputs.readers.expected_videos import ExpectedVideo, RunGroup, list_run_groups
+from ..outputs.readers.index import OutputIndex
+from ..outputs.run_log import LoggedOutcome, RunLog
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
 from ..settings import RunSettings
 from ..storage.claims import ClaimHolder
 from ..storage.concurrency import map_concurrently
-from ..storage.locations import EMPTY_PATH_MESSAGE, Location, is_remote, parse_location, to_local_path
+from ..storage.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 from .resume.decision import OutputCheck, OutputState, check_output
-from .resume.pending import get_claim_holder
+from .resume.known_videos import open_run_index
+from .resume.pending import get_claim_holder, iter_expected_tasks
 
 
 @dataclass
@@ -92,7 +94,7 @@ def status(output_path: str | PathLike[str], *, verify: bool = False) -> list[St
     """Return the progress of the runs in an output folder, latest run first.
 
     There is one entry for the latest settings of each feature and model, and one for any older settings that still have
-    outputs. Outputs and weights are checked as a rerun would check them: a thousand videos take about a second.
+    outputs. Outputs and weights are checked as a rerun would check them: a run that was refused is not listed.
 
     Args:
         output_path: The output folder of the runs, or its URL.
@@ -104,39 +106,24 @@ def status(output_path: str | PathLike[str], *, verify: bool = False) -> list[St
     """
     if not str(output_path).strip():
         raise SettingsError(f"output_path: {EMPTY_PATH_MESSAGE}")
-    run_log = RunLog(parse_location(output_path))
+    root = parse_location(output_path)
+    groups = list_run_groups(RunLog(root))
+    index = open_run_index(RunSettings(output_path=root), {group.provenance.feature for group in groups})
+    counted = [_count_videos(group, index, verify=verify) for group in groups]
+    with_outputs = {(report.feature, report.model) for report, num_missing in counted if report.done or num_missing}
     reports: list[Status] = []
-    for run, logged_provenance in _group_runs(run_log):
-        settings = {**logged_provenance.settings, **run.get_recorded_settings()}
-        report = Status(logged_provenance.feature, logged_provenance.model_name, settings, run.started_at)
-        provenance, report.notes = _with_current_weights(logged_provenance)
-        num_orphans = _count_videos(
-            report, replace(run, settings=replace(run.settings, verify=verify)), provenance, run_log
-        )
-        is_superseded = any((later.feature, later.model) == (report.feature, report.model) for later in reports)
-        if num_orphans and not is_superseded:
-            report.videos += num_orphans
-            report.done += num_orphans
-            report.notes.append(f"moved or deleted after extraction: {pluralize(num_orphans, 'video')}")
+    for report, num_missing in counted:
+        model = report.feature, report.model
+        if report.conflicting and not report.done and not num_missing and model in with_outputs:
+            continue  # a run that was refused
+        is_superseded = any((later.feature, later.model) == model for later in reports)
+        if num_missing and not is_superseded:
+            report.videos += num_missing
+            report.done += num_missing
+            report.notes.append(f"moved or deleted after extraction: {pluralize(num_missing, 'video')}")
         if report.done or not is_superseded:
             reports.append(report)
     return reports
-
-
-def _group_runs(run_log: RunLog) -> Iterator[tuple[RunMetadata, Provenance]]:
-    """Group the runs by feature and settings, and yield each group's latest run with the videos of all its runs.
-
-    For a streamed list, only the videos with a logged outcome are known.
-    """
-    groups: dict[str, tuple[RunMetadata, Provenance, dict[Any, Video]]] = {}
-    for run in run_log.list_runs():
-        for provenance in run.features:
-            key = [provenance.feature, provenance.get_compared_settings(), run.get_recorded_settings()]
-            _, _, videos = groups.setdefault(json.dumps(key, sort_keys=True), (run, provenance, {}))
-            for video in run_log.list_logged_videos(provenance) if run.videos is None else run.videos:
-                videos.setdefault(video.key(), video)
-    for latest, provenance, videos in groups.values():
-        yield replace(latest, videos=list(videos.values())), provenance
 
 
 def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
@@ -157,45 +144,64 @@ def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
     return replace(logged, weights=weights), notes
 
 
-def _count_videos(report: Status, run: RunMetadata, provenance: Provenance, run_log: RunLog) -> int:
-    """Add a run's videos to `report`, except for finished ones whose file is gone. Returns the number of those."""
-    sink = create_sink(run.settings, cache_listings=True)
-    orphans: list[SinkResult] = []
-    matched_files: set[Location] = set()  # a moved video may also be listed under its new path
-    check_task = partial(_check_task, sink=sink, provenance=provenance, run=run.settings)
+def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple[Status, int]:
+    """Return the status of a group of runs without the finished videos that are gone, and the number of those."""
+    latest, logged = group.runs[0], group.provenance
+    settings = {**logged.settings, **latest.get_recorded_settings()}
+    report = Status(logged.feature, logged.model_name, settings, latest.started_at)
+    provenance, report.notes = _with_current_weights(logged)
+    run = replace(latest.settings, verify=verify)
+    sink = create_sink(run, cache_listings=True)
     concurrency = 1 if sink.storage is None else sink.storage.concurrency
-    for task, check in map_concurrently(check_task, iter_tasks(run.videos or [], run.settings), concurrency):
+    # The index settles most videos. The others are checked one by one, as a rerun would check them.
+    videos, others, num_missing = list(group.iter_videos(index)), [], 0
+    is_done = partial(_is_done, sink=sink, provenance=provenance, run=run)
+    for expected, done in zip(videos, map_concurrently(is_done, videos, concurrency), strict=True):
+        if not done:
+            others.append(expected)
+        elif expected.saved is not None and expected.saved.is_missing:
+            num_missing += 1
+        else:
+            report.videos += 1
+            report.done += 1
+    fingerprints = LegacyFingerprints(sink.storage)
+
+    def check_task(task: Task) -> tuple[Task, OutputCheck]:
+        if task.error is not None:
+            return task, OutputCheck(OutputState.MISSING)
+        source = task.source_metadata(run.source_fps)
+        return task, check_output(
+            sink, task.name, provenance, source, content=task.fingerprint, fingerprints=fingerprints
+        )
+
+    for task, check in map_concurrently(check_task, iter_expected_tasks(others, index), concurrency):
         if check.damage is not None:
             report.damaged.append(check.damage)
-        if check.saved is not None:
-            if task.error is not None:
-                orphans.append(check.saved)
-                continue
-            matched_files.update(check.saved.files)
         is_pending = task.error is None and check.state in (OutputState.MISSING, OutputState.DAMAGED)
         holder = get_claim_holder(sink, task.name, provenance) if is_pending else None
-        _count_video(report, task, check, holder, run_log.get_latest_outcome(report.feature, report.model, task.video))
+        _count_video(report, task, check, holder, group.get_latest_outcome(task.video))
     if isinstance(sink, DatasetSink):  # an unreadable shard cannot be attributed to videos
         report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
     report.damaged.sort()
-    return sum(matched_files.isdisjoint(orphan.files) for orphan in orphans)
+    return report, num_missing
 
 
-def _check_task(task: Task, *, sink: Sink, provenance: Provenance, run: RunSettings) -> tuple[Task, OutputCheck]:
-    """Check a task's output. For a local video that no longer exists, check the name that it would have had."""
-
-    def check(named: Task) -> OutputCheck:
-        source = named.source_metadata(run.source_fps)
-        return check_output(sink, named.name, provenance, source, overwrite=run.overwrite)
-
-    if task.error is None:
-        return task, check(task)
-    video = task.video
-    with suppress(VideoFeaturesError, OSError, ValueError, RuntimeError):  # `task.error` already has the cause
-        if not is_remote(video.path) and not (path := to_local_path(video.path)).exists():
-            identity = Identity(path.stem, video.path, str(path.resolve()))
-            return task, check(replace(task, name=get_output_name(video, identity, run.input_root), identity=identity))
-    return task, OutputCheck(OutputState.MISSING)
+def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run: RunSettings) -> bool:
+    """Return whether the index has an intact output of a local video, with the run's settings and format."""
+    saved, wanted = expected.saved, provenance.get_compared_settings()
+    if saved is None or not expected.outputs or not saved.sources[0].metadata.is_local or saved.is_changed:
+        return False
+    for output in expected.outputs:
+        metadata = output.metadata
+        if metadata.provenance.get_compared_settings() != wanted:
+            continue
+        has_other_rate = run.source_fps is not None and metadata.source.fps != float(as_fraction(run.source_fps))
+        if has_other_rate and not saved.is_missing:
+            continue  # a conflict only for images, which the check of a rerun knows
+        with suppress(OutputError):  # that check reports it
+            if sink.is_intact(output):
+                return True
+    return False
 
 
 def _count_video(

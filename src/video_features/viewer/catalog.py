@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator
-from contextlib import suppress
 from functools import cached_property
 from itertools import islice
 from os import PathLike
 
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo, format_title
 from ..errors import OutputError, SettingsError
-from ..media.video_spec import Video
-from ..outputs.provenance import Provenance
 from ..outputs.readers.discovery import iter_outputs
+from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.output_folder import ListingCache
-from ..outputs.run_log import RunLog
 from ..results.vectors import SPEECH
-from ..runner.resume.pending import iter_pending
+from ..runner.resume.pending import iter_unfinished
 from ..storage.atomic_write import short_hash
 from ..storage.locations import Location, canonical_location, display_location, parse_location
 
@@ -47,7 +44,7 @@ class Catalog:
             saved.output, self.features[id] = output, saved
             video.features.append(saved)
         if self.is_complete:
-            self._add_failed_and_pending(RunLog(self.root))
+            self._add_failed_and_pending(OutputIndex(self.root, outputs))
         if not self._by_key:
             raise OutputError(
                 f"{display_location(self.root)}: no saved features; pass the output folder of `video-features extract`"
@@ -97,20 +94,14 @@ class Catalog:
     def _get_or_add_video(self, location: str, name: str = "") -> CatalogVideo:
         return self._by_key.setdefault(location or name, CatalogVideo(0, name or location, location))
 
-    def _add_failed_and_pending(self, run_log: RunLog) -> None:
-        for feature, model, path, outcome in run_log.iter_latest_outcomes() if run_log.exists() else ():
-            if outcome.status == "failed":
-                reason = outcome.reason.removeprefix(f"{outcome.location}: ")
-                self._get_or_add_video(canonical_location(path)).failures[f"{feature} {model}".rstrip()] = reason
-
-        def identify(video: Video, provenance: Provenance) -> tuple[str, str]:
-            return canonical_location(video.path), format_title(provenance.model_label, video.segment)
-
-        finished = {(video.location, saved.title) for video in self._by_key.values() for saved in video.features}
-        with suppress(OutputError):  # no run is logged
-            for pending in iter_pending(run_log, lambda video, provenance: identify(video, provenance) in finished):
-                location, title = identify(pending.video, pending.provenance)
-                self._get_or_add_video(location).unfinished[title] = str(pending.holder or "")
+    def _add_failed_and_pending(self, index: OutputIndex) -> None:
+        for unfinished in iter_unfinished(index):
+            video = self._get_or_add_video(canonical_location(unfinished.video.path))
+            label = unfinished.provenance.model_label
+            if unfinished.failure is not None:
+                video.failures[label] = unfinished.failure
+            else:
+                video.unfinished[format_title(label, unfinished.video.segment)] = str(unfinished.holder or "")
 
 
 def _assign_unique_names(videos: Iterable[CatalogVideo]) -> None:

@@ -13,7 +13,7 @@ from ...media.timeline.segments import Segment
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.discovery import iter_outputs
-from ...outputs.readers.feature_set import FeatureSet
+from ...outputs.readers.index import open_index
 from ...results import Features
 from ...results.quality_measures import QUALITY
 from ...results.vectors import SHOTS
@@ -116,6 +116,8 @@ class SavedRun:
 
     def warn_about_unfinished(self) -> None:
         most_complete = max(self.by_label.values(), key=len)
-        if len(most_complete) == len(self.videos) and (count := FeatureSet(self.root, most_complete).count_missing()):
+        if len(most_complete) == len(self.videos) and (
+            count := open_index(self.root).count_unfinished(most_complete[0].model_label)
+        ):
             message = "no rows for %s that failed or did not finish; see `video-features status %s`"
             log.warning(message, pluralize(count, "video"), shlex.quote(self.name))

@@ -21,6 +21,8 @@ from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
 from ..readers.array_files import translate_read_errors
+from ..readers.base import SavedOutput
+from ..readers.dataset_outputs import DatasetOutput
 from .dataset import ShardedDataset
 from .shard_files import ShardVideo
 from .shard_index import ShardEntry, ShardIndex
@@ -138,6 +140,13 @@ class DatasetSink:
         result = self._to_lazy_result(video)
         is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)  # about to be removed
         return result if is_staged else replace(result, features=features)
+
+    def is_intact(self, output: SavedOutput) -> bool:
+        if not isinstance(output, DatasetOutput) or output.dataset.format.name != self.format.name:
+            return False
+        if self._verify:
+            output.dataset.verify(output.video)
+        return True
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         """Write the video again, because other tools read its path from the rows. Packing drops the old version."""

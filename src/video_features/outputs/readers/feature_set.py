@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from ...errors import OutputError, SettingsError
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
-from ...storage.locations import Location, canonical_location, display_location
+from ...storage.locations import Location, display_location
 from ..provenance import Provenance
-from ..run_log import RunLog
 from .base import SavedOutput
+
+if TYPE_CHECKING:
+    from .index import OutputIndex
 
 
 @dataclass(frozen=True)
@@ -23,6 +25,7 @@ class FeatureSet:
 
     root: Location
     videos: Sequence[SavedOutput]
+    index: OutputIndex | None = field(default=None, repr=False, compare=False)
 
     @property
     def provenance(self) -> Provenance:
@@ -52,14 +55,7 @@ class FeatureSet:
 
     def count_missing(self) -> int:
         """Return how many videos of the logged runs have no output, because they failed or are still pending."""
-        run_log = RunLog(self.root)
-        expected = run_log.list_logged_videos(self.provenance) if run_log.exists() else []
-        with suppress(OutputError):  # no run is registered
-            for run in run_log.list_runs():
-                if any(provenance.model_label == self.provenance.model_label for provenance in run.features):
-                    expected += run.videos or []
-        done = {(video.source, video.metadata.source.segment) for video in self.videos}
-        return len({(display_location(canonical_location(video.path)), video.segment) for video in expected} - done)
+        return 0 if self.index is None else self.index.count_unfinished(self.provenance.model_label)
 
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:

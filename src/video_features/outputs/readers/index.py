@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property
 from os import PathLike, fspath
+from pathlib import Path
 
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
@@ -15,8 +19,11 @@ from ...settings.parsing import check_not_empty
 from ...storage import open_storage
 from ...storage.locations import Location, display_location, parse_location, split_location
 from ..legacy_fingerprints import LegacyFingerprints
+from ..provenance import segment_as_json
+from ..run_log import RunLog
 from .base import SavedOutput
 from .catalog import list_outputs
+from .expected_videos import list_run_groups
 from .feature_set import FeatureSet
 from .saved_videos import SavedVideo, choose_outputs, group_by_video
 from .video_names import Match, VideoNames
@@ -184,6 +191,30 @@ class OutputIndex:
             "`video-features extract` on them (for FVD, `extract --recipe fvd`), and pass its output folder here"
         )
 
+    def get_by_path(self, path: str, segment: Segment | None, id: str | None = None) -> SavedVideo | None:
+        """Return the video that a run was given under an absolute path or a URL, or None. No name is guessed."""
+        videos = [video for video in self._names.match_recorded(path) if _is_same_range(video.segment, segment)]
+        if len(videos) > 1 and id is not None:
+            videos = [video for video in videos if any(one.name.endswith(id) for one in video.all_outputs)] or videos
+        return videos[0] if videos else None
+
+    def has_videos_below(self, folder: Path) -> bool:
+        return str(folder.resolve()) in self._folders
+
+    @cached_property
+    def _folders(self) -> set[str]:
+        parents = {os.path.dirname(video.path) for video in self._videos}  # noqa: PTH120  # a Path is slower
+        return {str(folder) for parent in parents for folder in (Path(parent), *Path(parent).parents)}
+
+    def count_unfinished(self, label: str) -> int:
+        """Return how many videos of the logged runs have no output of a model, because they failed or are pending."""
+        unfinished = set()
+        with suppress(OutputError):  # no run is logged
+            for group in list_run_groups(RunLog(self.root)):
+                if group.provenance.model_label == label:
+                    unfinished |= {one.video.key() for one in group.iter_videos(self) if not one.outputs}
+        return len(unfinished)
+
     def get_video(self, output: SavedOutput) -> SavedVideo:
         """Return the video that an output of this index belongs to."""
         return self._video_by_output[output]
@@ -209,7 +240,7 @@ class OutputIndex:
         by_label: dict[str, list[SavedOutput]] = {}
         for output in self._in_file_order(output for video in self._videos for output in video.outputs.values()):
             by_label.setdefault(output.model_label, []).append(output)
-        return {label: FeatureSet(self.root, outputs) for label, outputs in by_label.items()}
+        return {label: FeatureSet(self.root, outputs, self) for label, outputs in by_label.items()}
 
     def _in_file_order(self, outputs: Iterable[SavedOutput]) -> list[SavedOutput]:
         return sorted(outputs, key=self._positions.__getitem__)
@@ -227,6 +258,10 @@ def prefer_entire_videos(videos: Sequence[SavedVideo]) -> list[SavedVideo]:
     return [video for video in videos if video.segment in (None, Segment())] or list(videos)
 
 
+def _is_same_range(first: Segment | None, second: Segment | None) -> bool:
+    return first is second or segment_as_json(first) == segment_as_json(second)  # as they are stored, as floats
+
+
 def _get_distinct_names(first: SavedVideo, second: SavedVideo) -> tuple[str, str]:
     return (first.name, second.name) if first.path == second.path else (first.path, second.path)
 
@@ -235,7 +270,7 @@ def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSe
     kept = {}
     for label, feature_set in feature_sets.items():
         if outputs := [output for output in feature_set.videos if output.has_embeddings]:
-            kept[label] = FeatureSet(feature_set.root, outputs)
+            kept[label] = replace(feature_set, videos=outputs)
     return kept
 
 

@@ -97,7 +97,7 @@ class SavedSource:
     @cached_property
     def is_changed(self) -> bool:
         saved = self.metadata
-        if self.is_missing or not saved.is_local:
+        if self.is_missing or not saved.is_local or _has_state(self.path, saved):
             return False
         current = get_fingerprint(self.path)
         if current is None or current.size_bytes != saved.size_bytes:
@@ -122,12 +122,23 @@ def get_fingerprint(path: str) -> Fingerprint | None:
 
 def may_hold(path: str, saved: SourceMetadata) -> bool:
     """Return whether a path has the saved size, and the saved modification time or sample."""
+    if _has_state(path, saved):
+        return True
     current = get_fingerprint(path)
     if current is None or current.size_bytes != saved.size_bytes:
         return False
     if current.modified_ns == saved.modified_ns:
         return True
     return saved.sample_digest is not None and saved.sample_digest == current.sample_digest
+
+
+def _has_state(path: str, saved: SourceMetadata) -> bool:
+    """A shortcut for the usual case of a file with the saved size and modification time."""
+    try:
+        status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
+    except (OSError, ValueError):
+        return False
+    return (status.st_size, status.st_mtime_ns) == (saved.size_bytes, saved.modified_ns)
 
 
 def split_path(path: str) -> list[str]:

@@ -75,6 +75,15 @@ class VideoNames:
         videos = [video for video in match.videos if all(map(math.isclose, wanted, _get_time_range(video)))]
         return Match(videos, match.is_exact and bool(videos), match.is_foreign)
 
+    def match_recorded(self, path: str) -> list[SavedVideo]:
+        """Return the videos at an absolute path or a URL or, if no file is there, those that have left it."""
+        if path in self._by_path:  # without resolving links
+            return _without_stale_videos(self._by_path[path])
+        paths = _list_absolute_forms(path)
+        if videos := _look_up(self._by_path, paths):
+            return _without_stale_videos(videos)
+        return [] if os.path.lexists(path) else _look_up(self._by_former_path, paths)
+
     def _match_path(self, name: str) -> Match:
         paths = _list_absolute_forms(name)
         if videos := _look_up(self._by_path, paths):

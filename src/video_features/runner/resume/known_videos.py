@@ -56,10 +56,14 @@ class KnownVideos:
 
     Args:
         folders: The folders among the run's inputs.
+        index: The listing, if the caller already has one.
     """
 
-    def __init__(self, run: RunSettings, features: Sequence[str], folders: Sequence[Location] = ()) -> None:
+    def __init__(
+        self, run: RunSettings, features: Sequence[str], folders: Sequence[Location], index: OutputIndex | None = None
+    ) -> None:
         self._run = run
+        self._index = index
         self._features = features
         self._folders = folders
         self._hashed_samples = set[Hashable]()  # only a video with one of these is worth reading in full
@@ -67,8 +71,13 @@ class KnownVideos:
         self._moved = set[SavedSource]()  # found at a new path during this run
         self._assigned_names = set[str]()
 
-    @cached_property
+    @property
     def index(self) -> OutputIndex:
+        if self._index is None:
+            self._index = self._open_index()
+        return self._index
+
+    def _open_index(self) -> OutputIndex:
         try:
             return open_run_index(self._run, self._features)
         except VideoFeaturesError as error:
@@ -151,7 +160,7 @@ class KnownVideos:
 
     def note_move(self, task: Task) -> None:
         """Note that the outputs under a task's name have followed it, so that they are no other video's origin."""
-        if "index" in vars(self):  # or it will be listed as it is now
+        if self._index is not None:  # or it will be listed as it is now
             self._moved.update(source for _, source in self._sources_by_name.get(task.name.casefold(), ()))
 
     def list_names(self, task: Task, model_label: str) -> list[str]:

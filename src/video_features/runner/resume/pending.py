@@ -1,53 +1,77 @@
-"""Lists the outputs that the runs in a folder have yet to produce, cheaply enough to be polled."""
+"""Lists the outputs that the runs in a folder have not produced, cheaply enough to be polled."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 
-from ...inputs.videos import iter_tasks
+from ...errors import OutputError
+from ...inputs.videos import Task, iter_tasks
 from ...media.video_spec import Video
 from ...outputs.base import Sink
 from ...outputs.provenance import Provenance
+from ...outputs.readers.expected_videos import ExpectedVideo, RunGroup, list_run_groups
+from ...outputs.readers.index import OutputIndex
 from ...outputs.run_log import RunLog
 from ...outputs.sink_factory import create_sink
 from ...results import NOT_APPLICABLE
+from ...settings import RunSettings
 from ...storage.claims import ClaimHolder
-from ...storage.locations import canonical_location, is_remote
+from ...storage.locations import is_remote
+from .known_videos import KnownVideos
 
 
 @dataclass(frozen=True)
-class PendingOutput:
-    """An output that is still to be extracted, and the process that is working on it, if known."""
+class UnfinishedOutput:
+    """An output that has failed, with the reason, or is still to be extracted, perhaps by a known process."""
 
     video: Video
     provenance: Provenance
-    holder: ClaimHolder | None
+    failure: str | None = None
+    holder: ClaimHolder | None = None
 
 
-def iter_pending(run_log: RunLog, is_listed: Callable[[Video, Provenance], bool]) -> Iterator[PendingOutput]:
-    """Yield the outputs that are not finished, failed or inapplicable. No output or video is opened.
+def iter_unfinished(index: OutputIndex) -> Iterator[UnfinishedOutput]:
+    """Yield the outputs that have failed or are pending. No output is opened."""
+    groups: list[RunGroup] = []
+    with suppress(OutputError):  # no run is logged
+        groups = list_run_groups(RunLog(index.root))
+    for group in groups:
+        pending = []
+        for expected in group.iter_videos(index):
+            if expected.saved is not None and expected.outputs and not expected.saved.is_changed:
+                continue  # a run with other settings may have been refused since
+            logged = group.get_latest_outcome(expected.video)
+            if logged is not None and logged.status == "failed":
+                reason = logged.reason.removeprefix(f"{logged.location}: ")
+                yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
+            elif not expected.outputs and (logged is None or logged.status != NOT_APPLICABLE):
+                pending.append(expected)
+        # Naming the outputs of a remote video would take a request.
+        yield from (UnfinishedOutput(one.video, group.provenance) for one in pending if is_remote(one.video.path))
+        if local := [expected for expected in pending if not is_remote(expected.video.path)]:
+            sink = create_sink(group.runs[0].settings)
+            for task in iter_expected_tasks(local, index):
+                holder = None if task.error else get_claim_holder(sink, task.name, group.provenance)
+                yield UnfinishedOutput(task.video, group.provenance, holder=holder)
 
-    Args:
-        is_listed: Returns whether an output is in the caller's listing of finished outputs.
-    """
-    settled = {
-        (canonical_location(path), feature, model)
-        for feature, model, path, outcome in run_log.iter_latest_outcomes()
-        if outcome.status in ("failed", NOT_APPLICABLE)
-    }
-    for run in run_log.list_runs():
-        sink = create_sink(run.settings)
-        for provenance in run.features:
-            for video in run.videos or []:
-                if is_listed(video, provenance):
-                    continue
-                if settled and (canonical_location(video.path), provenance.feature, provenance.model_name) in settled:
-                    continue
-                # Naming the outputs of a remote video would take a request.
-                task = None if is_remote(video.path) else next(iter_tasks([video], run.settings), None)
-                holder = get_claim_holder(sink, task.name, provenance) if task and task.error is None else None
-                yield PendingOutput(video, provenance, holder)
+
+def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> Iterator[Task]:
+    """Yield the videos where they are now, with the output names that they have or that their runs would give them."""
+    by_run = defaultdict[int, list[ExpectedVideo]](list)
+    for expected in videos:
+        saved = expected.saved
+        if saved is None or not expected.outputs or not saved.sources[0].metadata.is_local:
+            by_run[id(expected.run)].append(expected)
+            continue
+        (task,) = iter_tasks([replace(expected.video, source=saved.path)], RunSettings())
+        yield task if task.error else replace(task, name=expected.outputs[0].name)
+    for group in by_run.values():
+        run = group[0].run
+        known = KnownVideos(run.settings, (), run.folders, index)
+        yield from iter_tasks((expected.video for expected in group), run.settings, known.choose_name)
 
 
 def get_claim_holder(sink: Sink, name: str, provenance: Provenance) -> ClaimHolder | None:

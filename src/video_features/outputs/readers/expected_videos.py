@@ -1,0 +1,94 @@
+"""The videos that the runs in an output folder were given, as far as they still count, and what is saved of each."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Hashable, Iterator
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from ...media.video_spec import Video
+from ...storage.locations import is_remote, relative_parent, to_local_path
+from ..provenance import Provenance
+from ..run_log import LoggedOutcome, RunLog, RunMetadata
+from .base import SavedOutput
+from .saved_videos import SavedVideo
+
+if TYPE_CHECKING:
+    from .index import OutputIndex
+
+
+@dataclass(frozen=True)
+class ExpectedVideo:
+    """A video of a run.
+
+    Attributes:
+        run: The latest run that was given the video.
+        saved: The video in the output folder, which may have moved since.
+        outputs: Its outputs of the run's model, in any format and with any settings.
+    """
+
+    video: Video
+    run: RunMetadata
+    saved: SavedVideo | None
+    outputs: list[SavedOutput]
+
+
+@dataclass
+class RunGroup:
+    """The runs that extracted one feature with the same settings into the same format and layout, latest first."""
+
+    provenance: Provenance
+    run_log: RunLog
+    runs: list[RunMetadata] = field(default_factory=list)
+
+    def get_latest_outcome(self, video: Video) -> LoggedOutcome | None:
+        return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video)
+
+    def iter_videos(self, index: OutputIndex) -> Iterator[ExpectedVideo]:
+        """Yield each video once, however often it has moved. Of a streamed list, only those with an outcome are known."""
+        label, seen = self.provenance.model_label, set[Hashable]()
+        for run in self.runs:
+            for video in self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos:
+                if (key := video.key()) in seen:
+                    continue
+                seen.add(key)
+                saved = index.get_by_path(video.path, video.segment, video.id)
+                if saved is None:
+                    if not self._is_obsolete(video, run, index):
+                        yield ExpectedVideo(video, run, None, [])
+                elif (saved, video.id) not in seen:
+                    seen.add((saved, video.id))
+                    outputs = [output for output in saved.all_outputs if output.model_label == label]
+                    if video.id is not None:
+                        outputs = [output for output in outputs if output.name.rpartition("/")[2] == video.id]
+                    if outputs or saved.path == video.path or not self._is_obsolete(video, run, index):
+                        yield ExpectedVideo(video, run, saved, outputs)
+
+    def _is_obsolete(self, video: Video, run: RunMetadata, index: OutputIndex) -> bool:
+        """Return whether an input without outputs is no longer anyone's concern."""
+        if is_remote(video.path):
+            return False
+        path = to_local_path(video.path)
+        if os.path.isdir(path):  # noqa: PTH112  # refused as a folder of frames, and then searched for videos
+            return index.has_videos_below(path) and not _is_finished(self.get_latest_outcome(video))
+        if os.path.lexists(path):
+            return False
+        was_found = any(relative_parent(folder, video.path) is not None for folder in run.folders)
+        return _is_finished(self.get_latest_outcome(video)) or (was_found and run is not self.runs[0])
+
+
+def _is_finished(outcome: LoggedOutcome | None) -> bool:
+    return outcome is not None and outcome.status != "failed"
+
+
+def list_run_groups(run_log: RunLog) -> list[RunGroup]:
+    """Group the registered runs, latest first. Raises OutputError if there are none."""
+    groups: dict[str, RunGroup] = {}
+    for run in run_log.list_runs():
+        settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
+        for provenance in run.features:
+            key = json.dumps([provenance.feature, provenance.get_compared_settings(), settings], sort_keys=True)
+            groups.setdefault(key, RunGroup(provenance, run_log)).runs.append(run)
+    return list(groups.values())
