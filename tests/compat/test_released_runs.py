@@ -11,6 +11,7 @@ import released_runs
 
 from support.legacy_outputs import read_without_location
 from video_features import extract, iter_features, status
+from video_features.outputs.datasets.shard_files import SHARD_NAME_PATTERN
 
 # The mean of red and green is 8 + 7.5, and blue is 100 + 10 k in frame k. A frame lasts 40 ms.
 ROWS = np.array([[15.5, 15.5, 100 + 10 * k] for k in range(3)])
@@ -35,11 +36,14 @@ def contents(folder: Path) -> dict[str, bytes]:
 
 def test_rerun_skips_every_video(folder: Path) -> None:
     for name in released_runs.COMMANDS:
-        before = contents(folder / name)
-        found = released_runs.run(name)
-        assert found.exit_code == (name == "failed"), (name, found.output)
-        assert "done: " not in found.output and "skipped: " in found.output, (name, found.output)
-        assert contents(folder / name) == before, name
+        for is_first in (True, False):
+            before = contents(folder / name)
+            found = released_runs.run(name)
+            assert found.exit_code == (name == "failed"), (name, found.output)
+            assert "done: " not in found.output and "skipped: " in found.output, (name, found.output)
+            # The inputs are in another place than at extraction, and a shard has their paths in its rows.
+            has_shards = any(SHARD_NAME_PATTERN.fullmatch(Path(path).name) for path in before)
+            assert (is_first and has_shards) or contents(folder / name) == before, name
 
         (state,) = status(folder / name)
         assert state.done == (2 if name in ("mirror", "parts") else 1), (name, state)

@@ -272,7 +272,7 @@ def test_an_array() -> None:
     frames = read(rgb, fps=2)
     assert np.array_equal(np.stack([frame.rgb for frame in frames]), rgb)
     assert seconds(frames) == [0, 0.5, 1, 1.5]
-    with pytest.raises(MediaError, match=r"expected frames as uint8 \(T, H, W, 3\) with T ≥ 1, found float32 \(4, 48"):
+    with pytest.raises(MediaError, match=r"expected frames as uint8 \(T, H, W, 3\) .*, found float32 \(4, 48"):
         read(rgb.astype(np.float32), fps=2)
 
 

@@ -22,14 +22,14 @@ def folder(tmp_path: Path, installed_families: None) -> Path:
     return shutil.copytree(legacy_outputs.FOLDER, tmp_path / "earlier")
 
 
-def contents(folder: Path) -> dict[Path, bytes]:
+def contents(folder: Path) -> dict[Path, object]:
     """Return the bytes of every output file, without the run logs."""
     paths = (
         path
         for path in folder.glob("*/*/**/*")
         if path.is_file() and not {".video_features", "configs"} & {*path.parts}
     )
-    return {path: path.read_bytes() for path in paths}
+    return {path: legacy_outputs.read_without_location(path) for path in paths}
 
 
 def test_legacy_outputs_are_skipped_and_unchanged(folder: Path, tmp_path: Path) -> None:

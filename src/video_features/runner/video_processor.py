@@ -18,6 +18,7 @@ from ..extraction.shot_follower import ShotFollower
 from ..inputs.videos import Task
 from ..media import MediaSource
 from ..media.fingerprint import reads_most_of_file
+from ..media.timeline.segments import Segment
 from ..models.loading import build_extractors, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
 from ..outputs.sink_factory import create_sink
@@ -218,7 +219,7 @@ class VideoProcessor:
         for extractor, end in readable:
             if extractor.feature not in video.pipelines:
                 continue
-            segments = [source.segment] if source.segment else []
+            segments: Sequence[Segment] = [source.segment] if source.segment else []
             if extractor.table is not None:
                 segments = extractor.table.get_segments(source)
             seconds = sum(float((one.end or end or 0) - one.start) for one in segments) if segments else None

@@ -47,7 +47,7 @@ class RunGroup:
         return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video)
 
     def iter_videos(self, index: OutputIndex) -> Iterator[ExpectedVideo]:
-        """Yield each video once, however often it has moved. Of a streamed list, only those with an outcome are known."""
+        """Yield each video once, however often it has moved. A streamed list gives those with an outcome."""
         label, seen = self.provenance.model_label, set[Hashable]()
         for run in self.runs:
             for video in self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos:
