@@ -162,9 +162,9 @@ def test_overlapping_labels_are_refused_or_handled(events):
 
 
 def test_labels_that_cannot_be_used_are_reported(events):
-    result = classify("out", table(*events, ("gone.mp4", 0, 1, "A"), ("v0", 0.1, 0.3, "B"), ("v1", 0, 1, "")))
+    result = classify("out", table(*events, ("gone.mp4", 0, 1, "A"), ("v0", 20, 30, "B"), ("v1", 0, 1, "")))
     empty, missing, short = result.warnings
-    assert "gone.mp4" in missing and "1 row with an empty label" in empty and "'B' (0.1–0.3 s)" in short
+    assert "gone.mp4" in missing and "1 row with an empty label" in empty and "'B' (20–30 s)" in short
 
 
 def test_keyframe_gets_the_label_at_its_own_time():

@@ -19,7 +19,8 @@ from .data_frame import to_data_frame
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import QUALITY, split_measures
-from .time_ranges import check_timestamps, to_nanosecond_ranges
+from .time_ranges import TimeRanges, check_timestamps, find_steps, find_words, to_nanosecond_ranges
+from .vectors import SPEECH
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -203,21 +204,29 @@ class Features:
         """The end of each step in milliseconds, float64 (N,)."""
         return _to_milliseconds(self.end_seconds)
 
-    def between(self, start: float, end: float) -> Features:
-        """Return the time steps that overlap a time range, even partly. There may be none.
+    def between(self, start: float, end: float, *, rule: Literal["overlap", "midpoint"] = "overlap") -> Features:
+        """Return the time steps of a time range. There may be none.
 
         Args:
             start: In seconds, on the same timeline as `start_seconds`.
             end: In seconds, exclusive. `math.inf` is the end of the video.
+            rule: "overlap" takes the steps that overlap the range, even partly. "midpoint" takes the same steps as
+                `table` and `classify`: those with their midpoint or keyframe in the range, or else the step around it.
 
         Raises:
-            SettingsError: The range is empty, or the features have no timestamps.
+            SettingsError: The range is empty, the rule is unknown, or the features have no timestamps.
         """
         if not all(isinstance(time, Real) for time in (start, end)) or not start < end:
             raise SettingsError(
                 f"between takes a start and a later end in seconds, got {short_repr(start)} and {short_repr(end)}"
             )
         check_timestamps(self.start_seconds, self.end_seconds, self._label)
+        if rule == "midpoint":
+            find = find_words if self.feature == SPEECH else find_steps
+            lookup = find(self, TimeRanges(np.array([start], float), np.array([end], float)))
+            return self._take(list(self.values), np.unique(lookup.steps[lookup.slices()[0]]))
+        if rule != "overlap":
+            raise SettingsError(f"rule must be 'overlap' or 'midpoint', got {short_repr(rule)}")
         starts, ends = to_nanosecond_ranges(self.start_seconds, self.end_seconds)
         range_start, range_end = to_nanosecond_ranges(start, end)
         return self._take(list(self.values), np.flatnonzero((starts < range_end) & (ends > range_start)))

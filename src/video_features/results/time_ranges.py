@@ -1,17 +1,34 @@
-"""Time ranges in whole nanoseconds, so that rounding errors never make adjacent ranges overlap."""
+"""The one rule for which time steps a time range covers.
+
+A step belongs to the range that contains its midpoint, which is when its frame is displayed. So no step counts for two
+shots, and a shot gets no frame of its neighbor:
+
+    steps     | 0 | 1 | 2 | 3 | 4 | 5 |
+    shots     |    first   |  second  |        steps 0 to 2, and 3 to 5
+
+With `--keyframes`, the frame is at the start of its step, so the start decides instead. Times are compared in whole
+nanoseconds, so that rounding errors never make adjacent ranges overlap.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import numpy.typing as npt
 
 from ..errors import SettingsError
+from .quality_measures import QUALITY
+
+if TYPE_CHECKING:
+    from .features import Features
 
 Times = npt.NDArray[np.float64]
+Indices = npt.NDArray[np.intp]
 NANOSECONDS = 1e9  # per second; float64 holds them exactly for 104 days
+KEYFRAME_MARGIN = NANOSECONDS // 1000  # a keyframe at a cut stays after it if a table rounds the time to milliseconds
 
 
 def to_nanosecond_ranges(start_seconds: npt.ArrayLike, end_seconds: npt.ArrayLike) -> tuple[Times, Times]:
@@ -32,3 +49,111 @@ def check_timestamps(start_seconds: Times, end_seconds: Times, label: str) -> No
             f"{label} has no start or end times, like all outputs of v-iashin/video_features; "
             "extract the video again with `extract --overwrite`"
         )
+
+
+@dataclass(frozen=True)
+class TimeRanges:
+    """Time ranges of one video, as (R,) arrays of seconds.
+
+    Attributes:
+        steps_of: The features whose time steps these ranges are, if any.
+    """
+
+    starts: Times
+    ends: Times
+    steps_of: Features | None = None
+    are_shots: bool = False
+
+
+@dataclass(frozen=True)
+class StepLookup:
+    """For range r, `steps[firsts[r] : stops[r]]` are the indices of its time steps, and `weights` their durations."""
+
+    steps: Indices
+    weights: Times
+    firsts: Indices
+    stops: Indices
+
+    def mean(self, values: npt.NDArray[Any]) -> npt.NDArray[np.float64]:
+        """Return the weighted mean of (N,) values for each range, (R,). It is NaN for a range without steps."""
+        totals, weights = (self._sum(terms) for terms in (values[self.steps] * self.weights, self.weights))
+        return np.divide(totals, weights, out=np.full(len(totals), np.nan), where=self.stops > self.firsts)
+
+    def _sum(self, terms: Times) -> Times:
+        cumulative = np.concatenate([[0], np.cumsum(terms)])
+        return cumulative[self.stops] - cumulative[self.firsts]
+
+    def slices(self) -> list[slice]:
+        return list(map(slice, self.firsts.tolist(), self.stops.tolist()))
+
+    def without_edges(self) -> StepLookup:
+        """Drop the steps next to those of other ranges, wherever at least one step remains."""
+        firsts, stops = self.firsts + (self.firsts > 0), self.stops - (self.stops < len(self.steps))
+        remains = firsts < stops
+        return replace(self, firsts=np.where(remains, firsts, self.firsts), stops=np.where(remains, stops, self.stops))
+
+
+def find_words(features: Features, ranges: TimeRanges) -> StepLookup:
+    """Assign each step to the ranges that contain its midpoint."""
+    if ranges.steps_of is features:
+        return _match_steps(len(features))
+    starts, ends = _get_times(features)
+    return _find_by_time(np.arange(len(features)), (starts + ends) / 2, ends - starts, ranges)
+
+
+def find_steps(features: Features, ranges: TimeRanges) -> StepLookup:
+    """Like `find_words`, for values that hold throughout a step.
+
+    A step that stands for many frames (`min_change`, `per`) is divided among the ranges that it covers, so `steps` may
+    have it several times. A range without a midpoint gets the step around it. The exception is a shot without a
+    keyframe or a frame of `quality`: that step would describe another shot.
+    """
+    if ranges.steps_of is features:
+        return _match_steps(len(features))
+    settings = features.record.get("settings", {})
+    are_keyframes = bool(settings.get("keyframes")) and not settings.get("per")
+    steps, (starts, ends) = np.arange(len(features)), _get_times(features)
+    if not are_keyframes and (settings.get("per") or has_uneven_steps(settings)):
+        steps, starts, ends = _divide_into_seconds(starts, ends)
+    times = starts.clip(0) + KEYFRAME_MARGIN if are_keyframes else (starts + ends) / 2
+    lookup = _find_by_time(steps, times, ends - starts, ranges)
+    if ranges.are_shots and (are_keyframes or features.feature == QUALITY):
+        return lookup
+    range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
+    firsts, stops = lookup.firsts.copy(), lookup.stops.copy()
+    order = np.argsort(times, kind="stable")
+    for row in np.flatnonzero(firsts == stops):
+        neighbors = order[max(0, firsts[row] - 1) : firsts[row] + 1]
+        overlaps = np.minimum(ends[neighbors], range_ends[row]) - np.maximum(starts[neighbors], range_starts[row])
+        if overlaps.max(initial=0) > 0:
+            firsts[row] = max(0, firsts[row] - 1) + overlaps.argmax()
+            stops[row] = firsts[row] + 1
+    return replace(lookup, firsts=firsts, stops=stops)
+
+
+def _match_steps(count: int) -> StepLookup:
+    steps = np.arange(count)
+    return StepLookup(steps, np.ones(count), steps, steps + 1)
+
+
+def _get_times(features: Features) -> tuple[Times, Times]:
+    check_timestamps(features.start_seconds, features.end_seconds, f"{features.feature} of {features.name!r}")
+    return to_nanosecond_ranges(features.start_seconds, features.end_seconds)
+
+
+def _divide_into_seconds(starts: Times, ends: Times) -> tuple[Indices, Times, Times]:
+    """Divide steps into equal pieces of about a second. Returns the step, the start and the end of each piece."""
+    counts = np.maximum(1, np.rint((ends - starts) / NANOSECONDS)).astype(np.intp)
+    steps = np.repeat(np.arange(len(starts)), counts)
+    positions, lengths = np.arange(len(steps)) - (np.cumsum(counts) - counts)[steps], ((ends - starts) / counts)[steps]
+    return steps, starts[steps] + positions * lengths, starts[steps] + (positions + 1) * lengths
+
+
+def _find_by_time(steps: Indices, times: Times, lengths: Times, ranges: TimeRanges) -> StepLookup:
+    """Assign each step to the ranges that contain its time. Times and lengths are in nanoseconds."""
+    order = np.argsort(times, kind="stable")  # the steps of overlapping segments are not in order
+    # A cut exactly at a midpoint comes after the step's frame.
+    firsts, stops = (
+        times[order].searchsorted(edges, "right") for edges in to_nanosecond_ranges(ranges.starts, ranges.ends)
+    )
+    return StepLookup(steps[order], lengths[order] / NANOSECONDS, firsts, stops)

@@ -36,6 +36,9 @@ class LabeledRange:
     def is_whole_video(self) -> bool:
         return (self.start, self.end) == (-math.inf, math.inf)
 
+    def overlaps(self, other: LabeledRange) -> bool:
+        return self.start < other.end and other.start < self.end
+
     def describe(self) -> str:
         start = max(0, self.start)
         times = f"from {start:g} s to the end" if self.end == math.inf else f"{start:g}–{self.end:g} s"

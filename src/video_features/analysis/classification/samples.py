@@ -1,4 +1,4 @@
-"""Pairs saved embeddings with their labels. A time step gets the label at its midpoint, and a keyframe at its start.
+"""Pairs saved embeddings with their labels. A label's time steps are those of `results.time_ranges`, as in `table`.
 
 labels   |--- walk ---|      |-- eat --|
 steps    |  0  |  1  |  2  |  3  |  4  |  5  |
@@ -17,13 +17,15 @@ import numpy.typing as npt
 from ...errors import SettingsError, pluralize
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
-from ...results.time_ranges import Times, check_timestamps
+from ...results import Features
+from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_steps
 from ...results.vectors import Vectors
 from ..progress import with_progress_bar
 from .labels import LabeledRange, Labels
 
 Overlap = Literal["refuse", "combine", "shortest"]
 Per = Literal["step", "video"]
+CoveredStep = tuple[int, tuple[LabeledRange, ...]]
 
 
 @dataclass(frozen=True)
@@ -83,12 +85,17 @@ def collect_samples(
     names, groups, used = list[str](), list[str](), set[tuple[str, LabeledRange]]()
     outputs = [output for output in feature_set.videos if output.source in labels.ranges]
     for output in with_progress_bar(outputs, f"reading {name}", progress):
-        steps, video = load_steps(output, key, per), output.source
-        covering = _find_covering_ranges(steps, labels.ranges[video])
-        used.update((video, labeled) for ranges in covering for labeled in ranges)
-        step_labels = [_choose_label(ranges, overlap, video) if ranges else background for ranges in covering]
-        vectors.append(steps.vectors[[label is not None for label in step_labels]])
-        names += filter(None, step_labels)
+        video, ranges = output.source, labels.ranges[output.source]
+        if per == "video":
+            step_vectors, covering = load_steps(output, key, per).vectors, [(0, tuple(ranges))]
+        else:
+            features = output.load()
+            step_vectors = np.concatenate([*output.iter_vectors(key, features)])
+            covering = _find_covering_ranges(features, ranges)
+        used.update((video, labeled) for _, found in covering for labeled in found)
+        pairs = _label_steps(covering, background, overlap, video)
+        vectors.append(step_vectors[[step for step, _ in pairs]])
+        names += [label for _, label in pairs]
         groups += [labels.groups[video]] * len(vectors[-1])
     videos, warnings = frozenset(output.source for output in outputs), []
     if unused := [(video, one) for video in sorted(videos) for one in labels.ranges[video] if (video, one) not in used]:
@@ -100,12 +107,29 @@ def collect_samples(
     return Samples(name, feature_set, key, np.concatenate(vectors), np.array(names, str), groups, videos, warnings)
 
 
-def _find_covering_ranges(steps: Steps, ranges: Sequence[LabeledRange]) -> list[list[LabeledRange]]:
-    covering: list[list[LabeledRange]] = [[] for _ in steps.times]
-    for labeled in ranges:
-        for step in range(*np.searchsorted(steps.times, [labeled.start, labeled.end])):
-            covering[step].append(labeled)
-    return covering
+def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) -> list[CoveredStep]:
+    """Return each time step, or each piece of a long one, with the ranges that it belongs to."""
+    starts, ends = np.array([(labeled.start, labeled.end) for labeled in ranges], float).T
+    lookup = find_steps(features, TimeRanges(starts, ends))
+    covering: list[list[LabeledRange]] = [[] for _ in lookup.steps]
+    for labeled, part in zip(ranges, lookup.slices(), strict=True):
+        for found in covering[part]:
+            found.append(labeled)
+    return list(zip(lookup.steps.tolist(), map(tuple, covering), strict=True))
+
+
+def _label_steps(
+    covering: Sequence[CoveredStep], background: str | None, overlap: Overlap, video: str
+) -> list[tuple[int, str]]:
+    """Return the pairs of a step and its class. A step that lasts through two consecutive labels is in two pairs."""
+    pairs = []
+    for step, ranges in covering:
+        if not ranges and background is not None:
+            pairs.append((step, background))
+        for labeled in ranges:
+            simultaneous = [other for other in ranges if other is labeled or other.overlaps(labeled)]
+            pairs.append((step, _choose_label(simultaneous, overlap, video)))
+    return list(dict.fromkeys(pairs))
 
 
 def _choose_label(ranges: Sequence[LabeledRange], overlap: Overlap, video: str) -> str:

@@ -11,10 +11,10 @@ import numpy as np
 import numpy.typing as npt
 
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...results.time_ranges import TimeRanges, find_steps, find_words
 from ...results.transcript import get_words, join_words
 from ...results.vectors import l2_normalize
 from .saved_videos import LoadedVideo, SavedRun
-from .step_lookup import TimeRanges, find_steps, find_words
 
 Cells = dict[str, Sequence[Any]]  # one value per row; columns without values may be left out
 DECIMALS = 4

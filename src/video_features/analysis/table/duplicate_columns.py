@@ -10,12 +10,12 @@ import numpy as np
 
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
+from ...results.time_ranges import TimeRanges
 from ...storage import open_storage
 from ...storage.locations import Location, display_location, join_location
 from ..duplicates.report_files import REPORT_FORMATS
 from .columns import Cells
 from .saved_videos import LoadedVideo
-from .step_lookup import TimeRanges
 
 
 class _Match(NamedTuple):

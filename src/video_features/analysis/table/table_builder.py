@@ -13,6 +13,7 @@ import numpy as np
 from ...errors import SettingsError
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...results.time_ranges import TimeRanges
 from ...results.vectors import SHOTS, SPEECH
 from ..progress import with_progress_bar
 from .columns import (
@@ -27,7 +28,6 @@ from .columns import (
 from .duplicate_columns import DuplicateColumns, find_pairs_file
 from .given_segments import match_rows
 from .saved_videos import LoadedVideo, SavedRun
-from .step_lookup import TimeRanges
 
 log = logging.getLogger(__name__)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
@@ -138,15 +139,25 @@ class OutputIndex:
             log.warning("found %s in another folder, such as %s at %s", pluralize(len(foreign), "video"), path, video)
         return found
 
-    def load(self, video: SavedVideo | str | PathLike[str], feature: str | None = None) -> Features:
+    def load(
+        self,
+        video: SavedVideo | str | PathLike[str],
+        feature: str | None = None,
+        *,
+        start_seconds: float | None = None,
+        end_seconds: float | None = None,
+    ) -> Features:
         """Load the features of one video.
 
         Args:
             video: One of `videos`, or a name that `find` accepts.
             feature: A label in `features`, a feature, a model or a well-known name. Not needed if there is only one.
+            start_seconds: The start of a time range. Its time steps are those that `table` and `classify` use; see
+                `rule="midpoint"` of `Features.between`.
+            end_seconds: The end of the range. By default, the end of the video.
 
         Raises:
-            SettingsError: The name or the feature is ambiguous.
+            SettingsError: The name or the feature is ambiguous, or the range is empty.
             OutputError: There is no such output, or it is damaged.
         """
         if not isinstance(video, SavedVideo):
@@ -159,7 +170,10 @@ class OutputIndex:
             choices = " or ".join(f"feature={output.model_label!r}" for output in outputs)
             raise SettingsError(f"{self.name} has several features of {video.name}; choose one with {choices}")
         self._warn_about_other_settings(outputs[0].model_label)
-        return outputs[0].load().with_name(outputs[0].name)
+        features = outputs[0].load().with_name(outputs[0].name)
+        if start_seconds is None and end_seconds is None:
+            return features
+        return features.between(start_seconds or 0, math.inf if end_seconds is None else end_seconds, rule="midpoint")
 
     def select(self, feature: str | None = None) -> dict[str, FeatureSet]:
         """Return the outputs of each model that `feature` names, by label. Each video has at most one in a set."""
