@@ -108,7 +108,9 @@ def _select_outputs(
     found = []
     for one in sorted(videos, key=lambda one: one.name) if video is None else prefer_entire_videos(videos):
         outputs = [output for output in one.all_outputs if output.matches(feature)]
-        named = [output for output in outputs if output.name == video]
+        named = [
+            output for output in (*outputs, *one.former_outputs) if output.name == video and output.matches(feature)
+        ]
         found += drop_copies(named or outputs)
     return found
 

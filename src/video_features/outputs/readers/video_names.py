@@ -76,13 +76,14 @@ class VideoNames:
         return Match(videos, match.is_exact and bool(videos), match.is_foreign)
 
     def match_recorded(self, path: str) -> list[SavedVideo]:
-        """Return the videos at an absolute path or a URL or, if no file is there, those that have left it."""
+        """Return the videos at an absolute path or a URL or, unless another file is there, those that have left it."""
         if path in self._by_path:  # without resolving links
             return _without_stale_videos(self._by_path[path])
         paths = _list_absolute_forms(path)
         if videos := _look_up(self._by_path, paths):
             return _without_stale_videos(videos)
-        return [] if os.path.lexists(path) else _look_up(self._by_former_path, paths)
+        file = get_fingerprint(path)
+        return [video for video in _look_up(self._by_former_path, paths) if file is None or _may_be_file(video, file)]
 
     def _match_path(self, name: str) -> Match:
         paths = _list_absolute_forms(name)

@@ -1,0 +1,476 @@
+"""An output folder follows its videos when they are moved, renamed, touched, copied, changed and deleted."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import fsspec
+import numpy as np
+import pytest
+from click.testing import CliRunner, Result
+
+from plugins import colour
+from support import changing_archive
+from support.changing_archive import encode, to_content
+from support.media_files import gray_frames, write_video
+from video_features import Outcome, SettingsError, Video, extract, iter_features, load_features, open_index, status
+from video_features.cli.main import cli
+from video_features.media import fingerprint
+from video_features.viewer.catalog import Catalog
+
+DESTINATIONS = ["numpy", "parquet", "lance", "numpy in object storage"]
+
+
+@pytest.fixture(autouse=True)
+def embedded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The content of each frame that the model has seen."""
+    contents: list[int] = []
+
+    def preprocess(rgb: Any) -> Any:
+        contents.append(to_content(rgb[0, 0]))
+        return colour.mean_and_size(rgb)
+
+    colour.change_stream(monkeypatch, preprocess=preprocess)
+    monkeypatch.chdir(tmp_path)
+    return contents
+
+
+@pytest.fixture
+def bytes_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The size of each block that is hashed."""
+    sizes: list[int] = []
+
+    class Counting:
+        def __init__(self) -> None:
+            self.digest = hashlib.new("sha256")
+            self.hexdigest = self.digest.hexdigest
+
+        def update(self, block: bytes) -> None:
+            sizes.append(len(block))
+            self.digest.update(block)
+
+    monkeypatch.setattr(fingerprint, "hashlib", type("hashlib", (), {"sha256": Counting}))
+    return sizes
+
+
+@pytest.fixture(params=DESTINATIONS)
+def destination(request: pytest.FixtureRequest) -> Iterator[dict[str, str]]:
+    is_remote = "object storage" in request.param
+    yield {"output_path": "memory://updating/out" if is_remote else "out", "on_extraction": request.param.split()[0]}
+    if is_remote:
+        fsspec.filesystem("memory").rm("/updating", recursive=True)
+
+
+def write(**contents: int) -> None:
+    """`write(v__a=1)` writes `v/a.avi`."""
+    for name, content in contents.items():
+        write_file(f"{name.replace('__', '/')}.avi", encode(content))
+
+
+def write_file(path: str, content: bytes) -> None:
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_bytes(content)
+
+
+def write_large(path: str) -> Path:
+    """Write 2 MB of uncompressed video."""
+    Path(path).parent.mkdir(exist_ok=True)
+    return write_video(Path(path), gray_frames(40, 128, 128), codec="rawvideo", pix_fmt="bgr24")
+
+
+def edit_in_place(path: Path, share: float) -> None:
+    with path.open("r+b") as file:
+        file.seek(int(path.stat().st_size * share))
+        file.write(b"edited")
+
+
+def run(paths: Any = "v", **settings: Any) -> list[Outcome]:
+    return list(extract(paths, "colour", **{"output_path": "out", "device": "cpu", **settings}))
+
+
+def summarize(outcomes: list[Outcome]) -> list[tuple[str, str]]:
+    return [(outcome.status, outcome.change) for outcome in outcomes]
+
+
+def listed(folder: str = "out") -> dict[str, int]:
+    index = open_index(folder)
+    return {os.path.relpath(video.path): to_content(index.load(video).embeddings[0]) for video in index.videos}
+
+
+def command(line: str) -> Result:
+    return CliRunner().invoke(cli, line.split())
+
+
+def remove_fingerprints(folder: str = "out") -> None:
+    """Turn the sidecars into those of an older release."""
+    for path in Path(folder).rglob("*_colour.json"):
+        metadata = json.loads(path.read_text())
+        for key in ("sha256", "sample_digest", "relative_path"):
+            del metadata["source"][key]
+        path.write_text(json.dumps(metadata))
+
+
+# Moving, renaming, touching and copying
+
+
+def test_no_model_runs_for_known_content(destination: dict[str, str], embedded: list[int]) -> None:
+    write(v__a=1, v__b=2, v__c=3)
+    assert summarize(run(**destination)) == [("done", "new")] * 3
+    Path("v").rename("w")
+    Path("w/a.avi").rename("w/holiday.avi")
+    os.utime("w/b.avi", (2e9, 2e9))
+    shutil.copy("w/c.avi", "w/copy.avi")
+    embedded.clear()
+    outcomes = run("w", **destination)
+    assert summarize(outcomes) == [("skipped", "moved"), ("skipped", "moved"), ("done", "new"), ("done", "moved")]
+    assert [to_content(outcome.features.embeddings[0]) for outcome in outcomes] == [2, 3, 3, 1]
+    assert not embedded
+    folder = destination["output_path"]
+    assert listed(folder) == {"w/b.avi": 2, "w/c.avi": 3, "w/copy.avi": 3, "w/holiday.avi": 1}
+    assert sorted(features.name for features in iter_features(folder)) == ["b", "c", "copy", "holiday"]
+    for old_name in ("a", "a.avi", "v/a.avi"):
+        assert to_content(load_features(folder, video=old_name).embeddings[0]) == 1
+        assert open_index(folder).find(old_name).path == os.path.realpath("w/holiday.avi")
+    assert summarize(run("w", **destination)) == [("skipped", "")] * 4
+
+
+def test_rows_of_a_table_get_the_new_path() -> None:
+    import pyarrow.parquet
+
+    write(v__a=1)
+    run(on_extraction="parquet")
+    Path("v").rename("w")
+    run("w", on_extraction="parquet")
+    (shard,) = Path("out/colour").glob("*.parquet")
+    assert pyarrow.parquet.read_table(shard)["source"].to_pylist() == [os.path.realpath("w/a.avi")] * 2
+
+
+def test_identical_new_videos_are_embedded_once_and_keep_their_order(embedded: list[int]) -> None:
+    write(v__a=1, v__b=1, v__c=2, v__d=1)
+    assert [outcome.features.name for outcome in run()] == ["a", "b", "c", "d"]
+    assert sorted(embedded) == [1, 1, 2, 2]
+    assert listed() == {"v/a.avi": 1, "v/b.avi": 1, "v/c.avi": 2, "v/d.avi": 1}
+
+
+def test_identical_videos_that_are_deleted_after_extraction_keep_both_ids() -> None:
+    for number, name in enumerate(["first", "second"]):
+        write_file(f"v/{name}.avi", encode(1))
+        os.utime(f"v/{name}.avi", (number, number))
+        run()
+        Path(f"v/{name}.avi").unlink()
+    assert [features.name for features in iter_features("out")] == ["first", "second"]
+
+
+def test_features_that_are_not_extracted_again_follow_a_rename(installed_families: None) -> None:
+    write(v__a=1)
+    run()
+    Path("v/a.avi").rename("v/b.avi")
+    list(extract("v", "trouble", output_path="out", device="cpu", prune=True))
+    (video,) = open_index("out").videos
+    assert video.path == os.path.realpath("v/b.avi") and sorted(video.outputs) == ["colour", "trouble"]
+
+
+def test_swapped_names_need_overwrite_but_no_model(embedded: list[int]) -> None:
+    write(v__a=1, v__b=2)
+    run()
+    write(v__a=2, v__b=1)
+    embedded.clear()
+    assert summarize(run()) == [("failed", "changed")] * 2
+    run(overwrite=True)
+    assert listed() == {"v/a.avi": 2, "v/b.avi": 1} and not embedded
+
+
+def test_damaged_output_is_not_copied(embedded: list[int]) -> None:
+    write(v__a=1)
+    run()
+    np.save("out/colour/a_colour.npy", np.zeros((2, 5), np.float32))
+    shutil.copy("v/a.avi", "v/b.avi")
+    assert to_content(run("v/b.avi")[0].features.embeddings[0]) == 1
+
+
+def test_table_of_segments_is_not_carried_over_to_a_copy() -> None:
+    write_large("v/a.avi")
+    shutil.copy("v/a.avi", "v/b.avi")
+    Path("parts.csv").write_text("path,start_seconds,end_seconds\nv/a.avi,0,0.2\nv/b.avi,0,0.4\n")
+    assert [len(outcome.features) for outcome in run(segments="parts.csv")] == [5, 10]
+
+
+def test_folder_of_frames_is_recognized(embedded: list[int]) -> None:
+    import PIL.Image
+
+    Path("frames").mkdir()
+    for number in range(3):
+        PIL.Image.new("RGB", (4, 4), changing_archive.get_color(number)).save(f"frames/{number}.bmp")
+    run("frames", source_fps=1)
+    shutil.copytree("frames", "copy", copy_function=shutil.copy)
+    assert run("copy", source_fps=1)[0].status == "done" and embedded == [0, 1, 2]
+
+
+# Fingerprints
+
+
+def test_fingerprint_is_the_sha256_of_the_file() -> None:
+    path = write_large("v/a.avi")
+    assert run()[0].features.record["source"]["sha256"] == hashlib.sha256(path.read_bytes()).hexdigest()
+
+
+@pytest.mark.parametrize("moves", [False, True])
+def test_edit_of_the_same_size_is_never_accepted(moves: bool) -> None:
+    path = write_large("v/a.avi")
+    run()
+    before = path.stat()
+    edit_in_place(path, 0.3)  # in none of the sampled blocks
+    if moves:
+        os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+        Path("v").rename("w")
+    else:
+        assert open_index("out").videos[0].is_changed and status("out")[0].done == 0
+    (outcome,) = run("w" if moves else "v")
+    assert outcome.status == "failed" and "--overwrite" in outcome.reason
+
+
+def test_unchanged_video_is_not_read(bytes_read: list[int]) -> None:
+    write_large("v/a.avi")
+    run()
+    bytes_read.clear()
+    assert run()[0].status == "skipped" and status("out")[0].done == 1 and not bytes_read
+
+
+def test_short_range_does_not_read_the_whole_file(bytes_read: list[int], embedded: list[int]) -> None:
+    path = write_large("v/a.avi")
+    run(Video(path, 0, 0.2))
+    embedded.clear()
+    assert summarize(run(Video(path.rename("v/b.avi"), 0, 0.2))) == [("done", "moved")] and not embedded
+    os.utime("v/b.avi", (2e9, 2e9))
+    assert "may have changed" in run(Video("v/b.avi", 0, 0.2))[0].reason
+    assert sum(bytes_read) < Path("v/b.avi").stat().st_size / 4
+
+
+def test_legacy_outputs_get_a_fingerprint_without_being_rewritten(embedded: list[int]) -> None:
+    write(v__a=1, v__b=2)
+    os.utime("v/b.avi", (1e9, 1e9))
+    run()
+    remove_fingerprints()
+    sidecar = Path("out/colour/a_colour.json").read_bytes()
+    Path("v/b.avi").rename("v/c.avi")  # found by its size and time
+    embedded.clear()
+    assert summarize(run()) == [("skipped", ""), ("done", "moved")]
+    assert Path("out/colour/a_colour.json").read_bytes() == sidecar
+    os.utime("v/a.avi", (2e9, 2e9))
+    assert run()[0].status == "skipped" and not embedded
+    assert listed() == {"v/a.avi": 1, "v/c.avi": 2}
+
+
+def test_legacy_outputs_with_equal_size_and_time_are_not_guessed() -> None:
+    write(v__a=1, v__b=2, w__c=3)
+    for path in Path().glob("?/*.avi"):
+        os.utime(path, (1e9, 1e9))  # as from one archive
+    run()
+    remove_fingerprints()
+    shutil.rmtree("v")
+    assert to_content(run("w")[0].features.embeddings[0]) == 3
+
+
+# Videos and outputs that move together
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_copied_project_uses_its_own_videos(format: str) -> None:
+    write(old__v__day1__a=1)
+    run("old/v", output_path="old/out", on_extraction=format, recursive=True)
+    shutil.copytree("old", "new", copy_function=shutil.copy)  # with new modification times
+    assert listed("new/out") == listed("new/out/colour") == {"new/v/day1/a.avi": 1}
+    assert not open_index("new/out").videos[0].is_changed
+    assert [(report.videos, report.done, report.notes) for report in status("new/out")] == [(1, 1, [])]
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+def test_outputs_from_windows_find_their_videos(is_legacy: bool) -> None:
+    write(v__day1__a=1)
+    run(recursive=True)
+    if is_legacy:
+        remove_fingerprints()
+    sidecar = Path("out/colour/day1/a_colour.json")
+    sidecar.write_text(sidecar.read_text().replace(os.path.realpath("v/day1/a.avi"), r"D:\\data\\v\\day1\\a.avi"))
+    assert listed() == {"v/day1/a.avi": 1}
+    assert load_features("out", video=r"D:\data\v\day1\a.avi").source == os.path.realpath("v/day1/a.avi")
+
+
+def test_other_file_beside_moved_outputs_is_not_the_video() -> None:
+    write(old__v__a=1, new__v__a=2)
+    run("old/v", output_path="old/out")
+    Path("old/out").rename("new/out")
+    assert listed("new/out") == {"old/v/a.avi": 1}
+    shutil.rmtree("old")
+    assert open_index("new/out").videos[0].is_missing
+
+
+# Recursive runs
+
+
+def test_every_video_in_a_tree_gets_its_own_outputs() -> None:
+    videos = [
+        "top.avi",
+        "2023/VID_1.avi",
+        "2024/VID_1.AVI",
+        "2024/VID_1.mov",
+        "2024/vid_1.avi",
+        "x/y/clip.insv",
+        "x/raw",
+    ]
+    for content, name in enumerate(videos):
+        write_file(f"v/{name}", encode(content))
+    others = {
+        "notes.txt": b"x",
+        "app.ts": b"let x = 1;",
+        "a.jpg": b"\xff\xd8",
+        ".trash/a.avi": encode(9),
+        "x/a.bin": b"1",
+    }
+    for name, content in others.items():
+        write_file(f"v/{name}", content)
+    Path("v/x/loop").symlink_to("..")
+    assert command("extract colour v -r -o v/out --device cpu").exit_code == 0
+    assert listed("v/out") == {f"v/{name}": content for content, name in enumerate(videos)}
+    assert Path("v/out/colour/2023/VID_1_colour.npy").exists()
+
+
+def test_recursive_names_stay_when_videos_are_added() -> None:
+    write_file("v/day/a.mov", encode(1))
+    run(recursive=True)
+    write(v__day__a=2, w__day__a=3)
+    assert [outcome.features.name for outcome in run(recursive=True)] == ["day/a.avi", "day/a"]
+    assert summarize(run("v/day", recursive=True)) == [("skipped", "")] * 2
+    assert summarize(run("w", recursive=True)) == [("done", "new")]
+    assert listed() == {"v/day/a.avi": 2, "v/day/a.mov": 1, "w/day/a.avi": 3}
+
+
+def test_recursive_run_in_object_storage() -> None:
+    memory = fsspec.filesystem("memory")
+    memory.pipe({"/tree/a.avi": encode(1), "/tree/x/a.avi": encode(2), "/tree/x/notes.txt": b""})
+    names = [outcome.features.name for outcome in run("memory:///tree", recursive=True)]
+    memory.rm("/tree", recursive=True)
+    assert names == ["a", "x/a"]
+
+
+# Pruning
+
+
+def test_prune_removes_gone_videos_and_former_names(destination: dict[str, str]) -> None:
+    write(v__a=1, v__b=2, v__c=3, v__sub__d=4, other__e=5)
+    run(["v", "v/sub", "other"], **destination)
+    Path("v/a.avi").rename("v/z.avi")
+    for path in ("v/b.avi", "v/sub/d.avi", "other/e.avi"):
+        Path(path).unlink()
+    folder = destination["output_path"]
+    run(**destination)
+    assert len(listed(folder)) == 5 and load_features(folder, video="a").name == "a"
+    run(**destination, prune=True)
+    assert listed(folder) == {"v/c.avi": 3, "v/z.avi": 1, "v/sub/d.avi": 4, "other/e.avi": 5}
+    assert not open_index(folder).find("z").former_outputs
+    run(**destination, prune=True, recursive=True)
+    assert sorted(listed(folder)) == ["other/e.avi", "v/c.avi", "v/z.avi"]
+    (report,) = status(folder)
+    assert (report.videos, report.done, report.failed) == (3, 3, {})
+    assert not list(Path("out").rglob("[abd]_*"))
+
+
+def test_prune_can_empty_a_lance_dataset(installed_families: None) -> None:
+    import lance
+
+    write(v__a=1)
+    run(on_extraction="lance")
+    Path("v/a.avi").unlink()
+    write(v__b=2)
+    list(extract("v", "trouble", output_path="out", device="cpu", prune=True))
+    run(on_extraction="lance")
+    assert lance.dataset("out/colour/colour.lance").to_table()["video"].to_pylist() == ["b", "b"]
+
+
+def test_prune_follows_a_project_that_has_moved() -> None:
+    write(old__v__a=1, old__v__b=2)
+    run("old/v", output_path="old/out")
+    Path("old").rename("new")
+    Path("new/v/b.avi").unlink()
+    run("new/v", output_path="new/out", prune=True)
+    assert listed("new/out") == {"new/v/a.avi": 1}
+
+
+@pytest.mark.parametrize("state", ["missing", "empty", "only system files"])
+@pytest.mark.parametrize("recursive", [False, True])
+def test_prune_refuses_an_unmounted_disk(state: str, recursive: bool) -> None:
+    write(v__a=1, w__b=2)
+    run(["v", "w"])
+    shutil.rmtree("v")
+    if state != "missing":
+        Path("v").mkdir()
+    if state == "only system files":
+        write_file("v/.DS_Store", b"x")
+    with pytest.raises(SettingsError, match=r"v: (no such folder|has no videos)"):
+        run(["v", "w"], prune=True, recursive=recursive)
+    assert len(listed()) == 2
+
+
+def test_prune_keeps_the_outputs_of_a_renamed_video_that_failed() -> None:
+    write(v__a=1, v__b=2)
+    run()
+    Path("v/a.avi").replace("v/b.avi")
+    assert summarize(run(prune=True)) == [("failed", "changed")]
+    assert to_content(load_features("out", video="a").embeddings[0]) == 1
+
+
+# Reports
+
+
+def test_dry_run_predicts_the_summary(caplog: pytest.LogCaptureFixture) -> None:
+    write(v__a=1, v__b=2, v__c=3, v__d=4, v__e=5)
+    run()
+    Path("v/a.avi").rename("v/z.avi")
+    Path("v/b.avi").unlink()
+    write(v__c=6, v__f=7)
+    write_file("v/e.mov", encode(8))
+    before = sorted(Path("out").rglob("*"))
+    planned = command("extract colour v -o out --dry-run")
+    assert sorted(Path("out").rglob("*")) == before
+    for result in (planned, command("extract colour v -o out --device cpu")):
+        assert result.exit_code == 1 and "videos: 1 new, 1 moved, 1 changed, 1 missing" in result.output
+        assert "v/e.mov: its outputs would have the same names as those of v/e.avi" in result.output
+    removed = [f"{name} (colour): {os.path.realpath(f'v/{name}.avi')}" for name in "ab"]
+    for option in ("--dry-run", "--device cpu"):
+        output = command(f"extract colour v -o out --prune {option}").output + caplog.text
+        assert all(line in output for line in removed) and "0 missing, 2 pruned" in output
+
+
+def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
+    def look() -> Any:
+        videos = Catalog("out").videos.values()
+        shown = [(video.location, video.failures, video.unfinished) for video in videos]
+        return [(report.done, report.failed.total(), report.began) for report in status("out")], shown
+
+    write(v__a=1, v__b=2)
+    write_file("v/broken.avi", b"no video")
+    run(extraction_fps=25)
+    before = look()
+    refused = command("extract colour v -o out --fps 12.5 --device cpu")
+    assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in refused.output
+    assert look() == before and before[0][0][:2] == (2, 1)
+
+
+def test_folder_that_was_refused_does_not_stay_failed() -> None:
+    write(v__day1__a=1)
+    assert "--recursive" in run()[0].reason
+    run(recursive=True)
+    assert [(report.videos, report.done) for report in status("out")] == [(1, 1)]
+    assert [video.failures for video in Catalog("out").videos.values()] == [{}]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(14))
+def test_random_changes(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert changing_archive.check_sequence(tmp_path, seed, monkeypatch) >= 1

@@ -1,0 +1,298 @@
+"""Random changes to an archive of videos, with the checks that its output folder follows them.
+
+    PYTHONPATH=tests python -m support.changing_archive --sequences 1000
+
+Each video has one flat color, which is its content and also its embedding. All files have the same size, so only a
+fingerprint tells them apart.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import os
+import random
+import shutil
+import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from plugins import colour
+from support.media_files import write_video
+from video_features import (
+    OutputError,
+    SettingsError,
+    classify,
+    extract,
+    find_duplicates,
+    iter_features,
+    load_features,
+    open_index,
+    plan,
+    search,
+    status,
+    table,
+)
+from video_features.viewer.catalog import Catalog
+
+FORMATS = ("numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "lance")
+FOLDERS = ("cat", "dog", "dog/young")
+NAMES = ("a.avi", "b.avi", "a.AVI", "c.avi", "d.avi")
+CHANGES = ("add", "add", "rename", "move", "copy", "touch", "replace", "delete", "move_root", "move_all")
+RUNS = ("rerun", "rerun", "prune", "interrupt")
+STEPS = 12
+
+
+def get_color(content: int) -> tuple[int, int, int]:
+    """Colors in different directions, so that no two contents are duplicates by their cosine."""
+    return 10 + 60 * (content % 5), 10 + 60 * (content // 5), 250 - 9 * content
+
+
+@cache
+def encode(content: int) -> bytes:
+    with tempfile.TemporaryDirectory() as folder:
+        frames = [np.full((2, 2, 3), get_color(content), np.uint8)] * 2
+        return write_video(Path(folder, "v.avi"), frames, codec="rawvideo", pix_fmt="bgr24").read_bytes()
+
+
+def to_content(embedding: Any) -> int:
+    return round((250 - float(embedding[2])) / 9)
+
+
+class Killed(BaseException):
+    pass
+
+
+@contextmanager
+def killed_at(step: int) -> Iterator[None]:
+    """Stop at a rename or a removal of an output file, and let no later one happen, as after a kill."""
+    remaining = step
+
+    def count(function: Any) -> Any:
+        def counted(path: Any, *arguments: Any, **keywords: Any) -> Any:
+            nonlocal remaining
+            if f"{os.sep}colour{os.sep}" in os.fspath(path):
+                remaining -= 1
+                if remaining < 0:
+                    raise Killed
+            return function(path, *arguments, **keywords)
+
+        return counted
+
+    with pytest.MonkeyPatch.context() as patch, suppress(Killed):
+        for name in ("replace", "unlink"):
+            patch.setattr(Path, name, count(getattr(Path, name)))
+        yield
+
+
+class Archive:
+    """The videos, their outputs, and what a correct output folder has to say about them."""
+
+    def __init__(self, folder: Path, seed: int, embedded: list[int]) -> None:
+        self.random = random.Random(seed)
+        self.format = FORMATS[seed // 2 % len(FORMATS)] if seed % 2 else "numpy"
+        self.base = folder
+        self.videos, self.outputs = folder / "project/videos", folder / "project/index"
+        self.files: dict[str, int] = {}  # {relative path: content}
+        self.lost = Counter[int]()  # by content: the files that were deleted or replaced
+        self.embedded = embedded
+        self.history: list[str] = []
+        self._counter = self._contents = 0
+        for _ in range(3):
+            self.add()
+
+    def step(self) -> None:
+        name = self.random.choice(CHANGES if self.random.random() < 0.75 else RUNS)
+        self.history.append(name)
+        getattr(self, name)()
+
+    # Changes
+
+    def add(self) -> None:
+        if path := self._choose_free_path():
+            self._write(path)
+
+    def replace(self) -> None:
+        path = self._choose_file()
+        self.lost[self.files[path]] += 1
+        self._write(path)
+
+    def rename(self) -> None:
+        path = self._choose_file()
+        self._move(path, self._choose_free_path(folder=path.rpartition("/")[0]))
+
+    def move(self) -> None:
+        path = self._choose_file()
+        self._move(path, self._choose_free_path(name=path.rpartition("/")[2]))
+
+    def copy(self) -> None:
+        path = self._choose_file()
+        if target := self._choose_free_path():
+            self.random.choice([shutil.copy, shutil.copy2])(self.videos / path, self.videos / target)
+            self.files[target] = self.files[path]
+
+    def touch(self) -> None:
+        self._set_time(self._choose_file())
+
+    def delete(self) -> None:
+        if len(self.files) > 1:
+            path = self._choose_file()
+            (self.videos / path).unlink()
+            self.lost[self.files.pop(path)] += 1
+
+    def move_root(self) -> None:
+        self.videos = self.videos.rename(self.videos.with_name(f"videos{self._count()}"))
+
+    def move_all(self) -> None:
+        project = self.videos.parent.rename(self.base / f"project{self._count()}")
+        self.videos, self.outputs = project / self.videos.name, project / self.outputs.name
+
+    def _count(self) -> int:
+        self._counter += 1
+        return self._counter
+
+    def _choose_file(self) -> str:
+        self.history.append(path := self.random.choice(sorted(self.files)))
+        return path
+
+    def _choose_free_path(self, folder: str | None = None, name: str | None = None) -> str | None:
+        path = f"{folder or self.random.choice(FOLDERS)}/{name or self.random.choice(NAMES)}"
+        (self.videos / path).parent.mkdir(parents=True, exist_ok=True)
+        if (self.videos / path).exists():
+            return None
+        self.history.append(f"→ {path}")
+        return path
+
+    def _write(self, path: str) -> None:
+        self.files[path], self._contents = self._contents, self._contents + 1
+        (self.videos / path).write_bytes(encode(self.files[path]))
+        self._set_time(path)
+
+    def _set_time(self, path: str) -> None:
+        seconds = 1_700_000_000 + self._count()
+        os.utime(self.videos / path, (seconds, seconds))
+
+    def _move(self, path: str, target: str | None) -> None:
+        if target is not None:
+            (self.videos / path).rename(self.videos / target)
+            self.files[target] = self.files.pop(path)
+
+    # Runs
+
+    def interrupt(self) -> None:
+        with killed_at(self.random.randrange(14)):
+            self.extract(self.outputs, prune=self.random.random() < 0.5)
+
+    def prune(self) -> None:
+        self.rerun(prune=True)
+
+    def rerun(self, prune: bool = False) -> None:
+        saved = set(self._list_saved_contents())
+        self.embedded.clear()
+        planned = [one.change for one in plan(self.videos, "colour", **self._get_settings(self.outputs))]
+        outcomes = self.extract(self.outputs, prune=prune)
+        assert [outcome.reason for outcome in outcomes if outcome.status == "failed"] == []
+        assert sorted(self.embedded) == sorted(2 * list(set(self.files.values()) - saved)), "two frames each, once"
+        if "interrupt" not in self.history:  # the plan does not see an output that lacks some of its files
+            assert planned == [outcome.change for outcome in outcomes], (planned, outcomes)
+
+        index = open_index(self.outputs)
+        missing = [video for video in index.videos if video.is_missing]
+        contents = Counter(to_content(index.load(video).embeddings[0]) for video in missing)
+        assert not contents - self.lost, "a video that only moved is listed as missing too"
+        if prune:
+            assert not [video for video in missing if Path(video.path).is_relative_to(self.videos)]
+
+        fresh = self.base / f"fresh{self._count()}"
+        self.extract(fresh)
+        gone = {video.path for video in missing}
+        answers = self._ask(self.outputs, gone)
+        expected = self._ask(fresh, set())
+        for command, answer in answers.items():
+            assert answer == expected[command], f"{command}: {answer}, but {expected[command]} in a fresh folder"
+        assert answers["iter_features"] == sorted((str(self.videos / path), one) for path, one in self.files.items())
+
+    def _get_settings(self, outputs: Path) -> dict[str, Any]:
+        return {"output_path": outputs, "on_extraction": self.format, "recursive": True, "overwrite": True}
+
+    def extract(self, outputs: Path, prune: bool = False) -> list[Any]:
+        return list(extract(self.videos, "colour", device="cpu", prune=prune, **self._get_settings(outputs)))
+
+    def _list_saved_contents(self) -> list[int]:
+        return [to_content(one.embeddings[0]) for one in iter_features(self.outputs)] if self.outputs.exists() else []
+
+    def _ask(self, outputs: Path, gone: set[str]) -> dict[str, Any]:
+        """Return what each command says about the videos that are not `gone`."""
+        paths = sorted(str(self.videos / path) for path in self.files)
+        (report,) = status(outputs)
+        hits = search(outputs, like=paths[0], top=100, min_score=-1)
+        answers = {
+            "iter_features": [(one.source, to_content(one.embeddings[0])) for one in iter_features(outputs)],
+            "load_features": [(path, to_content(load_features(outputs, video=path).embeddings[0])) for path in paths],
+            "table": [(row.path,) for row in table(outputs)],
+            "search": [(hit.path, round(hit.score, 4)) for hit in hits],
+            "view": [
+                (video.location, *video.failures, *video.unfinished) for video in Catalog(outputs).videos.values()
+            ],
+        }
+        kept = {name: sorted(row for row in rows if gone.isdisjoint(row)) for name, rows in answers.items()}
+        counts = report.done - len(gone), report.left, dict(report.failed), dict(report.conflicting)
+        if gone:  # missing videos still take part in these
+            return {**kept, "status": counts}
+        pairs = find_duplicates(outputs, threshold=0.99999, with_flat=True).pairs
+        duplicates = len(pairs), {path for pair in pairs for path in (pair.video, pair.twin)}
+        return {**kept, "status": counts, "duplicates": duplicates, "classify": self._count_classes(outputs)}
+
+    def _count_classes(self, outputs: Path) -> Any:
+        try:
+            result = classify(outputs, labels=self.videos, method="knn", neighbors=1, folds=2)
+        except (SettingsError, OutputError):  # a single class
+            return None
+        return [evaluation.support for evaluation in result.evaluations]
+
+
+def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Run one sequence, and return the number of reruns that were checked."""
+    embedded: list[int] = []
+
+    def preprocess(rgb: Any) -> Any:
+        embedded.append(to_content(rgb[0, 0]))
+        return colour.mean_and_size(rgb)
+
+    colour.change_stream(monkeypatch, preprocess=preprocess)
+    archive = Archive(folder.resolve(), seed, embedded)
+    try:
+        archive.extract(archive.outputs)
+        for _ in range(STEPS):
+            archive.step()
+        archive.history.append("prune")
+        archive.prune()
+    except Exception as error:
+        raise AssertionError(f"seed {seed}, {archive.format}: {' '.join(archive.history)}") from error
+    return archive.history.count("rerun") + archive.history.count("prune")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--sequences", type=int, default=1000)
+    parser.add_argument("--seed", type=int, default=0, help="The first seed.")
+    arguments = parser.parse_args()
+    logging.disable(logging.WARNING)
+    reruns = 0
+    for seed in range(arguments.seed, arguments.seed + arguments.sequences):
+        with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TORCH_HOME", folder)
+            patch.setattr("video_features.runtimes.model_runner.has_openvino", lambda: False)
+            reruns += check_sequence(Path(folder), seed, patch)
+    print(f"{arguments.sequences} sequences passed, with {reruns} checked reruns")
+
+
+if __name__ == "__main__":
+    main()
