@@ -499,8 +499,8 @@ FAULTS = [
     Fault(
         "search trusts the 8-bit index",
         "analysis/search/ranking.py",
-        'chunk.dot(directions) + chunk.rows["error"][:, None]',
-        "chunk.dot(directions)",
+        'block.dot_residuals(directions) + block.rows["error"][:, None]',
+        "block.dot_residuals(directions)",
         "analysis/search/test_search_ranking.py",
     ),
     Fault(

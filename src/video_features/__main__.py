@@ -1,11 +1,20 @@
 """Runs the command `video-features`."""
 
+import atexit
+import gc
 import sys
 
 from ._utils.signals import exit_on_interrupt
 
+# These commands create many small objects for each video, and keep them until they exit.
+LISTING_COMMANDS = ("search", "status")
+LISTING_GC_THRESHOLD = 2_000_000  # new objects; at Python's default, garbage collection takes a third of the time
+
 
 def main() -> None:
+    if sys.argv[1:] and sys.argv[1] in LISTING_COMMANDS:
+        gc.set_threshold(LISTING_GC_THRESHOLD)
+        atexit.register(gc.freeze)  # skips the collection at exit
     exit_on_interrupt()  # the imports below take a moment
     from .runner.engines.forkserver import prestart_forkserver
 

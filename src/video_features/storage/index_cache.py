@@ -6,16 +6,18 @@ import os
 import sqlite3
 import threading
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from .atomic_write import short_hash
 from .disk_cache import cache_folder
 from .locations import Location, absolute_path, display_location
 
-CHUNK_FORMAT = 3  # version of the chunk layouts in analysis/search/ and of the listing
+CHUNK_FORMAT = 4  # version of the chunk layouts in analysis/search/ and of the listing
 LISTING_KEY = "listing"  # the other keys are versions of outputs
+CHUNKS_PER_QUERY = 256  # SQLite before 3.32 allows 999 parameters
 MAX_IDLE_SECONDS = 30 * 24 * 3600  # cache files unused for this long are deleted
 SCHEMA = """
     PRAGMA page_size = 32768;
@@ -42,6 +44,25 @@ class IndexCache:
                 for (content,) in db.execute("SELECT content FROM pieces WHERE key = ? AND number = ?", (key, number)):
                     return content
         return None
+
+    def get_many(self, chunks: Sequence[tuple[str, int]]) -> list[bytes | None]:
+        """Return the content of each (key, number), with few queries. Those that yield None may still be in `get`."""
+        contents: list[bytes | None] = []
+        for start in range(0, len(chunks), CHUNKS_PER_QUERY):
+            batch, found = chunks[start : start + CHUNKS_PER_QUERY], {}
+            wanted = ",".join(f"({position},?,?)" for position in range(len(batch)))
+            query = f"SELECT column1, content FROM (VALUES {wanted}) CROSS JOIN pieces"
+            query += " ON key = column2 AND number = column3"
+            with self._lock, suppress(sqlite3.Error):
+                found = dict(self._databases[0].execute(query, list(chain.from_iterable(batch))))
+            contents += map(found.get, range(len(batch)))
+        return contents
+
+    def list_keys(self, number: int) -> set[str]:
+        """Return the keys that have a chunk with this number."""
+        with self._lock, suppress(sqlite3.Error):
+            return {key for (key,) in self._databases[0].execute("SELECT key FROM pieces WHERE number = ?", (number,))}
+        return set()
 
     def put(self, key: str, number: int, content: bytes) -> None:
         for db in self._databases:

@@ -35,9 +35,13 @@ class LocalStorage(Storage):
         try:
             with os.scandir(self._root / folder) as entries:
                 for entry in entries:
-                    with suppress(OSError):  # a symlink to itself, or to an unmounted disk
-                        if entry.is_file() or (entry.is_dir() and not self._is_link_cycle(folder, entry)):
-                            is_folder[entry.name] = entry.is_dir()
+                    try:
+                        if entry.is_file():
+                            is_folder[entry.name] = False
+                        elif entry.is_dir() and not self._is_link_cycle(folder, entry):
+                            is_folder[entry.name] = True
+                    except OSError:  # a symlink to itself, or to an unmounted disk
+                        continue
         except OSError as error:
             _raise_unless_missing(error)
         return is_folder

@@ -1,21 +1,19 @@
-"""List the videos of an output folder with their finished, failed and pending features."""
+"""Give stable ids to the videos and features of an output folder, and add the failed and pending ones."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from functools import cached_property
-from itertools import islice
 from os import PathLike
 
-from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo, format_title
+from ..analysis.search.catalog_items import CatalogFeatures, CatalogItems, CatalogVideo, format_title
 from ..errors import OutputError, SettingsError
-from ..outputs.readers.discovery import iter_outputs
+from ..outputs.readers.catalog import list_outputs
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.output_folder import ListingCache
-from ..results.vectors import SPEECH
+from ..outputs.readers.saved_videos import SavedVideo
 from ..runner.resume.pending import iter_unfinished
-from ..storage.atomic_write import short_hash
 from ..storage.locations import Location, canonical_location, display_location, parse_location
 
 
@@ -31,20 +29,18 @@ class Catalog:
         self.root: Location = parse_location(path)
         self._ids: dict[str, dict[Hashable, int]] = previous._ids if previous else {"videos": {}, "features": {}}
         self._listing_cache: ListingCache = previous._listing_cache if previous else {}
-        self._by_key: dict[str, CatalogVideo] = {}
-        self.features: dict[int, CatalogFeatures] = {}
-        outputs = list(islice(iter_outputs(self.root, self._listing_cache), limit))
+        outputs = list_outputs(self.root, limit=limit, listing=self._listing_cache)
         self.is_complete = len(outputs) != limit
-        for id, output in zip(self._assign_ids("features", (item.identity for item in outputs)), outputs, strict=True):
-            metadata, version = output.stored_metadata, short_hash(output.version)
-            video = self._get_or_add_video(metadata.source.path if metadata else "", output.name)
-            saved = previous.features.get(id) if previous else None
-            if saved is None or saved.version != version:
-                saved = CatalogFeatures(id, version, output, video)
-            saved.output, self.features[id] = output, saved
-            video.features.append(saved)
+        self.index = OutputIndex(self.root, outputs)
+        self._items = items = CatalogItems(self.index)
+        self._by_key = items.videos  # `file_key` is the location, except for URLs and arrays
+        self._by_location = {video.location: video for video in items.videos.values()}
+        self._keep_unchanged_features(previous.features if previous else {})
+        self.features: dict[int, CatalogFeatures] = {saved.id: saved for saved in items.features}
+        if self.is_complete and not (previous and previous.is_complete):
+            self.index.warn_about_missing()
         if self.is_complete:
-            self._add_failed_and_pending(OutputIndex(self.root, outputs))
+            self._add_failed_and_pending(self.index)
         if not self._by_key:
             raise OutputError(
                 f"{display_location(self.root)}: no saved features; pass the output folder of `video-features extract`"
@@ -59,16 +55,19 @@ class Catalog:
 
     @cached_property
     def spaces(self) -> dict[str, list[CatalogFeatures]]:
-        """The searchable features by embedding space, in file order."""
+        """The searchable features by embedding space, in file order. A video has one output in each."""
+        unique: dict[tuple[str, SavedVideo], CatalogFeatures] = {}
+        for saved, video in self._saved_videos.items():
+            if saved.is_searchable and (saved.is_chosen or (saved.space, video) not in unique):
+                unique[saved.space, video] = saved
         spaces: dict[str, list[CatalogFeatures]] = {}
-        for saved in self.features.values():
-            if saved.is_searchable:
-                spaces.setdefault(saved.space, []).append(saved)
+        for saved in unique.values():
+            spaces.setdefault(saved.space, []).append(saved)
         return spaces
 
-    @cached_property
+    @property
     def transcripts(self) -> list[CatalogFeatures]:
-        return [saved for saved in self.features.values() if saved.output.feature == SPEECH]
+        return self._items.transcripts
 
     def state(self) -> object:
         """Return a value that is equal for catalogs with the same content."""
@@ -79,10 +78,26 @@ class Catalog:
             raise SettingsError(f"unknown video id {id}; reload the page")
         return self.videos[id]
 
+    def get_video_for(self, saved: SavedVideo) -> CatalogVideo:
+        return self._by_key[saved.file_key]
+
     def get_features(self, id: int) -> CatalogFeatures:
         if id not in self.features:
             raise SettingsError(f"unknown feature id {id}; reload the page")
         return self.features[id]
+
+    def _keep_unchanged_features(self, previous: dict[int, CatalogFeatures]) -> None:
+        """Assign ids, and put the previous objects in the place of equal ones: the search indexes refer to them."""
+        features, kept = self._items.features, {}
+        ids = self._assign_ids("features", (saved.output.identity for saved in features))
+        for saved, id in zip(features, ids, strict=True):
+            saved.id, known = id, previous.get(id)
+            if known is not None and known.version == saved.version:
+                known.output, known.metadata, known.is_chosen = saved.output, saved.metadata, saved.is_chosen
+                kept[saved] = known
+        for listed in (features, *(video.features for video in self._by_key.values())):
+            listed[:] = [kept.get(saved, saved) for saved in listed]
+        self._saved_videos = {saved: self.index.get_video(saved.output) for saved in features}
 
     def _assign_ids(self, namespace: str, keys: Iterable[Hashable]) -> Iterator[int]:
         """Yield the id that each key had in the previous catalog, or a new one. Repeated keys get distinct ids."""
@@ -91,8 +106,10 @@ class Catalog:
             seen[key] += 1
             yield ids.setdefault((key, seen[key]), len(ids))
 
-    def _get_or_add_video(self, location: str, name: str = "") -> CatalogVideo:
-        return self._by_key.setdefault(location or name, CatalogVideo(0, name or location, location))
+    def _get_or_add_video(self, location: str) -> CatalogVideo:
+        if location not in self._by_location:
+            self._by_location[location] = self._by_key[location] = CatalogVideo(location, location)
+        return self._by_location[location]
 
     def _add_failed_and_pending(self, index: OutputIndex) -> None:
         for unfinished in iter_unfinished(index):
@@ -107,9 +124,12 @@ class Catalog:
 def _assign_unique_names(videos: Iterable[CatalogVideo]) -> None:
     """Name each video by the shortest suffix of its path that no other video has."""
     ambiguous = [video for video in videos if video.location]
+    output_names = {video: video.name for video in ambiguous}
     for depth in range(1, 100):
         by_name: defaultdict[str, list[CatalogVideo]] = defaultdict(list)
         for video in ambiguous:
             video.name = "/".join(video.location.rstrip("/").split("/")[-depth:])
             by_name[video.name].append(video)
         ambiguous = [video for group in by_name.values() if len(group) > 1 for video in group]
+    for video in ambiguous:  # URLs that differ only in their query, or equal arrays
+        video.name = output_names[video]

@@ -41,8 +41,7 @@ def _run(catalog: Catalog, features: list[CatalogFeatures], future: Future[dict[
 
 
 def _find_samples(catalog: Catalog, features: list[CatalogFeatures]) -> dict[str, Any]:
-    unique = {(saved.video.id, saved.title): saved.output for saved in features}  # may be saved in several formats
-    result = find_duplicates_in(FeatureSet(catalog.root, list(unique.values())))
+    result = find_duplicates_in(FeatureSet(catalog.root, [saved.output for saved in features]))
     ids = {display_location(saved.video.key): saved.video.id for saved in features}
     samples = [asdict(sample) for sample in result.samples]
     for pair in (pair for sample in samples for pair in sample["pairs"]):

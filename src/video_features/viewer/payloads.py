@@ -42,8 +42,8 @@ class ViewerApi:
 
     def __init__(self, catalog: Catalog, segments: Sequence[str | PathLike[str]] = ()) -> None:
         self._tables = [SegmentLane(file) for file in segments]
-        for table in self._tables if catalog.is_complete else ():
-            table.warn_about_unknown_videos(catalog.videos.values())
+        for table in self._tables:
+            table.check_videos(catalog.index)
         self._watcher = FolderWatcher(catalog)
         self._server_id = secrets.token_hex(4)  # lets an open tab detect a restart, which reassigns the ids
         self._loaded: list[CatalogFeatures] = []
@@ -116,8 +116,9 @@ class ViewerApi:
 
     def table_lanes(self, video_id: int) -> list[JsonObject]:
         """Return a lane for each segment table, in the form of a feature without an id."""
-        video = self.catalog.get_video(video_id)
-        return [_table_payload(table, video) for table in self._tables]
+        catalog = self.catalog
+        video = catalog.get_video(video_id)
+        return [_table_payload(table, catalog, video) for table in self._tables]
 
     def transcript(self, feature_id: int) -> JsonObject:
         """Return the sentences as lists of [start, end, word with its leading space], or the `problem` with them."""
@@ -171,6 +172,7 @@ def video_summary(video: CatalogVideo) -> JsonObject:
         "folder": escape_unprintable(video.folder),
         "seconds": round(video.seconds, 3),
         "has_pictures": video.path is not None or is_remote(video.location),
+        "is_missing": video.is_missing,
         "titles": sorted({escape_unprintable(saved.model) for saved in video.features}),
         "failures": video.failures,
         "unfinished": video.unfinished,
@@ -189,8 +191,8 @@ def lanes_payload(
         return {**header, "lanes": [], "problem": fit_hints(str(error))}
 
 
-def _table_payload(table: SegmentLane, video: CatalogVideo) -> JsonObject:
-    ranges = [vars(item) for item in table.iter_ranges(video, get_video_seconds(video))]
+def _table_payload(table: SegmentLane, catalog: Catalog, video: CatalogVideo) -> JsonObject:
+    ranges = [vars(item) for item in table.iter_ranges(catalog, video, get_video_seconds(video))]
     header = {"id": None, "title": table.title, "is_searchable": False, "sees_pictures": False}
     if not ranges:
         return {**header, "lanes": [], "problem": "The table has no rows for this video."}

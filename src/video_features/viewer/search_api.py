@@ -15,7 +15,7 @@ from ..analysis.search.catalog_items import CatalogFeatures
 from ..analysis.search.class_search import search_by_class
 from ..analysis.search.ranking import SearchHit, rank_hits
 from ..analysis.search.search_index import IndexEntry
-from ..analysis.search.spoken_words import compile_phrase, find_phrase
+from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
 from ..errors import OutputError, SettingsError, escape_unprintable
 from ..results.vectors import Vectors, l2_normalize
 from .folder_watcher import FolderWatcher
@@ -80,14 +80,9 @@ class SearchApi:
     def find_spoken(self, text: str) -> JsonObject:
         """Find a phrase in the transcripts. `problems` lists those that cannot be read."""
         catalog, pattern = self._watcher.catalog, compile_phrase(text)
-        hits, problems = list[SearchHit](), list[str]()
-        for saved in catalog.transcripts:
-            try:
-                hits += find_phrase(saved, pattern, self._watcher.cache)
-            except OutputError as error:
-                problems.append(fit_hints(str(error)))
-            if len(hits) > MAX_HITS:
-                break
+        errors: list[OutputError] = []
+        hits = list(islice(find_phrase_in_all(catalog.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1))
+        problems = [fit_hints(str(error)) for error in errors]
         spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]
         return {"spans": spans, "has_more": len(hits) > MAX_HITS, "problems": problems, "is_final": catalog.is_complete}
 

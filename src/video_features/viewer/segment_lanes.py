@@ -5,15 +5,18 @@ from __future__ import annotations
 import logging
 import os
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import PurePath
 
 from ..analysis.search.catalog_items import CatalogVideo
 from ..errors import escape_unprintable, pluralize
 from ..inputs.segment_tables import is_missing_cell, read_segment_table
+from ..outputs.readers.index import OutputIndex
 from ..outputs.segments import SegmentRow
-from ..storage.locations import canonical_location, display_location
+from ..storage.locations import display_location
+from .catalog import Catalog
 
 log = logging.getLogger(__name__)
 
@@ -49,18 +52,18 @@ class SegmentLane:
         self._colors = {label: number for number, label in enumerate(dict.fromkeys(map(self._get_label, table)))}
         self._rows = defaultdict[str, list[SegmentRow]](list)
         for row in table:
-            is_name = PurePath(row.path).name == row.path and not os.path.lexists(row.path)
-            self._rows[row.path if is_name else display_location(canonical_location(row.path))].append(row)
+            self._rows[row.path].append(row)
+        self._get_rows_by_video = lru_cache(maxsize=1)(self._match_rows)
 
-    def warn_about_unknown_videos(self, videos: Collection[CatalogVideo]) -> None:
-        known = {name for video in videos for name in _list_names(video)}
-        if unknown := [name for name in self._rows if name not in known]:
-            count, example = pluralize(len(unknown), "video"), escape_unprintable(unknown[0])
+    def check_videos(self, index: OutputIndex) -> None:
+        """Warn about the videos without outputs. Raises SettingsError if a path may mean several videos."""
+        if unknown := [path for path, videos in index.match_paths(self._rows).items() if not videos]:
+            count, example = pluralize(len(unknown), "video"), escape_unprintable(display_location(unknown[0]))
             log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
 
-    def iter_ranges(self, video: CatalogVideo, video_seconds: float) -> Iterator[LabeledRange]:
+    def iter_ranges(self, catalog: Catalog, video: CatalogVideo, video_seconds: float) -> Iterator[LabeledRange]:
         """Yield the rows of a video, ordered by their start."""
-        rows = (row for name in _list_names(video) for row in self._rows.get(name, ()))
+        rows = self._get_rows_by_video(catalog).get(video, [])
         layer_ends: list[float] = [0.0] * MAX_LAYERS
         for row in sorted(rows, key=lambda row: row.start_seconds or 0):
             start, end = row.start_seconds or 0, video_seconds if row.end_seconds is None else row.end_seconds
@@ -70,14 +73,16 @@ class SegmentLane:
             details = ", ".join(f"{name} {text}" for name in others if (text := _format_cell(row, name)))
             yield LabeledRange(start, end, label, details, self._colors[label], layer)
 
+    def _match_rows(self, catalog: Catalog) -> dict[CatalogVideo, list[SegmentRow]]:
+        by_video = defaultdict[CatalogVideo, list[SegmentRow]](list)
+        for path, rows in self._rows.items():
+            videos = {catalog.get_video_for(saved) for saved in catalog.index.match(path).videos}
+            if len(videos) == 1:  # a running extraction can make a name ambiguous
+                by_video[videos.pop()] += rows
+        return by_video
+
     def _get_label(self, row: SegmentRow) -> str:
         return _format_cell(row, self._label_column)
-
-
-def _list_names(video: CatalogVideo) -> list[str]:
-    """Return what a table may call a video: its path, or its file name with or without the suffix."""
-    path = PurePath(video.key)
-    return list(dict.fromkeys((display_location(video.key), path.name, path.stem)))
 
 
 def _format_cell(row: SegmentRow, column: str) -> str:

@@ -65,7 +65,8 @@ def prepare_server(
     except ImportError as error:
         raise SettingsError(f'view needs an extra: pip install "video_features[view]" ({error})') from None
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
-    api = ViewerApi(Catalog(output_path, limit=INITIAL_OUTPUTS), segments)
+    limit = None if segments else INITIAL_OUTPUTS  # the paths in a table are checked against all videos
+    api = ViewerApi(Catalog(output_path, limit=limit), segments)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):

@@ -43,11 +43,11 @@ def export_viewer(
 ) -> Path:
     """Write the viewer with one video, its filmstrip, lanes and transcript, and return the path of `index.html`.
 
-    `name` is the video's path, or its name with or without the suffix. It is optional if there is only one video.
+    `name` is the video's path, the end of its path or its ID. It is optional if there is only one video.
     Each of the `segments` files adds a lane. Raises OutputError if the folder has other files of the same names.
     """
     api = ViewerApi(Catalog(output_path), segments)
-    video = _select_video(list(api.catalog.videos.values()), name)
+    video = _find_video(api.catalog, name)
     media_type = get_browser_media_type(video.path) if video.path else None
     video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
     assets = [f"static/{path.name}" for path in sorted(STATIC.iterdir()) if path.is_file() and path.name != PAGE_FILE]
@@ -121,8 +121,10 @@ def _is_exported(storage: Storage, name: str) -> bool:
     return RESPONSES_TAG.encode() in page and (name == PAGE_FILE or f'"{name}"'.encode() in page)
 
 
-def _select_video(videos: list[CatalogVideo], name: str | None) -> CatalogVideo:
-    matches = [video for video in videos if name in (None, video.name, video.name.rpartition(".")[0], video.location)]
+def _find_video(catalog: Catalog, name: str | None) -> CatalogVideo:
+    matches = videos = list(catalog.videos.values())
+    if name is not None:
+        matches = list(dict.fromkeys(map(catalog.get_video_for, catalog.index.match(name).videos)))
     if len(matches) == 1:
         return matches[0]
     names = ", ".join(escape_unprintable(video.name) for video in (matches or videos)[:5])

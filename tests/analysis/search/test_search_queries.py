@@ -250,7 +250,8 @@ def test_hits_in_changed_or_missing_videos_are_reported(caplog: pytest.LogCaptur
         write_features(Path("other"), video, "net", values, size_bytes=5, modified_ns=video.stat().st_mtime_ns)
     videos[1].write_bytes(b"another video")
     videos[2].unlink()
-    assert search("other", like="same@0", top=1) and not caplog.text
+    assert search("other", like="same@0", top=1) and len(caplog.messages) == 1, "only hits are checked for changes"
+    caplog.clear()
     search("other", like="same@0")
     missing, changed = caplog.messages
     assert missing.startswith(f"{videos[2]}: not found") and changed.startswith(f"{videos[1]}: changed")

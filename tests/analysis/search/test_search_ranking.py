@@ -110,8 +110,18 @@ def test_a_long_time_step_is_one_hit_with_the_time_of_its_frame(settings: dict[s
     assert (hit.start_seconds, hit.end_seconds, hit.best_seconds) == (10, 70, frame)
 
 
-def test_a_moment_weights_time_steps_by_their_seconds_inside_it() -> None:
-    write("a", np.eye(32)[:3], [(0, 10), (10, 11), (11, 12)])
+@pytest.mark.parametrize(
+    ("time", "steps"), [("1.5-3.5", [2, 3]), ("1.4-3.4", [1, 2]), ("2", [2]), ("2.9", [2]), ("2.6-2.7", [2])]
+)
+def test_a_moment_has_the_time_steps_with_their_midpoint_in_it(time: str, steps: list[int]) -> None:
+    write("a", np.eye(32)[:5])
+    hits = search("out", like=f"a@{time}", merge=False, min_score=0.01)
+    assert [hit.start_seconds for hit in hits] == steps
+    assert [hit.score for hit in hits] == pytest.approx([len(steps) ** -0.5] * len(steps), abs=1e-6)
+
+
+def test_a_moment_weights_long_time_steps_by_their_seconds_inside_it() -> None:
+    write("a", np.eye(32)[:3], [(0, 10), (10, 11), (11, 12)], settings={"min_change": 0.1})
     for like in ("a@7-11", "a.mp4@0:07-0:11", Video("a.mp4", 7, 11)):
         hits = search("out", like=like, merge=False)
         assert [hit.score for hit in hits] == pytest.approx(np.array([3, 1, 0]) / np.sqrt(10), abs=1e-6)
@@ -181,3 +191,23 @@ def test_damaged_outputs_are_reported(caplog: pytest.LogCaptureFixture) -> None:
     Path("out/clip/1_clip.npy").write_bytes(b"damaged")
     with pytest.raises(OutputError, match="--verify"):
         search("out", "0")
+
+
+@pytest.mark.slow
+def test_short_videos_of_any_length_rank_as_in_numpy_with_and_without_the_cache(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """There are enough videos for the listing to be cached, and for several blocks of the index."""
+    monkeypatch.setenv("TORCH_HOME", str(Path("cache").resolve()))
+    videos = [RANDOM[number % 20, number : number + 1 + number % 11] for number in range(220)]
+    for number, embeddings in enumerate(videos):
+        write(str(number), embeddings)
+    for replacement in (videos[7], videos[7], np.eye(32, dtype=np.float32)[[3]]):
+        if replacement is not videos[7]:
+            videos[7] = replacement
+            write("7", replacement)
+        steps = [(-score, str(n), k) for n, video in enumerate(videos) for k, score in enumerate(cosines(video, 3))]
+        expected = [(name, step, step + 1) for _, name, step in sorted(steps)[:30]]
+        assert ranges(search("out", "3", top=30, merge=False)) == expected
+    shutil.rmtree("cache")
+    assert ranges(search("out", "3", top=30, merge=False)) == expected

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -87,3 +88,13 @@ def test_all_matches_are_listed_and_new_transcripts_are_seen(tmp_path: Path) -> 
     assert printed.rstrip().endswith("No\\x1b[2J")
     with pytest.raises(SettingsError, match="expected a word"):
         search(tmp_path, said="?!")
+
+
+def test_words_in_overlapping_time_ranges_are_found_once(tmp_path: Path) -> None:
+    for folder, words in {"all": ["no", "yes", "no"], "start": ["no", "yes"]}.items():
+        write_transcript(tmp_path / folder, tmp_path / "a.mp4", words)
+    sidecar = tmp_path / "start" / "speech" / "a_speech.json"
+    metadata = json.loads(sidecar.read_text())
+    metadata["source"]["segment"] = {"start_seconds": 0, "end_seconds": 2}
+    sidecar.write_text(json.dumps(metadata))
+    assert [hit.start_seconds for hit in search(tmp_path, said="no")] == [0, 2]

@@ -1,8 +1,9 @@
-"""The items that search works on: the videos of an output folder and their saved features, with stable ids."""
+"""The items that search works on: the videos and outputs of an `OutputIndex`, with their embedding spaces."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Hashable
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path, PurePath
@@ -10,25 +11,57 @@ from pathlib import Path, PurePath
 from ...media.timeline.segments import Segment
 from ...outputs.provenance import OutputMetadata
 from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.saved_videos import SavedVideo, drop_copies
 from ...results import Features
 from ...results.lanes import LaneBuilder
-from ...results.vectors import get_vector_dim, has_vector_shapes
+from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
+from ...storage.atomic_write import short_hash
 from ...storage.locations import is_remote
+
+
+@dataclass(frozen=True)
+class EmbeddingSpace:
+    """What the outputs of one model have in common.
+
+    Attributes:
+        key: Equal for features with the same weights, pooling, layer and shape.
+        is_searchable: Whether the features are embeddings, and not empty.
+    """
+
+    key: str
+    dim: int = 0
+    is_searchable: bool = False
+
+    @classmethod
+    def from_metadata(cls, metadata: OutputMetadata) -> EmbeddingSpace:
+        provenance, shapes = metadata.provenance, list(metadata.shapes.values())
+        settings = [provenance.settings.get(name) for name in ("model_name", "pool", "layer")]
+        hashes = {key: weights.sha256 for key, weights in provenance.weights.items()}
+        key = json.dumps([provenance.feature, settings, hashes, [shape[1:] for shape in shapes]], sort_keys=True)
+        return cls(key, get_vector_dim(shapes[0]), has_vector_shapes(metadata.shapes))
 
 
 @dataclass(eq=False)
 class CatalogFeatures:
-    """One finished output of a video. The same object is reused across rescans until the output is rewritten."""
+    """One finished output of a video. The viewer reuses the object across rescans until the output is rewritten.
 
-    id: int
-    version: str  # hash of `SavedOutput.version`
+    Attributes:
+        version: The hash of `SavedOutput.version`.
+        metadata: None for outputs of the reference tool, v-iashin/video_features.
+        space, dim, is_searchable: See `EmbeddingSpace`.
+        is_chosen: False if the index prefers another output of this video and model.
+    """
+
+    version: str
     output: SavedOutput
+    metadata: OutputMetadata | None
     video: CatalogVideo
-
-    @property
-    def metadata(self) -> OutputMetadata | None:
-        """None for outputs of the reference tool, v-iashin/video_features."""
-        return self.output.stored_metadata
+    space: str
+    dim: int
+    is_searchable: bool
+    is_chosen: bool
+    id: int = 0  # in the viewer
 
     @property
     def model(self) -> str:
@@ -44,15 +77,7 @@ class CatalogFeatures:
         """Without metadata this loads the features, and may raise OutputError."""
         if self.metadata is None:
             return len(self.features)
-        return max((shape[0] for shape in self.metadata.shapes.values()), default=0)
-
-    @cached_property
-    def dim(self) -> int:
-        return get_vector_dim(next(iter(self.metadata.shapes.values()))) if self.metadata else 0
-
-    @property
-    def is_searchable(self) -> bool:
-        return self.metadata is not None and has_vector_shapes(self.metadata.shapes)
+        return self.metadata.num_steps
 
     @property
     def is_visual(self) -> bool:
@@ -62,16 +87,6 @@ class CatalogFeatures:
     def is_frame_wise(self) -> bool:
         """Whether the model embeds single frames, as opposed to clips or audio."""
         return self.metadata is not None and self.is_visual and "stack_size" not in self.metadata.provenance.settings
-
-    @cached_property
-    def space(self) -> str:
-        """Identifies the embedding space: equal for features with the same weights, pooling, layer and shape."""
-        if self.metadata is None:
-            return self.output.feature
-        provenance, shapes = self.metadata.provenance, self.metadata.shapes.values()
-        settings = [provenance.settings.get(name) for name in ("model_name", "pool", "layer")]
-        hashes = {key: weights.sha256 for key, weights in provenance.weights.items()}
-        return json.dumps([self.output.feature, settings, hashes, [shape[1:] for shape in shapes]], sort_keys=True)
 
     @cached_property
     def features(self) -> Features:
@@ -106,16 +121,17 @@ class CatalogFeatures:
 class CatalogVideo:
     """A video with its finished, failed and pending features."""
 
-    id: int
-    name: str  # the file name, with as many parent folders as make it unique
-    location: str  # path or URL; empty without metadata
+    name: str  # in the viewer, the file name with as many parent folders as make it unique
+    location: str  # the current path or URL; empty without metadata
+    is_missing: bool = False
+    id: int = 0  # in the viewer
     features: list[CatalogFeatures] = field(default_factory=list)
     failures: dict[str, str] = field(default_factory=dict)  # the last error, by model
     unfinished: dict[str, str] = field(default_factory=dict)  # the process working on it or "", by title
 
     @property
     def key(self) -> str:
-        """Unique within the output folder."""
+        """What tables call the video."""
         return self.location or self.name
 
     @property
@@ -141,6 +157,49 @@ class CatalogVideo:
     def limit_end(self, start: float, end: float) -> float:
         """Return the end of a time range within the video, beyond which its last time step may extend."""
         return min(end, self.seconds) if start < self.seconds else end
+
+
+class CatalogItems:
+    """The content of an index. The separately extracted time ranges of a file are features of one video.
+
+    Attributes:
+        videos: By `SavedVideo.file_key`.
+        features: In file order. An output that is saved in several formats or under several names counts once.
+    """
+
+    def __init__(self, index: OutputIndex) -> None:
+        self.index = index
+        self.videos: dict[Hashable, CatalogVideo] = {}
+        self.features: list[CatalogFeatures] = []
+        self._spaces: dict[Hashable, EmbeddingSpace] = {}
+        for output in index.outputs:
+            saved_video = index.get_video(output)
+            is_chosen = output in saved_video.outputs.values()
+            if is_chosen or output in drop_copies(saved_video.all_outputs):
+                self._add(output, self._get_or_add_video(saved_video), is_chosen)
+
+    @cached_property
+    def transcripts(self) -> list[CatalogFeatures]:
+        return [saved for saved in self.features if saved.is_chosen and saved.output.feature == SPEECH]
+
+    def _get_or_add_video(self, video: SavedVideo) -> CatalogVideo:
+        key = video.file_key
+        if key not in self.videos:
+            self.videos[key] = CatalogVideo(video.name, video.path if video.sources else "", video.is_missing)
+        return self.videos[key]
+
+    def _add(self, output: SavedOutput, video: CatalogVideo, is_chosen: bool) -> None:
+        version, metadata = short_hash(output.version), output.stored_metadata
+        space = self._get_space(metadata) if metadata else EmbeddingSpace(output.feature)
+        saved = CatalogFeatures(version, output, metadata, video, space.key, space.dim, space.is_searchable, is_chosen)
+        self.features.append(saved)
+        video.features.append(saved)
+
+    def _get_space(self, metadata: OutputMetadata) -> EmbeddingSpace:
+        key = id(metadata.provenance), *map(tuple, metadata.shapes.values())  # cached outputs share their provenance
+        if key not in self._spaces:
+            self._spaces[key] = EmbeddingSpace.from_metadata(metadata)
+        return self._spaces[key]
 
 
 def format_title(model: str, segment: Segment | None) -> str:

@@ -1,4 +1,4 @@
-"""List the outputs of a folder, and choose those that a query can be compared with."""
+"""Choose the outputs that a query can be compared with."""
 
 from __future__ import annotations
 
@@ -7,68 +7,51 @@ import shlex
 from collections.abc import Sequence
 
 from ...errors import OutputError, SettingsError, pluralize
-from ...outputs.readers.index import open_index
 from ...results.vectors import SPEECH
-from ...storage.atomic_write import short_hash
-from ...storage.index_cache import IndexCache
 from ...storage.locations import Location, display_location, split_location
 from . import queries
-from .catalog_items import CatalogFeatures, CatalogVideo
+from .catalog_items import CatalogFeatures, CatalogItems
 from .query_parsing import ImageQuery, Query, TextQuery
 
 log = logging.getLogger(__name__)
 
 
-def list_outputs(root: Location, cache: IndexCache | None = None) -> list[CatalogFeatures]:
-    """Return the finished outputs with metadata. One that is saved in two formats counts once.
-
-    With a `cache`, sidecar files in object storage are downloaded only once.
-    """
-    outputs: dict[object, CatalogFeatures] = {}
-    videos: dict[str, CatalogVideo] = {}
-    without_metadata = 0
-    for output in open_index(root).outputs:
-        if (metadata := output.stored_metadata) is None:
-            without_metadata += 1
-            continue
-        path = metadata.source.path
-        video = videos.setdefault(path, CatalogVideo(len(videos), output.name, path))
-        saved = CatalogFeatures(len(outputs), short_hash(output.version), output, video)
-        key = output.feature, path, metadata.source.segment, metadata.provenance.get_fingerprint()
-        if outputs.setdefault(key, saved) is saved:
-            video.features.append(saved)
+def check_outputs(items: CatalogItems) -> None:
+    """Warn about the outputs without metadata. Raises OutputError if there are no others."""
+    without_metadata = sum(saved.metadata is None for saved in items.features)
     if without_metadata:
         message = "%s: %s not searched, as no metadata names the model or the video"
-        log.warning(message, display_location(root), pluralize(without_metadata, "output"))
-    if not outputs:
+        log.warning(message, items.index.name, pluralize(without_metadata, "output"))
+    if without_metadata == len(items.features):
         raise OutputError(
-            f"{display_location(root)}: no saved features; if these are videos, first run `video-features extract "
+            f"{items.index.name}: no saved features; if these are videos, first run `video-features extract "
             "siglip VIDEOS --fps 1 -o index`, and search index"
         )
-    return list(outputs.values())
 
 
-def select_transcripts(root: Location, outputs: Sequence[CatalogFeatures]) -> list[CatalogFeatures]:
-    if transcripts := [saved for saved in outputs if saved.output.feature == SPEECH]:
-        return transcripts
+def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
+    if items.transcripts:
+        items.index.warn_about_other_settings(saved.model for saved in items.transcripts)
+        return items.transcripts
+    root = items.index.root
     advice = _suggest_extraction(root, f"video-features extract {SPEECH}")
     raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
 
 
-def select_embeddings(
-    root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], feature: str | None
-) -> list[CatalogFeatures]:
+def select_embeddings(items: CatalogItems, wanted: Sequence[Query], feature: str | None) -> list[CatalogFeatures]:
     """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
+    root, outputs = items.index.root, [saved for saved in items.features if saved.metadata and saved.is_chosen]
     spaces: dict[str, list[CatalogFeatures]] = {}
     for saved in outputs:
-        if saved.is_searchable and saved.output.matches(feature):
+        if saved.is_searchable:
             spaces.setdefault(saved.space, []).append(saved)
-    if not spaces:
+    groups = fitting = [group for group in spaces.values() if group[0].output.matches(feature)]
+    if not groups:
         raise SettingsError(_explain_missing_embeddings(root, outputs, feature))
-    groups = fitting = list(spaces.values())
     if len(groups) > 1:  # a single model reports better why it does not fit
         fitting = [group for group in groups if _fits(group[0], wanted)]
     if len(fitting) == 1:
+        items.index.warn_about_other_settings([fitting[0][0].model])
         return fitting[0]
     folder, models = display_location(root), list(dict.fromkeys(group[0].model for group in fitting or groups))
     if not fitting:

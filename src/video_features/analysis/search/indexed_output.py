@@ -26,6 +26,7 @@ from ...storage.index_cache import IndexCache
 from .catalog_items import CatalogFeatures
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
+BLOCK_ROWS = 1024  # of several chunks that are scanned at once
 CLASSES_CHUNK = -1  # the chunk with the class statistics, which is written last
 ROUNDING_ERROR = 1e-5  # of a float32 dot product of unit vectors
 MIN_STEP_SECONDS = 1e-6  # the weight of a time step without duration
@@ -66,19 +67,49 @@ class Chunk:
 
     def dot(self, matrix: Vectors) -> Vectors:
         """Multiply the embeddings (n, D) by a matrix (D, K)."""
-        return self.rows["residual"].astype(np.float32) @ matrix * self.rows["scale"][:, None] + self.center @ matrix
+        return _dot_residuals(self.rows, matrix) + self.center @ matrix
+
+
+@dataclass(frozen=True)
+class Block:
+    """Several chunks in one array. Scanning short videos one by one would spend most of the time in Python.
+
+    Attributes:
+        owners: The position of each chunk's output, (C,).
+        centers: (C, D).
+        first_rows: Where each chunk starts in `rows`, (C,).
+    """
+
+    owners: Sequence[int]
+    centers: Vectors
+    first_rows: npt.NDArray[np.intp]
+    rows: npt.NDArray[Any]
+
+    @classmethod
+    def from_chunks(cls, owners: Sequence[int], contents: Sequence[bytes], dim: int) -> Block:
+        center_bytes, dtype = 4 * dim, _row_dtype(dim)
+        centers = np.frombuffer(b"".join([content[:center_bytes] for content in contents]), "<f4").reshape(-1, dim)
+        rows = [memoryview(content)[center_bytes:] for content in contents]
+        first_rows = np.cumsum([0, *map(len, rows[:-1])]) // dtype.itemsize
+        return cls(owners, centers, first_rows, np.frombuffer(b"".join(rows), dtype))
+
+    def dot_residuals(self, matrix: Vectors) -> Vectors:
+        """Multiply the differences between the embeddings and their centers, (n, D), by a matrix (D, K)."""
+        return _dot_residuals(self.rows, matrix)
+
+    def get_chunk_seconds(self) -> Seconds:
+        return np.add.reduceat(_to_weights(self.rows["start"], self.rows["end"]), self.first_rows)
 
 
 class IndexedOutput:
-    """One output in the index cache, which it is added to if need be. Raises OutputError if it cannot be read."""
+    """One output in the index cache, which it is added to if need be. Reading raises OutputError if that fails."""
 
     def __init__(self, saved: CatalogFeatures, cache: IndexCache) -> None:
-        self.saved, self._cache = saved, cache
-        self._get_content(CLASSES_CHUNK)
+        self.saved, self.cache = saved, cache
 
     def load_class_stats(self) -> dict[str, list[float]]:
         """Return, for each predicted class: its seconds as the top prediction, its highest probability, and where."""
-        return json.loads(self._get_content(CLASSES_CHUNK))
+        return json.loads(self.get_content(CLASSES_CHUNK))
 
     def iter_chunks(self) -> Iterator[Chunk]:
         return map(self._get_chunk, range(-(-self.saved.num_steps // CHUNK_ROWS)))
@@ -93,15 +124,46 @@ class IndexedOutput:
         return np.concatenate([chunk.dot(matrix) for chunk in self.iter_chunks()])
 
     def _get_chunk(self, number: int) -> Chunk:
-        return Chunk.from_bytes(self._get_content(number), self.saved.dim)
+        return Chunk.from_bytes(self.get_content(number), self.saved.dim)
 
-    def _get_content(self, number: int) -> bytes:
-        if (found := self._cache.get(self.saved.version, number)) is None:
-            for other, content in _encode(self.saved.output.load()):
-                self._cache.put(self.saved.version, other, content)
-                found = content if other == number else found
-        assert found is not None, "loaded features have the shapes in their metadata"
-        return found
+    def get_content(self, number: int) -> bytes:
+        return self.cache.get(self.saved.version, number) or add_to_index(self.saved, self.cache, number)
+
+
+def add_to_index(saved: CatalogFeatures, cache: IndexCache, wanted: int = CLASSES_CHUNK) -> bytes:
+    """Cache all chunks of an output, and return the wanted one. Raises OutputError, or ValueError without times."""
+    found = None
+    for number, content in _encode(saved.output.load()):
+        cache.put(saved.version, number, content)
+        if number == wanted:
+            found = content
+    assert found is not None, "loaded features have the shapes in their metadata"
+    return found
+
+
+def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
+    """Yield all chunks of outputs that share their cache and their embedding space."""
+    chunks: list[tuple[int, int]] = []  # the position of the output, and the number of the chunk
+    num_rows = 0
+    for position, output in enumerate(outputs):
+        num_steps = output.saved.num_steps
+        for number, start in enumerate(range(0, num_steps, CHUNK_ROWS)):
+            chunks.append((position, number))
+            num_rows += min(CHUNK_ROWS, num_steps - start)
+            if num_rows >= BLOCK_ROWS:
+                yield _read_block(outputs, chunks)
+                chunks, num_rows = [], 0
+    if chunks:
+        yield _read_block(outputs, chunks)
+
+
+def _read_block(outputs: Sequence[IndexedOutput], chunks: Sequence[tuple[int, int]]) -> Block:
+    contents = outputs[0].cache.get_many([(outputs[position].saved.version, number) for position, number in chunks])
+    complete = [
+        content or outputs[position].get_content(number)
+        for content, (position, number) in zip(contents, chunks, strict=True)
+    ]
+    return Block.from_chunks([position for position, _ in chunks], complete, outputs[0].saved.dim)
 
 
 def iter_unit_vectors(features: Features) -> Iterator[tuple[slice, Vectors]]:
@@ -138,6 +200,13 @@ def _compute_class_stats(predictions: Sequence[Prediction], durations: Sequence[
             if predicted.probability > stats[1]:
                 stats[1:] = predicted.probability, step
     return by_label
+
+
+def _dot_residuals(rows: npt.NDArray[Any], matrix: Vectors) -> Vectors:
+    """BLAS would start threads for more than `CHUNK_ROWS` at a time, which costs more than it gains."""
+    residuals, starts = rows["residual"], range(0, len(rows), CHUNK_ROWS)
+    products = [residuals[start : start + CHUNK_ROWS].astype(np.float32) @ matrix for start in starts]
+    return np.concatenate(products) * rows["scale"][:, None]
 
 
 def _to_weights(starts: Seconds, ends: Seconds) -> Seconds:

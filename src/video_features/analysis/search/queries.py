@@ -7,8 +7,9 @@ import logging
 import math
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
+from dataclasses import replace
 from functools import lru_cache
-from pathlib import Path, PurePath
+from pathlib import PurePath
 from typing import Any
 
 import numpy as np
@@ -20,9 +21,9 @@ from ...media.source import ReadOptions
 from ...media.video_spec import Video
 from ...models.loading import build_extractor, load_extractor
 from ...models.registry import family
-from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
+from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
@@ -56,7 +57,7 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
     return extractor.streams[0].load_text_encoder is not None
 
 
-def compute_query_vectors(outputs: Sequence[CatalogFeatures], wanted: Sequence[Query]) -> Vectors:
+def compute_query_vectors(index: OutputIndex, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query]) -> Vectors:
     """Return one vector per query, (Q, D), in the embedding space that `outputs` share."""
     saved, vectors = outputs[0], dict[Query, Vectors]()
     texts = [query for query in wanted if isinstance(query, TextQuery)]
@@ -70,7 +71,7 @@ def compute_query_vectors(outputs: Sequence[CatalogFeatures], wanted: Sequence[Q
                 for warning in warnings:
                     log.warning("%s: %s", escape_unprintable(query.label), warning)
             elif isinstance(query, MomentQuery):
-                vectors[query] = _embed_moment(outputs, query.video)
+                vectors[query] = _embed_moment(index, outputs, query.video)
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
             raise SettingsError(f"{escape_unprintable(query.label)}: {error}") from error
@@ -125,38 +126,37 @@ def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) 
 
 
 def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vectors:
-    """Return the mean of the normalized embeddings in a time range, each weighted by its seconds in that range."""
-    sums = []
+    """Return the mean of the normalized embeddings that a time range covers, weighted by their duration."""
+    sums, time_range = [], TimeRanges(np.array([start], float), np.array([end], float))
     for features in parts:
-        starts, ends = get_step_times(features)
-        overlaps = (np.minimum(ends, end) - np.maximum(starts, start)).clip(0).astype(np.float32)
-        key, inside = next(iter(features.values)), np.flatnonzero(overlaps)
-        for steps in np.split(inside, range(CHUNK_ROWS, len(inside), CHUNK_ROWS)):
-            sums.append(overlaps[steps] @ l2_normalize(to_vectors(features, key, steps)))
+        lookup = find_steps(replace(features, end_seconds=get_step_times(features)[1]), time_range)
+        (covered,), key = lookup.slices(), next(iter(features.values))
+        steps, weights = lookup.steps[covered], lookup.weights[covered].astype(np.float32)
+        for first in range(0, len(steps), CHUNK_ROWS):
+            chunk = slice(first, first + CHUNK_ROWS)
+            sums.append(weights[chunk] @ l2_normalize(to_vectors(features, key, steps[chunk])))
     if not (total := np.sum(sums, axis=0)).any():
         where = f"at {start:.2f} s" if end - start < 0.01 else f"from {start:.2f} s to {end:.2f} s"
         raise SettingsError(f"there are no embeddings {where}")
     return l2_normalize(total)
 
 
-def _embed_moment(outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
+def _embed_moment(index: OutputIndex, outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
     """Use the saved embeddings if the video is among `outputs`, and else run the model on it."""
     start, end = video.start_seconds or 0, math.inf if video.end_seconds is None else video.end_seconds
     is_array = isinstance(video.source, np.ndarray)
-    if not is_array and (found := _find_outputs(outputs, video.path)):
-        return embed_span_query((output.load() for output in found), start, end)
+    matches = [] if is_array else index.match_paths([video.path])[video.path]
+    label = outputs[0].model
+    if found := prefer_entire_videos([match for match in matches if label in match.outputs]):
+        return embed_span_query((match.outputs[label].load() for match in found), start, end)
+    if matches and matches[0].sources and not is_remote(matches[0].path):  # it has only other features
+        video = Video(matches[0].path, video.start_seconds, video.end_seconds)
     if not (is_array or is_remote(video.path) or to_local_path(video.path).exists()):
         example = escape_unprintable(PurePath(outputs[0].output.source).name)
         raise SettingsError(f"no such file, nor a video in the searched folder; give a path, or a name like {example}")
     extractor = _extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
     _warn_if_weights_changed(outputs[0])
     return embed_span_query([extractor.extract(video)], 0, math.inf)
-
-
-def _find_outputs(outputs: Sequence[CatalogFeatures], path: str) -> list[SavedOutput]:
-    """Return the outputs of a video, given by its path or its name."""
-    index = OutputIndex(Path(), [saved.output for saved in outputs])
-    return [output for video in index.match_paths([path])[path] for output in video.outputs.values()]
 
 
 def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:

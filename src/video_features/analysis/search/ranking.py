@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import heapq
 import logging
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -21,8 +21,8 @@ import numpy.typing as npt
 
 from ...errors import OutputError
 from ...results.vectors import Vectors, l2_normalize
-from .catalog_items import CatalogVideo
-from .indexed_output import IndexedOutput, Seconds, get_step_times, iter_unit_vectors
+from .catalog_items import CatalogFeatures, CatalogVideo
+from .indexed_output import IndexedOutput, Seconds, get_step_times, iter_blocks, iter_unit_vectors
 from .search_index import IndexEntry
 
 log = logging.getLogger(__name__)
@@ -62,27 +62,45 @@ def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool
     directions = l2_normalize(queries.astype(np.float32))
     bounds, means = _scan_index(outputs, np.ascontiguousarray(directions.T))
     return [
-        _iter_best_first(outputs, direction, bound, float(mean) if merge else None)
+        drop_repeated_hits(_iter_best_first(outputs, direction, bound, float(mean) if merge else None))
         for direction, bound, mean in zip(directions, bounds.T, means, strict=True)
     ]
+
+
+def drop_repeated_hits(hits: Iterable[tuple[CatalogFeatures, SearchHit]]) -> Iterator[SearchHit]:
+    """Skip each hit that overlaps an earlier one from another output of its video, such as another time range."""
+    listed: dict[Hashable, dict[CatalogFeatures, list[SearchHit]]] = {}
+    for saved, hit in hits:
+        size_bytes = saved.metadata.source.size_bytes if saved.metadata else None  # a path may have held other videos
+        by_output = listed.setdefault((hit.video, size_bytes), {})
+        earlier = (other for output, others in by_output.items() if output is not saved for other in others)
+        if not any(_are_overlapping(hit, other) for other in earlier):
+            by_output.setdefault(saved, []).append(hit)
+            yield hit
+
+
+def _are_overlapping(first: SearchHit, second: SearchHit) -> bool:
+    overlap = min(first.end_seconds, second.end_seconds) - max(first.start_seconds, second.start_seconds)
+    return overlap > TIME_TOLERANCE or first.start_seconds == second.start_seconds  # a word may have no duration
 
 
 def _scan_index(outputs: Sequence[IndexedOutput], directions: Vectors) -> tuple[Scores, npt.NDArray[np.float64]]:
     """Return upper bounds for the scores of each output, (outputs, Q), and the mean score over all time, (Q,)."""
     bounds = np.full((len(outputs), directions.shape[1]), -np.inf, np.float32)
-    total, seconds = np.zeros(len(directions)), 0.0
-    for output, bound in zip(outputs, bounds, strict=True):
-        for chunk in output.iter_chunks():
-            np.maximum(bound, (chunk.dot(directions) + chunk.rows["error"][:, None]).max(axis=0), out=bound)
-            weight = chunk.seconds
-            total += weight * chunk.center
-            seconds += weight
-    return bounds, total @ directions / (seconds or 1)
+    totals, seconds = np.zeros(directions.shape[1]), 0.0
+    for block in iter_blocks(outputs):
+        center_scores = block.centers @ directions
+        highest = block.dot_residuals(directions) + block.rows["error"][:, None]
+        np.maximum.at(bounds, block.owners, np.maximum.reduceat(highest, block.first_rows) + center_scores)
+        weights = block.get_chunk_seconds()
+        totals += weights @ center_scores
+        seconds += weights.sum()
+    return bounds, totals / (seconds or 1)
 
 
 def _iter_best_first(
     outputs: Sequence[IndexedOutput], direction: Vectors, bounds: Scores, mean: float | None
-) -> Iterator[SearchHit]:
+) -> Iterator[tuple[CatalogFeatures, SearchHit]]:
     # One item per output: (−score, index, its best remaining hit or None while it is unread, its further hits).
     queue: list[tuple[float, int, SearchHit | None, Iterator[SearchHit] | None]]
     queue = [(-bound, index, None, None) for index, bound in enumerate(bounds.tolist())]
@@ -90,7 +108,7 @@ def _iter_best_first(
     while queue:
         _, index, hit, further = heapq.heappop(queue)
         if hit is not None:
-            yield hit
+            yield outputs[index].saved, hit
         further = further or _iter_output_hits(outputs[index], direction, mean)
         if (hit := next(further, None)) is not None:
             heapq.heappush(queue, (-hit.score, index, hit, further))

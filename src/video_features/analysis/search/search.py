@@ -4,27 +4,29 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain, islice, takewhile
 from numbers import Integral, Real
 from os import PathLike, fspath
-from typing import Any, TypeVar
+from typing import Any
 
 from ...errors import OutputError, SettingsError, escape_unprintable, short_repr
 from ...outputs.readers.guard_inputs import folder_inputs
+from ...outputs.readers.index import OutputIndex, open_index
 from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, protect_inputs, save_segments
 from ...settings.parsing import check_not_empty
 from ...storage import open_storage
 from ...storage.index_cache import IndexCache
-from ...storage.locations import Location, display_location, parse_location
+from ...storage.locations import Location, display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
-from .catalog_items import CatalogFeatures
+from .catalog_items import CatalogFeatures, CatalogItems
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
-from .feature_choice import list_outputs, select_embeddings, select_transcripts
-from .indexed_output import IndexedOutput
+from .feature_choice import check_outputs, select_embeddings, select_transcripts
+from .indexed_output import CLASSES_CHUNK, IndexedOutput, add_to_index
 from .queries import MATCH_PROBABILITY, compute_query_vectors, load_probability_function
 from .query_parsing import (
     ImageInput,
@@ -38,12 +40,10 @@ from .query_parsing import (
     read_queries,
 )
 from .ranking import SearchHit, rank_hits
-from .spoken_words import compile_phrase, find_phrase, load_folded_text
-from .stale_sources import warn_about_stale_sources
+from .spoken_words import FOLDING_VERSION, compile_phrase, find_phrase_in_all, load_folded_text
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 DEFAULT_TOP = 10
 QUERIES_PER_SCAN = 64
 COLUMNS = ("query", "rank", "score", "best_seconds")
@@ -137,7 +137,7 @@ def search(
     guard.check(save_to, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    rows = _search_folder(parse_location(output_path), wanted, options)
+    rows = _search_folder(CatalogItems(open_index(output_path)), wanted, options)
     if any(rows.values()) and (unmatched := [query.label for query in wanted if not rows[query]]):
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
     table = SegmentTable(chain.from_iterable(rows[query] for query in wanted), COLUMNS)
@@ -160,49 +160,53 @@ def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: 
             raise SettingsError(f"{name} must be a number from {low} to {high}, got {short_repr(value)}")
 
 
-def _search_folder(root: Location, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
-    rows, searched = dict[Query, list[SegmentRow]](), list[CatalogFeatures]()
+def _search_folder(items: CatalogItems, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
+    check_outputs(items)
+    index, rows, searched = items.index, dict[Query, list[SegmentRow]](), list[CatalogFeatures]()
     spoken = [query for query in wanted if isinstance(query, SpokenQuery)]
     embedded = [query for query in wanted if not isinstance(query, SpokenQuery)]
-    with closing(IndexCache(root)) as cache:
-        outputs = list_outputs(root, cache)
-        cache.keep_only({saved.version for saved in outputs})
+    with closing(IndexCache(index.root)) as cache:
+        cache.keep_only({saved.version for saved in items.features})
         if spoken:
-            searched += (transcripts := select_transcripts(root, outputs))
-            rows.update(_search_transcripts(root, transcripts, spoken, cache, options))
+            searched += (transcripts := select_transcripts(items))
+            rows.update(_search_transcripts(index.root, transcripts, spoken, cache, options))
         if embedded:
-            searched += (selected := select_embeddings(root, outputs, embedded, options.feature))
-            rows.update(_search_embeddings(root, selected, embedded, cache, options))
+            searched += (selected := select_embeddings(items, embedded, options.feature))
+            rows.update(_search_embeddings(index, selected, embedded, cache, options))
     paths = {row.path for hits in rows.values() for row in hits}
-    warn_about_stale_sources(saved for saved in searched if saved.video.location in paths)
+    index.warn_about_missing()
+    index.warn_about_changed([index.get_video(saved.output) for saved in searched if saved.video.location in paths])
     return rows
 
 
 def _search_transcripts(
     root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], cache: IndexCache, options: _Options
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
-    def index(saved: CatalogFeatures) -> CatalogFeatures:
-        load_folded_text(saved, cache)
-        return saved
-
     patterns = [compile_phrase(query.label) for query in wanted]
-    readable = _index_readable(root, outputs, index, options.progress)
+    add = partial(load_folded_text, cache=cache)
+    readable = _index_readable(root, outputs, cache.list_keys(FOLDING_VERSION), add, options.progress)
     for query, pattern in zip(wanted, patterns, strict=True):
-        found = chain.from_iterable(find_phrase(saved, pattern, cache) for saved in readable)
+        found = find_phrase_in_all(readable, pattern, cache)
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
         rows = [_to_row(query, rank, hit, options, sentence=hit.sentence) for rank, hit in enumerate(hits, 1)]
         yield query, rows
 
 
 def _search_embeddings(
-    root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], cache: IndexCache, options: _Options
+    index: OutputIndex,
+    outputs: Sequence[CatalogFeatures],
+    wanted: Sequence[Query],
+    cache: IndexCache,
+    options: _Options,
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
-    vectors = compute_query_vectors(outputs, wanted)  # first, to report a faulty query before indexing
+    vectors = compute_query_vectors(index, outputs, wanted)  # first, to report a faulty query before indexing
     has_text = any(isinstance(query, TextQuery) for query in wanted)
     to_probability = load_probability_function(outputs[0]) if has_text else None
     if options.min_probability and to_probability is None:
         raise SettingsError("min_probability needs a calibrated model such as SigLIP; use --min-score")
-    indexed = _index_readable(root, outputs, lambda saved: IndexedOutput(saved, cache), options.progress)
+    add = partial(add_to_index, cache=cache)
+    readable = _index_readable(index.root, outputs, cache.list_keys(CLASSES_CHUNK), add, options.progress)
+    indexed = [IndexedOutput(saved, cache) for saved in readable]
     for first in range(0, len(wanted), QUERIES_PER_SCAN):
         batch = slice(first, first + QUERIES_PER_SCAN)
         for query, ranked in zip(wanted[batch], rank_hits(indexed, vectors[batch], merge=options.merge), strict=True):
@@ -214,25 +218,31 @@ def _search_embeddings(
 
 
 def _index_readable(
-    root: Location, outputs: Sequence[CatalogFeatures], index: Callable[[CatalogFeatures], T], progress: bool
-) -> list[T]:
-    """Add new outputs to the index. Warns about those that cannot be read, and raises OutputError if none can."""
+    root: Location,
+    outputs: Sequence[CatalogFeatures],
+    cached_versions: Container[str],
+    add: Callable[[CatalogFeatures], object],
+    progress: bool,
+) -> list[CatalogFeatures]:
+    """Add new outputs to the cache. Warns about those that cannot be read, and raises OutputError if none can."""
 
-    def try_index(saved: CatalogFeatures) -> T | OutputError:
+    def try_to_add(saved: CatalogFeatures) -> OutputError | None:
         try:
-            return index(saved)
+            add(saved)
         except OutputError as error:
             return error
         except ValueError as error:
             return OutputError(f"{display_location(saved.output.files[0])}: {error}")
+        return None
 
-    results = list(open_storage(root).map(try_index, with_progress_bar(outputs, "Indexing", progress)))
-    errors = [result for result in results if isinstance(result, OutputError)]
-    if len(errors) == len(results):
-        raise errors[0]
-    for error in errors:
+    new = [saved for saved in outputs if saved.version not in cached_versions]
+    results = open_storage(root).map(try_to_add, with_progress_bar(new, "Indexing", progress)) if new else ()
+    errors = {saved: error for saved, error in zip(new, results, strict=True) if error is not None}
+    if len(errors) == len(outputs):
+        raise errors[outputs[0]]
+    for error in errors.values():
         log.warning("not searched: %s", error)
-    return [result for result in results if not isinstance(result, OutputError)]
+    return [saved for saved in outputs if saved not in errors]
 
 
 def _to_probable_rows(

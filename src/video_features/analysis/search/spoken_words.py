@@ -18,18 +18,18 @@ from __future__ import annotations
 import re
 import unicodedata
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import accumulate, pairwise
 
-from ...errors import SettingsError, short_repr
+from ...errors import OutputError, SettingsError, short_repr
 from ...results import Features
 from ...results.transcript import UNSPACED_CHARACTER, get_words, make_phrase, restore_spacing, split_sentences
 from ...results.vectors import SPEECH, to_vectors
 from ...storage.index_cache import IndexCache
-from .catalog_items import CatalogFeatures
-from .ranking import SearchHit
+from .catalog_items import CatalogFeatures, CatalogVideo
+from .ranking import SearchHit, drop_repeated_hits
 
 # Latin, Greek and Cyrillic accents, and the optional vowels of Hebrew and Arabic. Other marks are parts of letters.
 ACCENTS = re.compile("[\u0300-\u036f\u0591-\u05bd\u05bf\u05c1\u05c2\u05c7\u0640\u064b-\u065f\u0670]")
@@ -120,7 +120,29 @@ def load_folded_text(saved: CatalogFeatures, cache: IndexCache) -> str:
     return content.decode()
 
 
-def find_phrase(saved: CatalogFeatures, patterns: PhrasePatterns, cache: IndexCache) -> Iterator[SearchHit]:
+def find_phrase_in_all(
+    transcripts: Iterable[CatalogFeatures],
+    patterns: PhrasePatterns,
+    cache: IndexCache,
+    errors: list[OutputError] | None = None,
+) -> Iterator[SearchHit]:
+    """Yield each time that a phrase is said, by video and time. With `errors`, unreadable outputs are listed there."""
+    by_video: dict[CatalogVideo, list[CatalogFeatures]] = {}
+    for saved in transcripts:
+        by_video.setdefault(saved.video, []).append(saved)
+    for outputs in by_video.values():
+        found: list[tuple[CatalogFeatures, SearchHit]] = []
+        for saved in outputs:
+            try:
+                found += [(saved, hit) for hit in _find_phrase(saved, patterns, cache)]
+            except OutputError as error:
+                if errors is None:
+                    raise
+                errors.append(error)
+        yield from sorted(drop_repeated_hits(found), key=lambda hit: hit.start_seconds)
+
+
+def _find_phrase(saved: CatalogFeatures, patterns: PhrasePatterns, cache: IndexCache) -> Iterator[SearchHit]:
     """Yield each time that a phrase is said in a `speech` output. The score is the mean probability of its words."""
     folded = load_folded_text(saved, cache)
     if not any(pattern.search(folded) for pattern in set(patterns.values())):

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from ...outputs.readers.index import open_index
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.time_ranges import TimeRanges, find_steps, find_words
 from ...results.transcript import get_words, join_words
@@ -121,15 +122,17 @@ class SimilarityColumns:
     """The mean cosine similarity of the embeddings to each text: `similarity`, `similarity_2` and so on."""
 
     def __init__(self, run: SavedRun, texts: Sequence[str], feature: str | None) -> None:
-        from ..search.feature_choice import list_outputs, select_embeddings
+        from ..search.catalog_items import CatalogItems
+        from ..search.feature_choice import select_embeddings
         from ..search.queries import compute_query_vectors
         from ..search.query_parsing import TextQuery
 
+        index = open_index(run.root)
         queries = [TextQuery(text) for text in texts]
-        outputs = select_embeddings(run.root, list_outputs(run.root), queries, feature)
+        outputs = select_embeddings(CatalogItems(index), queries, feature)
         self.label = outputs[0].model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
-        self._embed = partial(compute_query_vectors, outputs, queries)
+        self._embed = partial(compute_query_vectors, index, outputs, queries)
         self._vectors: npt.NDArray[np.float32] | None = None  # embedded on first use, after the condition is checked
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:

@@ -99,8 +99,7 @@ class SavedOutput(ABC):
     @property
     def identity(self) -> Hashable:
         """Identifies the output across listings of a folder, even after it was rewritten."""
-        metadata = self.metadata_json
-        return self.feature, self.name, str(metadata["settings"].get("model_name")), str(metadata["source"]["path"])
+        return self.feature, self.name, self.model_name, self.source
 
     @property
     def num_steps(self) -> int:

@@ -24,6 +24,7 @@ from .output_folder import ListingCache
 T = TypeVar("T")
 MIN_LOCAL_SIDECARS = 200  # fewer are read faster than the catalog is opened
 ENTRIES_PER_CHUNK = 10_000
+SHARED_FIELDS = ("provenance", "runtime", "arrays", "gathered")  # of `OutputMetadata`; equal for most videos of a run
 
 
 def list_outputs(
@@ -32,13 +33,21 @@ def list_outputs(
     subfolders: Collection[str] | None = None,
     with_unfinished: bool = False,
     limit: int | None = None,
+    listing: ListingCache | None = None,
 ) -> list[SavedOutput]:
-    """Return the first `limit` outputs of `iter_outputs`, by default all."""
-    before = _read_catalog(root) if has_index_cache(root) else {}
-    listing = dict(before)  # a scan replaces the entries of each folder that it visits
+    """Return the first `limit` outputs of `iter_outputs`, by default all.
+
+    Args:
+        listing: Pass the same one, initially `{}`, to repeated calls, to keep the catalog in memory between them.
+    """
+    listing = {} if listing is None else listing
+    if not listing and has_index_cache(root):
+        listing.update(_read_catalog(root))
+    before = dict(listing)  # a scan replaces the entries of each folder that it visits
     outputs = list(islice(iter_outputs(root, listing, subfolders=subfolders, with_unfinished=with_unfinished), limit))
     if subfolders is None and limit is None:
-        listing = {folder: files for folder, files in listing.items() if files is not before.get(folder)}
+        for folder in [folder for folder, files in listing.items() if files is before.get(folder)]:
+            del listing[folder]
     is_worthwhile = not isinstance(root, Path) or len(outputs) >= MIN_LOCAL_SIDECARS
     if is_worthwhile and _list_versions(listing) != _list_versions(before):
         _write_catalog(root, listing)
@@ -65,15 +74,17 @@ def _write_catalog(root: Location, listing: ListingCache) -> None:
 
 
 def _encode(entries: list[tuple[str, str, str, OutputMetadata]]) -> bytes:
-    """Serialize sidecars as JSON. Most have the same provenance, which is written once."""
-    provenances: list[Provenance] = []
+    """Serialize sidecars as JSON. The `SHARED_FIELDS` are written once for each combination of their values."""
+    combinations: list[dict[str, Any]] = []
     rows = []
     for folder, name, version, metadata in entries:
-        if metadata.provenance not in provenances:
-            provenances.append(metadata.provenance)
-        fields = {**vars(metadata), "provenance": provenances.index(metadata.provenance)}
-        rows.append([folder, name, version, {**fields, "source": metadata.source.as_json()}])
-    return json.dumps([[provenance.as_json() for provenance in provenances], rows], separators=(",", ":")).encode()
+        shared = {field: getattr(metadata, field) for field in SHARED_FIELDS}
+        if shared not in combinations:
+            combinations.append(shared)
+        own = {field: value for field, value in vars(metadata).items() if field not in shared and value is not None}
+        rows.append([folder, name, version, combinations.index(shared), {**own, "source": metadata.source.as_json()}])
+    combinations = [{**shared, "provenance": shared["provenance"].as_json()} for shared in combinations]
+    return json.dumps([combinations, rows], separators=(",", ":")).encode()
 
 
 def _read_catalog(root: Location) -> ListingCache:
@@ -88,14 +99,15 @@ def _read_catalog(root: Location) -> ListingCache:
 
 
 def _decode(chunk: bytes, listing: ListingCache) -> None:
-    provenances, rows = json.loads(chunk)
-    provenances = [Provenance.from_json(provenance) for provenance in provenances]
-    for folder, name, version, fields in rows:
+    combinations, rows = json.loads(chunk)
+    for shared in combinations:
+        shared["provenance"] = Provenance.from_json(shared["provenance"])
+    for folder, name, version, combination, fields in rows:
+        fields.update(combinations[combination])
         source = fields["source"]
         if "segment" in source:
             source["segment"] = make_segment(**source["segment"])
         fields["source"] = _restore(SourceMetadata, source)
-        fields["provenance"] = provenances[fields["provenance"]]
         listing.setdefault(folder, {})[name] = version, _restore(OutputMetadata, fields)
 
 

@@ -169,7 +169,7 @@ class OutputIndex:
         if len(outputs) > 1:
             choices = " or ".join(f"feature={output.model_label!r}" for output in outputs)
             raise SettingsError(f"{self.name} has several features of {video.name}; choose one with {choices}")
-        self._warn_about_other_settings(outputs[0].model_label)
+        self.warn_about_other_settings([outputs[0].model_label])
         features = outputs[0].load().with_name(outputs[0].name)
         if start_seconds is None and end_seconds is None:
             return features
@@ -178,8 +178,7 @@ class OutputIndex:
     def select(self, feature: str | None = None) -> dict[str, FeatureSet]:
         """Return the outputs of each model that `feature` names, by label. Each video has at most one in a set."""
         selected = {label: one for label, one in self._feature_sets.items() if one.videos[0].matches(feature)}
-        for label in selected:
-            self._warn_about_other_settings(label)
+        self.warn_about_other_settings(selected)
         return selected
 
     def select_embeddings(self, feature: str | None = None) -> dict[str, FeatureSet]:
@@ -245,6 +244,14 @@ class OutputIndex:
         if paths := {video.path for video in videos if video.is_changed}:
             log.warning("%s: changed since extraction; run `extract --overwrite` on it", _describe_paths(paths))
 
+    def warn_about_other_settings(self, labels: Iterable[str]) -> None:
+        """Log one warning for each of these models of which some videos have outputs with different settings."""
+        for label in sorted(self._other_settings.keys() & labels):
+            outputs = self._other_settings.pop(label)
+            chosen, other = (display_location(split_location(output.files[0])[0]) for output in outputs)
+            message = "%s has %s of the same videos with different settings: using those in %s, not in %s"
+            log.warning(message, self.name, label, chosen, other)
+
     @cached_property
     def _video_by_output(self) -> dict[SavedOutput, SavedVideo]:
         return {output: video for video in self._videos for output in (*video.all_outputs, *video.former_outputs)}
@@ -258,13 +265,6 @@ class OutputIndex:
 
     def _in_file_order(self, outputs: Iterable[SavedOutput]) -> list[SavedOutput]:
         return sorted(outputs, key=self._positions.__getitem__)
-
-    def _warn_about_other_settings(self, label: str) -> None:
-        if label in self._other_settings:
-            chosen, other = (display_location(split_location(one.files[0])[0]) for one in self._other_settings[label])
-            message = "%s has %s of the same videos with different settings: using those in %s, not in %s"
-            log.warning(message, self.name, label, chosen, other)
-            del self._other_settings[label]
 
 
 def prefer_entire_videos(videos: Sequence[SavedVideo]) -> list[SavedVideo]:

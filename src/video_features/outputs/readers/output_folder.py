@@ -119,4 +119,7 @@ class OutputFolder:
 
     def get_version(self, names: Iterable[str]) -> str:
         """Return a string that changes when one of the files is created or modified."""
-        return " ".join([self.name, *(f"{name} {self.get_file_version(name)}" for name in names)])
+        version, known = self.name, self.unchanged_contents
+        for name in names:
+            version += f" {name} {known[name][0] if name in known else self.get_file_version(name)}"
+        return version

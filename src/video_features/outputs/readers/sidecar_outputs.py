@@ -41,12 +41,16 @@ class SidecarOutput(SavedOutput):
         return self.sidecar.provenance.feature
 
     @property
+    def model_label(self) -> str:
+        return self.sidecar.provenance.model_label
+
+    @property
     def files(self) -> list[Location]:
         return [join_location(self.folder.location, name) for name in self._list_files()]
 
     @property
     def version(self) -> str:
-        values = (f"{self.stem}_{key}{self.format.suffix}" for key in self.sidecar.shapes)
+        values = [f"{self.stem}_{key}{self.format.suffix}" for key in self.sidecar.shapes]
         return self.folder.get_version([self.sidecar_name, *values])
 
     @property
@@ -90,7 +94,7 @@ def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_na
 
 def iter_sidecars(folder: OutputFolder) -> Iterator[tuple[str, str, OutputMetadata]]:
     """Yield the file name, the video's stem and the metadata of each readable sidecar in a folder, sorted by name."""
-    names = sorted(name for name in folder.files if name.endswith(SIDECAR_SUFFIX))
+    names = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
     for name, sidecar in zip(names, folder.storage.map(partial(read_sidecar, folder), names), strict=True):
         if sidecar is not None:
             yield name, *sidecar

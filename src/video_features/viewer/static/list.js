@@ -25,6 +25,7 @@ const STATES = {
   Finished: (video) => !hasFailed(video) && !isUnfinished(video),
   Unfinished: isUnfinished,
   Failed: hasFailed,
+  Missing: (video) => video.is_missing,
   "Without audio": (video) => video.isSilent,
 };
 
@@ -85,7 +86,7 @@ class VideoList {
 }
 
 function videoItem(video) {
-  const facts = [video.folder && `${video.folder}/`, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
+  const facts = [video.is_missing && "missing", video.folder && `${video.folder}/`, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
   return h("li", {}, h("a", { href: videoUrl(video.name) },
     thumbnail(video, fileUrl(`strips/${video.id}.jpg`)),
     h("span", {},
