@@ -13,6 +13,7 @@ nav:
   - Run settings: settings.md
   - Results and datasets: results.md
   - Many videos and clusters: runs.md
+  - Keep an index up to date: updating.md
   - Recipes: recipes.md
   - Shots and segments: shots.md
   - Speech: speech.md

@@ -122,7 +122,7 @@ def measure_memory() -> None:
     harness.print_table(["embeddings", "first search, peak MB", "second search, peak MB"], rows)
 
 
-def build_many_videos(folder: Path) -> None:
+def build_many_videos(folder: Path, count: int = MANY_VIDEOS) -> None:
     """Write small, distinct videos, and outputs that are modeled on a real one, as npy files."""
     from video_features.media.fingerprint import Fingerprint
     from video_features.media.identity import identify
@@ -138,7 +138,7 @@ def build_many_videos(folder: Path) -> None:
     metadata, frames = json.loads(sidecar.read_text()), np.load(sidecar.with_suffix(".npy"))
     arrays = {key: np.load(sidecar.with_name(f"template_{key}.npy")) for key in metadata["arrays"]}
     random, content = np.random.default_rng(0), template.read_bytes()
-    for number in range(MANY_VIDEOS):
+    for number in range(count):
         name = f"v{number:05}"
         video = videos / f"{name}.mp4"
         video.write_bytes(content + b"\0\0\0\x0efree" + name.encode())  # an MP4 box that players skip

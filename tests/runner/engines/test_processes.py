@@ -16,9 +16,10 @@ import numpy as np
 import pytest
 
 from plugins import command, install
+from support.changing_archive import encode, get_color
 from support.media_files import gray_frames, write_video
 from support.waiting import wait_until
-from video_features import VideoFeaturesError, extract, load
+from video_features import VideoFeaturesError, extract, iter_features, load
 from video_features.models import registry
 from video_features.results import Outcome
 from video_features.runner.engines.messages import TaskDone
@@ -250,3 +251,25 @@ def test_two_commands_on_one_folder_share_the_videos(environment: dict[str, str]
         assert process.communicate(timeout=120) and process.returncode == 0
     lines = [line.split() for line in trace.read_text().splitlines()]
     assert sorted(red for _, red, _ in lines) == sorted(str(50 + k) for k in range(20)), "each video must be read once"
+
+
+def test_two_commands_embed_moved_and_identical_videos_once(environment: dict[str, str], tmp_path: Path) -> None:
+    def run_both(*options: str) -> list[int]:
+        """Return the red level, which identifies the content, of each frame that the model saw."""
+        (trace := tmp_path / "trace.txt").write_text("")
+        words = command("extract", "trouble", tmp_path / "v", "-r", "-o", tmp_path / "out", "--no-isolate", *options)
+        variables = {**environment, "TROUBLE_TRACE": str(trace), "TROUBLE_SECONDS": "0.1"}
+        processes = [subprocess.Popen([*words, "--runtime", "torch"], env=variables) for _ in range(2)]
+        assert [process.wait(TIMEOUT_SECONDS) for process in processes] == [0, 0]
+        return sorted(int(line.split()[1]) for line in trace.read_text().splitlines())
+
+    (tmp_path / "v/old").mkdir(parents=True)
+    for number in range(12):
+        (tmp_path / f"v/old/{number}.avi").write_bytes(encode(number % 4))
+    assert run_both() == sorted(2 * [get_color(content)[0] for content in range(4)])
+    (tmp_path / "v/old").rename(tmp_path / "v/new")
+    (tmp_path / "v/new/0.avi").unlink()
+    assert run_both("--prune") == []
+    assert sorted(features.name for features in iter_features(tmp_path / "out")) == sorted(
+        f"new/{k}" for k in range(1, 12)
+    )

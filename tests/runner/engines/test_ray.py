@@ -27,12 +27,23 @@ import yaml
 from ray.cluster_utils import Cluster
 
 from plugins import command, install
+from support.changing_archive import encode
 from support.media_files import gray_frames, write_video
 from support.s3_server import s3
 from support.servers import Request, serving
 from support.spoken_audio import Recording, download_whisper_tiny, split_words
 from support.waiting import wait_until
-from video_features import OutputError, SettingsError, Video, VideoFeaturesError, extract, load_features, plan, status
+from video_features import (
+    OutputError,
+    SettingsError,
+    Video,
+    VideoFeaturesError,
+    extract,
+    iter_features,
+    load_features,
+    plan,
+    status,
+)
 from video_features.inputs.videos import iter_tasks
 from video_features.models import registry
 from video_features.results import Outcome
@@ -468,3 +479,18 @@ def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
     (outcome,) = extract(video, "speech", output_path=out, engine="ray", device="cpu", **settings)
     assert outcome.status == "done", outcome.reason
     assert split_words(" ".join(load_features(out).texts)) == recording.words
+
+
+@pytest.mark.processes
+def test_folder_follows_its_videos(cluster: Cluster, s3: str, tmp_path: Path) -> None:
+    def update() -> list[tuple[str, str]]:
+        outcomes = run(tmp_path, f"{s3}/following", cluster, recursive=True, prune=True)
+        return sorted((outcome.features.name, outcome.reason.partition(" ")[0]) for outcome in outcomes)
+
+    for name, content in {"a": 1, "b": 2, "c": 2, "d": 3}.items():
+        (tmp_path / f"{name}.avi").write_bytes(encode(content))
+    assert update() == [("a", ""), ("b", ""), ("c", "same"), ("d", "")]
+    (tmp_path / "a.avi").rename(tmp_path / "z.avi")
+    (tmp_path / "d.avi").unlink()
+    assert update() == [("b", "already"), ("c", "already"), ("z", "moved")]
+    assert [features.name for features in iter_features(f"{s3}/following")] == ["b", "c", "z"]
