@@ -120,6 +120,15 @@ def test_a_moment_has_the_time_steps_with_their_midpoint_in_it(time: str, steps:
     assert [hit.score for hit in hits] == pytest.approx([len(steps) ** -0.5] * len(steps), abs=1e-6)
 
 
+@pytest.mark.processes
+def test_a_selection_in_the_viewer_has_the_same_time_steps_as_a_moment() -> None:
+    write("a", np.eye(32)[:5])
+    with serving(Path("out")) as address:
+        for query, expected in {"start=1.5&end=3.5": (2, 4), "start=2.9&end=2.9": (2, 3)}.items():
+            best = fetch_when_indexed(address, f"api/features/0/search?{query}")["spans"][0]
+            assert (best["start"], best["end"]) == expected
+
+
 def test_a_moment_weights_long_time_steps_by_their_seconds_inside_it() -> None:
     write("a", np.eye(32)[:3], [(0, 10), (10, 11), (11, 12)], settings={"min_change": 0.1})
     for like in ("a@7-11", "a.mp4@0:07-0:11", Video("a.mp4", 7, 11)):

@@ -12,7 +12,6 @@ from pathlib import PurePath
 from PIL import Image, ImageDraw, ImageFont, ImageOps
 
 from ...errors import MediaError, NotApplicableError, SettingsError, escape_unprintable
-from ...media.single_frame import read_frame_at
 from ...outputs.segments import SegmentRow
 from ...storage.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
@@ -59,6 +58,8 @@ def _format_heading(query: str, rows: Sequence[SegmentRow]) -> str:
 
 
 def _draw_hit(sheet: Image.Image, hit: SegmentRow, left: int, top: int) -> None:
+    from ...media.single_frame import read_frame_at  # most searches need no PyAV
+
     size = FRAME_WIDTH, FRAME_HEIGHT
     try:
         frame = Image.fromarray(read_frame_at(hit.path, hit.best_seconds))

@@ -10,16 +10,14 @@ from contextlib import nullcontext
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import PurePath
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from PIL import Image
 
 from ...errors import MediaError, SettingsError, VideoFeaturesError, escape_unprintable
-from ...extraction import Extractor
 from ...media.source import ReadOptions
 from ...media.video_spec import Video
-from ...models.loading import build_extractor, load_extractor
 from ...models.registry import family
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
@@ -34,7 +32,10 @@ from .catalog_items import CatalogFeatures
 from .indexed_output import CHUNK_ROWS, get_step_times
 from .query_images import read_query_image
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
-from .text_embeddings import TEXT_BATCH_SIZE, TextEmbedder
+
+if TYPE_CHECKING:  # imported on first use: a search by a saved moment needs no model
+    from ...extraction import Extractor
+    from .text_embeddings import TextEmbedder
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +52,7 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
         settings = _model_settings(saved)
         # Importing PyTorch takes seconds and 600 MB: avoid it for families without a text setting.
         with nullcontext() if "pred_texts" in get_setting_names(family(feature).Settings) else cached_only():
-            extractor = build_extractor(feature, settings)
+            extractor = _build_extractor(feature, settings)
     except (VideoFeaturesError, ImportError, CacheMissError):  # a plug-in or an extra may not be installed
         return False
     return extractor.streams[0].load_text_encoder is not None
@@ -61,9 +62,8 @@ def compute_query_vectors(index: OutputIndex, outputs: Sequence[CatalogFeatures]
     """Return one vector per query, (Q, D), in the embedding space that `outputs` share."""
     saved, vectors = outputs[0], dict[Query, Vectors]()
     texts = [query for query in wanted if isinstance(query, TextQuery)]
-    for start in range(0, len(texts), TEXT_BATCH_SIZE):
-        batch = texts[start : start + TEXT_BATCH_SIZE]
-        vectors.update(zip(batch, embed_text_queries(saved, [query.label for query in batch]), strict=True))
+    if texts:
+        vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts]), strict=True))
     for query in wanted:
         try:
             if isinstance(query, ImageQuery):
@@ -93,9 +93,12 @@ def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float
 
 
 def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
+    from .text_embeddings import TEXT_BATCH_SIZE
+
     encode = _text_encoder(saved.output.feature, json.dumps(_model_settings(saved)))
     _warn_if_weights_changed(saved)
-    return encode(texts)
+    starts = range(0, len(texts), TEXT_BATCH_SIZE)
+    return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
 
 
 def describe_truncation(saved: CatalogFeatures, text: str) -> str | None:
@@ -176,17 +179,27 @@ def _warn_if_weights_changed(saved: CatalogFeatures) -> None:
         log.warning(message, saved.model)
 
 
+def _build_extractor(feature: str, settings: dict[str, Any]) -> Extractor:
+    from ...models.loading import build_extractor
+
+    return build_extractor(feature, settings)
+
+
 # The last model of each kind stays loaded. The settings are passed as JSON to be hashable.
 @lru_cache(maxsize=1)
 def _build(feature: str, settings: str) -> Extractor:
-    return build_extractor(feature, json.loads(settings))
+    return _build_extractor(feature, json.loads(settings))
 
 
 @lru_cache(maxsize=1)
 def _text_encoder(feature: str, settings: str) -> TextEmbedder:
+    from .text_embeddings import TextEmbedder
+
     return TextEmbedder(_build(feature, settings))
 
 
 @lru_cache(maxsize=1)
 def _extractor(feature: str, settings: str) -> Extractor:
-    return load_extractor(build_extractor(feature, json.loads(settings)))
+    from ...models.loading import load_extractor
+
+    return load_extractor(_build_extractor(feature, json.loads(settings)))

@@ -29,12 +29,13 @@ class SidecarOutput(SavedOutput):
     sidecar: OutputMetadata
     format: Format
 
+    def __post_init__(self) -> None:
+        folder, provenance = self.folder, self.sidecar.provenance
+        self._name = _get_name_prefix(folder.name, folder.parts, provenance.feature, provenance.model_name) + self.stem
+
     @property
     def name(self) -> str:
-        provenance = self.sidecar.provenance
-        return (
-            _get_name_prefix(self.folder.name, self.folder.parts, provenance.feature, provenance.model_name) + self.stem
-        )
+        return self._name
 
     @property
     def feature(self) -> str:
