@@ -28,6 +28,7 @@ log = logging.getLogger(__name__)
 
 SHARD_NAME_PATTERN = re.compile(r".+-(\d{5,})-[0-9a-f]{8}\.\w+")  # clip-00000-1f3a9c2e.parquet
 DAMAGED_SUFFIX = ".damaged"  # appended to the name of a damaged shard, which is then ignored
+MAX_OPEN_SHARDS = 4  # opening one parses its index again, and the hits of a search alternate between shards
 # What parsers raise on corrupt content. The last two come from NumPy's `.npy` header parser.
 CORRUPTION_ERRORS = (
     ValueError,
@@ -67,7 +68,7 @@ class ShardFiles:
         self._version: int | None = -1
         self._indexes: dict[str, ShardIndex] = {}  # sorted by shard number
         self._videos: dict[str, ShardVideo] = {}
-        self._reader: tuple[str, ShardReader] | None = None  # stays open, as the next video is likely in the same shard
+        self._readers: dict[str, ShardReader] = {}  # by file, the most recently used last
         self._lock, self.lookup_lock, self.verify_lock = threading.Lock(), threading.Lock(), threading.Lock()
         self.damaged: dict[str, DamagedError] = {}
 
@@ -141,12 +142,8 @@ class ShardFiles:
         entry, location = video.entry, display_location(self._storage.location(video.file))
         with self._lock:
             try:
-                if self._reader is None or self._reader[0] != video.file:
-                    self.close()
-                    self._reader = video.file, self._format.open(self._storage.open(video.file))
-                features = entry.to_features(
-                    self._reader[1].read_video(entry.key, video.start, entry.metadata.num_steps)
-                )
+                arrays = self._get_reader(video.file).read_video(entry.key, video.start, entry.metadata.num_steps)
+                features = entry.to_features(arrays)
             except (VideoFeaturesError, FileNotFoundError):
                 raise
             except Exception as error:  # each library raises its own types
@@ -160,10 +157,18 @@ class ShardFiles:
             raise DamagedError.at(location, f"{entry.key}: the texts do not match their checksum")
         return features
 
+    def _get_reader(self, file: str) -> ShardReader:
+        reader = self._readers.pop(file, None)
+        if reader is None:
+            if len(self._readers) == MAX_OPEN_SHARDS:
+                self._readers.pop(next(iter(self._readers))).close()
+            reader = self._format.open(self._storage.open(file))
+        self._readers[file] = reader
+        return reader
+
     def close(self) -> None:
-        if self._reader is not None:
-            self._reader[1].close()
-            self._reader = None
+        while self._readers:
+            self._readers.popitem()[1].close()
 
 
 def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> ShardIndex:
