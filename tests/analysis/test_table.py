@@ -154,9 +154,10 @@ def test_segments_keep_their_order_and_columns(run: Path, caplog: pytest.LogCapt
 def test_segments_may_name_a_video_by_its_stem(run: Path) -> None:
     (row,) = table(run, segments=[SegmentRow("a", 3.1, None)])
     assert (row.path, row.seconds, row.sharpness) == (str(run.parent / "a.mp4"), 0.9, 0.8)
-    save_quality(run, "more/a.mp4")
-    with pytest.raises(SettingsError, match="give full paths"):
-        table(run, segments=[SegmentRow("a", 0, 1)])
+    save_quality(run, "one/c.mp4")
+    save_quality(run, "two/c.mp4")
+    with pytest.raises(SettingsError, match="use one of these paths"):
+        table(run, segments=[SegmentRow("c", 0, 1)])
     with pytest.raises(SettingsError, match="none of the table's videos"):
         table(run, segments=[SegmentRow("z.mp4", 0, 1)])
 

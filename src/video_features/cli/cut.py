@@ -47,6 +47,7 @@ from . import completion
 @click.option("--crf", type=float, metavar="CRF", help="Quality of x264, from 0 (lossless) to 51.  [default: 18]")
 @click.option("--preset", metavar="NAME", help="Speed of x264, from ultrafast to veryslow.  [default: veryfast]")
 @click.option("--overwrite", is_flag=True, help="Replace clips whose row, source or settings have changed.")
+@click.option("--prune", is_flag=True, help="Remove the clips that `cut` wrote and that TABLE no longer has.")
 @click.option(
     "--video-root",
     metavar="DIR",
@@ -57,7 +58,14 @@ from . import completion
 @click.option("-q", "--quiet", is_flag=True, help="Print only warnings and failures.")
 @click.option("--log-json", is_flag=True, help="Log to standard error as JSON, one object per line.")
 def cut(
-    table: str, into: str, overwrite: bool, video_root: str | None, quiet: bool, log_json: bool, **options: Any
+    table: str,
+    into: str,
+    overwrite: bool,
+    prune: bool,
+    video_root: str | None,
+    quiet: bool,
+    log_json: bool,
+    **options: Any,
 ) -> None:
     """Write a file for each row of TABLE, with exactly the frames that `extract` selects for it.
 
@@ -68,7 +76,7 @@ def cut(
 
     TABLE has the columns path, start_seconds and end_seconds, in any format that `extract --from-list` reads. Files are
     named after the id column, or else the source and the times. DIR/metadata.csv lists them with the other columns.
-    Runs are resumable, and only files that `cut` wrote are ever replaced.
+    Runs are resumable, and only files that `cut` wrote are ever replaced or removed.
     """
     from ..runner.cut.job import CutJob
     from ..runner.cut.settings import CutSettings
@@ -77,5 +85,5 @@ def cut(
 
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = CutSettings(**{name: value for name, value in options.items() if value is not None})
-        job = CutJob(table, into, settings, overwrite=overwrite, video_root=video_root)
+        job = CutJob(table, into, settings, overwrite=overwrite, prune=prune, video_root=video_root)
         sys.exit(cut_and_report(job, as_json=log_json, quiet=quiet))

@@ -72,6 +72,8 @@ def _format_counts(clips: Sequence[Clip]) -> str:
 
 def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
     text = _format_counts(clips)
+    if job.removed:
+        text += f", {len(job.removed)} removed"
     if seconds := sum({clip.file: clip.seconds for clip in clips if clip.status == "done"}.values()):
         text += f": {format_duration(seconds)} of clips in {format_duration(elapsed)}"
     if any(clip.file for clip in clips):
@@ -87,4 +89,6 @@ def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
 
 def _to_json(event: str, job: CutJob, clips: Sequence[Clip]) -> str:
     counts = {status.replace(" ", "_"): count for status, count in _count(clips).items()}
+    extra = {"removed": len(job.removed), "unlisted": job.num_unlisted}
+    counts |= {name: count for name, count in extra.items() if count}
     return json.dumps({"event": event, "too_short": 0, **counts, "left": len(job.rows) - len(clips)})

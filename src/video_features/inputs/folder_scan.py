@@ -130,7 +130,7 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
 
 def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     """Return the videos at any depth or, if there are none, the audio files. Raises SettingsError without either."""
-    files = sorted(path for path in _walk_files(root, output_path) if not _is_output(path))
+    files = sorted(path for path in walk_files(root, output_path) if not _is_output(path))
     videos = list(filter(_is_video_file, files))
     audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
     if videos and audio:
@@ -141,7 +141,7 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     return videos or audio
 
 
-def _walk_files(root: Path, output_path: Location | None) -> Iterator[Path]:
+def walk_files(root: Path, output_path: Location | None) -> Iterator[Path]:
     """Yield the files below a folder, without hidden ones. Links to folders are followed, to each folder once."""
 
     def warn(error: OSError) -> None:

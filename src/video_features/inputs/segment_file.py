@@ -5,18 +5,25 @@ The file itself is parsed in `tables/`: `table_readers.py` reads the rows, and `
 
 from __future__ import annotations
 
+import logging
 import os
 from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from pathlib import PurePath
 
-from ..errors import MediaError, SettingsError
+from ..errors import MediaError, SettingsError, escape_unprintable
 from ..media import MediaSource
 from ..media.timeline.segments import Segment
+from ..media.video_spec import Video
+from ..outputs.readers.saved_videos import SavedVideo
+from ..outputs.readers.video_names import Match, VideoNames, describe_file, list_stems
 from ..results.vectors import SEGMENTING_FEATURES
 from ..storage.atomic_write import short_hash
-from ..storage.locations import canonical_location, display_location
+from ..storage.locations import canonical_location, display_location, is_remote
 from .tables.label_files import video_stems
 from .video_lists import read_segments
+
+log = logging.getLogger(__name__)
 
 
 class SegmentFile:
@@ -37,13 +44,29 @@ class SegmentFile:
             raise SettingsError(f"segments={file}: has no segments")
         self.fits_any_video = self.is_label_file
         self._file, self._segments = file, defaultdict[str, list[Segment]](list)
+        self._names_by_stem = defaultdict[str, set[str]](set)
         for video in videos:
-            is_name = self.is_label_file or (
-                PurePath(video.path).name == video.path and not os.path.lexists(video.path)
-            )
-            address = video.path if is_name else display_location(canonical_location(video.path))
-            self._segments[address].append(video.segment or Segment())
+            self._segments[_resolve_name(video.path)].append(video.segment or Segment())
+        for name in self._segments:
+            for stem in list_stems(name):
+                self._names_by_stem[stem].add(name)
         self.name = f"table {short_hash(str(sorted(video.location for video in videos)), 16)}"
+
+    def check_unambiguous(self, videos: Iterable[Video]) -> None:
+        """Raise SettingsError if a row may mean several videos of a run."""
+        if self.is_label_file:
+            return
+        paths = dict.fromkeys(display_location(canonical_location(video.path)) for video in videos)
+        for name, match in self._match(list(map(describe_file, paths))).items():
+            try:
+                match.check_unambiguous(name)
+            except SettingsError as error:
+                raise SettingsError(f"segments={self._file}: {error}") from None
+
+    def _match(self, files: Sequence[SavedVideo]) -> dict[str, Match]:
+        stems = {stem for file in files for path in (file.path, *file.former_paths) for stem in list_stems(path)}
+        names = {name for stem in stems for name in self._names_by_stem.get(stem, ())}
+        return VideoNames(files).match_all(sorted(names))
 
     def get_segments(self, source: MediaSource) -> list[Segment]:
         path = PurePath(source.location)
@@ -54,10 +77,24 @@ class SegmentFile:
                 f"{source.location}: segments={self._file} names no video, so among several it applies only to the one "
                 "with the same stem; give this video alone, or use a table with a path column"
             )
-        names = dict.fromkeys((display_location(source.identity.address), path.name, path.stem))
-        if matches := [segment for name in names for segment in self._segments.get(name, ())]:
-            return matches
+        matches = self._match([describe_file(display_location(source.identity.address), source.location)])
+        names = [name for name, match in matches.items() if match.videos]
+        foreign = [display_location(name) for name in names if matches[name].is_foreign]
+        if len(foreign) > 1:
+            raise MediaError(
+                f"{source.location}: {foreign[0]} and {foreign[1]} in segments={self._file} may both be this video; "
+                "use its path, and remove the other's rows"
+            )
+        if foreign:
+            log.warning("%s: using the segments of %s", *map(escape_unprintable, (source.location, foreign[0])))
+        if names:
+            return [segment for name in names for segment in self._segments[name]]
         raise MediaError(
-            f"{source.location}: segments={self._file} has no row with its path, or with its name alone; "
+            f"{source.location}: segments={self._file} has no row with its path, the end of its path or its name; "
             "add one, or leave the video out"
         )
+
+
+def _resolve_name(name: str) -> str:
+    """Make the path of an existing file absolute, because workers may have another working directory."""
+    return display_location(canonical_location(name)) if is_remote(name) or os.path.isfile(name) else name  # noqa: PTH113

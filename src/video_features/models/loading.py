@@ -146,6 +146,13 @@ def get_label_files(extractors: Iterable[Extractor]) -> list[SegmentFile]:
     return [table for table in tables if isinstance(table, SegmentFile) and table.is_label_file]
 
 
+def check_segment_tables(extractors: Iterable[Extractor], videos: Sequence[Video]) -> None:
+    """Raise SettingsError if a row in a table of segments may mean several videos."""
+    for extractor in extractors:
+        if isinstance(extractor.table, SegmentFile):
+            extractor.table.check_unambiguous(videos)
+
+
 def match_labels_by_stem(extractors: Iterable[Extractor]) -> None:
     """Apply each label file only to the video with the same stem. Needed when a run has several videos."""
     for table in get_label_files(extractors):

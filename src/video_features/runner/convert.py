@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Iterable, Iterator
 from os import PathLike, fspath
 from pathlib import Path
 
 from .._utils.iterators import warn_if_unconsumed
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
-from ..outputs.base import Sink
+from ..outputs.base import Sink, write_copy
 from ..outputs.datasets.background_packing import BackgroundPacker, create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.export.segment_exports import SEGMENT_FORMATS, Per, export_segments
@@ -17,8 +16,8 @@ from ..outputs.file_names import ExtraFiles
 from ..outputs.formats import list_format_names, normalize_format
 from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
-from ..outputs.readers.discovery import iter_outputs
 from ..outputs.readers.guard_inputs import folder_inputs
+from ..outputs.readers.index import open_index
 from ..outputs.sink_factory import create_sink
 from ..results import Outcome
 from ..results.vectors import is_flow
@@ -26,7 +25,7 @@ from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
 from ..storage.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard
-from .resume.decision import check_output
+from .resume.decision import OutputState, check_output
 
 
 def convert(
@@ -41,7 +40,8 @@ def convert(
     """Convert the finished outputs in a folder to another format, and yield an outcome for each.
 
     Conversions are resumable: outputs that are already converted are skipped. An output that cannot be read or written,
-    or does not match its checksum, fails without stopping the others.
+    or does not match its checksum, fails without stopping the others. The copy follows videos that have moved, and
+    keeps the former names of renamed ones. Segment exports list a renamed video once.
 
     Example:
         ```python
@@ -73,12 +73,16 @@ def convert(
         raise SettingsError(
             f"{display_location(target)}: give a folder outside of {display_location(source)}, which is never modified"
         )
-    outputs = iter_outputs(source)
+    index = open_index(source)
+    index.warn_about_missing()
     if is_export:
-        outcomes = export_segments(outputs, to, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite)
+        outcomes = export_segments(
+            index.outputs, to, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite
+        )
         return warn_if_unconsumed(outcomes, "convert")
     on_extraction = normalize_format(f"save_{to}" if to == "print" else to)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
+    outputs = [*index.outputs, *index.former_outputs]
     return warn_if_unconsumed(_convert_all(outputs, create_sink(run, cache_listings=True), run), "convert")
 
 
@@ -92,7 +96,7 @@ def _is_inside(inner: Location, outer: Location) -> bool:
     return f"{inner}/".startswith(f"{outer}/")
 
 
-def _convert_all(outputs: Iterator[SavedOutput], sink: Sink, run: RunSettings) -> Iterator[Outcome]:
+def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -> Iterator[Outcome]:
     packers: dict[str, BackgroundPacker | None] = {}
     for output in outputs:
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
@@ -112,17 +116,18 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
         check = check_output(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite)
         if check.error is not None:
             raise check.error
+        reason = "already converted"
+        if check.state is OutputState.MOVED:
+            sink.update_source(output.name, metadata.provenance, metadata.source)
+            check = check_output(sink, output.name, metadata.provenance, metadata.source)
+            reason += "; updated the path and the modification time of the video"
         if (saved := check.saved) is not None:
-            return Outcome(location, output.feature, "skipped", "already converted", saved.features, saved.files)
+            return Outcome(location, output.feature, "skipped", reason, saved.features, saved.files)
         features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data
         if isinstance(sink, DatasetSink):
             step_shapes = [None if is_flow(shape) else shape[1:] for shape in features.shapes.values()]
             sink.check_compatible(metadata.provenance, step_shapes, ExtraFiles(), has_texts=features.texts is not None)
-        shapes = {key: list(shape) for key, shape in features.shapes.items()}
-        # A plain dict of memory maps: given `LazyArrays`, the sink would move the source files.
-        features = replace(features, values=dict(features.values), record=replace(metadata, shapes=shapes).as_json())
-        with sink.stage(output.name, metadata.provenance, ExtraFiles()) as staging:
-            saved = sink.write(output.name, features, staging)
+        saved = write_copy(sink, output.name, features, metadata)
         return Outcome(location, output.feature, "done", "", saved.features, saved.files)
     except VideoFeaturesError as error:
         return Outcome(location, output.feature, "failed", failure_reason(error, location), error=type(error).__name__)

@@ -38,6 +38,7 @@ from ..inputs.videos import (
 from ..media import identify
 from ..media.video_spec import Video
 from ..models.loading import (
+    check_segment_tables,
     get_label_files,
     has_several_videos,
     match_labels_by_stem,
@@ -257,6 +258,7 @@ class Job:
         videos = collect_request_videos(self._request, self._folders)
         if get_label_files(self._checker.extractors):
             self._match_labels(videos)
+        check_segment_tables(self._checker.extractors, videos)
         if not self._run.retry_failed or self._run_log is None:
             return videos
         failed = self._run_log.list_failed_videos(self._checker.provenance.values())

@@ -75,10 +75,10 @@ class SegmentLane:
 
     def _match_rows(self, catalog: Catalog) -> dict[CatalogVideo, list[SegmentRow]]:
         by_video = defaultdict[CatalogVideo, list[SegmentRow]](list)
-        for path, rows in self._rows.items():
-            videos = {catalog.get_video_for(saved) for saved in catalog.index.match(path).videos}
+        for path, match in catalog.index.match_all(self._rows).items():
+            videos = {catalog.get_video_for(saved) for saved in match.videos}
             if len(videos) == 1:  # a running extraction can make a name ambiguous
-                by_video[videos.pop()] += rows
+                by_video[videos.pop()] += self._rows[path]
         return by_video
 
     def _get_label(self, row: SegmentRow) -> str:

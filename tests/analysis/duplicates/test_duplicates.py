@@ -147,7 +147,8 @@ def test_black_clips_are_ignored(films: None, small_r21d: Path) -> None:
 
 
 def test_keep_list_resolves_to_the_same_outputs(films: None) -> None:
-    parts = [Video("films/a.mp4", start_seconds=start) for start in (0.2, 0.8)]
+    shutil.copy("films/a.mp4", "films/copy.mp4")
+    parts = [Video("films/a.mp4", start_seconds=0.2), Video("films/copy.mp4", start_seconds=0.8)]
     extract_statuses([*parts, Video("films/b.mp4", id="own"), "films/black.mp4"])
     (pair,) = find_duplicates("out", 0.9, save_to="lists").pairs
     kept = read_list("lists/keep.csv")

@@ -301,3 +301,37 @@ def test_invalid_settings_are_refused_before_any_work(options: dict[str, Any]) -
     with pytest.raises(SettingsError, match=next(iter(options))):
         statuses(row(), **options)
     assert not Path("clips").exists()
+
+
+def list_clips() -> list[str]:
+    return sorted(path.name for path in Path("clips").glob("*.mp4"))
+
+
+def test_prune_removes_only_our_clips_that_the_table_no_longer_has(caplog: pytest.LogCaptureFixture) -> None:
+    statuses(*(row(id=name) for name in ("kept", "rejected", "edited", "source")))
+    Path("clips/edited.mp4").write_bytes(b"edited by the user")
+    Path("clips/own.mp4").write_bytes(b"the user's")
+    rows = row(id="kept"), row(0, 0.1, "clips/source.mp4", id="part")
+    statuses(*rows)
+    assert "1 clip that the table does not have" in caplog.text and "rejected.mp4" in list_clips()
+    statuses(*rows, prune=True)
+    assert "removed: clips/rejected.mp4" in caplog.text.replace(os.sep, "/")
+    assert list_clips() == ["edited.mp4", "kept.mp4", "own.mp4", "part.mp4", "source.mp4"]
+    assert sorted(line["file_name"] for line in read_metadata()) == ["kept.mp4", "part.mp4", "source.mp4"]
+
+
+def test_prune_keeps_the_clips_of_a_missing_source_and_refuses_an_empty_table() -> None:
+    statuses(row())
+    before = list_clips()
+    Path("a.mp4").unlink()
+    assert statuses(row(), prune=True) == ["failed"]
+    with pytest.raises(SettingsError, match="no rows"):
+        statuses(prune=True)
+    assert list_clips() == before
+
+
+def test_prune_in_the_shell() -> None:
+    statuses(row(id="kept"), row(id="rejected"))
+    SegmentTable([row(id="kept")]).save("rows.csv")
+    result = CliRunner().invoke(cli, ["cut", "rows.csv", "--into", "clips", "--prune"])
+    assert result.exit_code == 0 and "1 removed" in result.output and list_clips() == ["kept.mp4"]

@@ -100,7 +100,9 @@ def classify(
     if balance and method != "linear":
         raise SettingsError("--balance needs --method linear")
     _require_scikit_learn()
-    feature_sets = open_index(output_path).select_embeddings(feature)
+    index = open_index(output_path)
+    feature_sets = index.select_embeddings(feature)
+    index.warn_about_missing()
     guard = guard_classification(output_path, labels, classifier)
     if labels is None:
         assert classifier is not None
@@ -108,9 +110,8 @@ def classify(
             raise SettingsError("--background and --group are for training; a saved classifier keeps its own classes")
         return _apply_saved(Classifier.load(classifier), feature_sets, smooth_seconds, progress, guard)
 
-    outputs = [output for feature_set in feature_sets.values() for output in feature_set.videos]
     known = read_labels(
-        labels, outputs, label_column=label_column, group_column=group, video_root=video_root, source_fps=source_fps
+        labels, index, label_column=label_column, group_column=group, video_root=video_root, source_fps=source_fps
     )
     per, background = _resolve_per(per, known), None if background in (None, "") else str(background)
     all_samples = [
@@ -136,7 +137,7 @@ def classify(
         background=background,
         smooth_seconds=_choose_smoothing(known) if smooth_seconds is None else float(smooth_seconds),
     )
-    videos = [video for video in best.feature_set.videos if predict == "all" or video.source not in known.ranges]
+    videos = [video for video in best.feature_set.videos if predict == "all" or not known.get_ranges(video)]
     predictions = predict_ranges(trained, with_progress_bar(videos, "predicting", progress), trained.smooth_seconds)
     return Classification(
         best.name,

@@ -5,18 +5,22 @@ from __future__ import annotations
 import math
 import os
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
 from ...errors import SettingsError, pluralize
+from ...inputs.folder_scan import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
 from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.saved_videos import SavedVideo, may_hold, split_path
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...settings import unknown_name_message
 from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
-from .video_finder import VideoFinder, to_posix
 
 LabelSource = str | os.PathLike[str] | SegmentTable
 
@@ -47,23 +51,29 @@ class LabeledRange:
 
 @dataclass
 class Labels:
-    """The labels of the videos that have saved features, by `SavedOutput.source`.
+    """The labels of the videos that have saved features.
 
     Attributes:
-        groups: The unit of cross-validation that each video belongs to: the video itself, or a value of a column.
+        groups: By path, the unit of cross-validation that each file belongs to: itself, or a value of a column.
+        unmatched: The paths in tables that have no saved features.
     """
 
-    ranges: dict[str, list[LabeledRange]] = field(default_factory=dict)
+    index: OutputIndex
+    ranges: dict[SavedVideo, list[LabeledRange]] = field(default_factory=dict)
     groups: dict[str, str] = field(default_factory=dict)
+    unmatched: set[str] = field(default_factory=set)
     warnings: list[str] = field(default_factory=list)
 
-    def add(self, video: str, labeled: LabeledRange, group: str | None = None) -> None:
+    def add(self, video: SavedVideo, labeled: LabeledRange, group: str | None = None) -> None:
         self.ranges.setdefault(video, []).append(labeled)
-        if (previous := self.groups.setdefault(video, group or video)) != (group or video):
+        if (previous := self.groups.setdefault(video.path, group or video.path)) != (group or video.path):
             raise SettingsError(
-                f"{video} is in the groups {previous!r} and {group!r}, so its frames would be in both the training "
-                "and the test set; give all of its rows the same group"
+                f"{video.path} is in the groups {previous!r} and {group!r}, so its frames would be in both the "
+                "training and the test set; give all of its rows the same group"
             )
+
+    def get_ranges(self, output: SavedOutput) -> list[LabeledRange]:
+        return self.ranges.get(self.index.get_video(output), [])
 
     def __iter__(self) -> Iterator[LabeledRange]:
         return (labeled for ranges in self.ranges.values() for labeled in ranges)
@@ -71,7 +81,7 @@ class Labels:
 
 def read_labels(
     sources: LabelSource | Sequence[LabelSource],
-    outputs: Sequence[SavedOutput],
+    index: OutputIndex,
     *,
     label_column: str,
     group_column: str | None,
@@ -79,31 +89,27 @@ def read_labels(
     source_fps: float | None,
 ) -> Labels:
     """Read segment tables, or the names of a folder's subfolders. Raises SettingsError if no output gets a label."""
-    labels, finder = Labels(), VideoFinder(outputs)
+    labels = Labels(index)
     for source in sources if isinstance(sources, list | tuple) else [sources]:
         if isinstance(source, SegmentTable):
-            _add_table(labels, source, "labels", finder, label_column, group_column)
+            _add_table(labels, source, "labels", label_column, group_column)
         elif not isinstance(source, str | os.PathLike):
             raise SettingsError(f"labels must be a file, a folder or a SegmentTable, got {type(source).__name__}")
         elif os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
             if group_column is not None:
                 raise SettingsError("--group names a column, and folders have none; use a table with path and label")
-            _add_folder_names(labels, parse_location(source), outputs)
+            _add_folder_names(labels, parse_location(source))
         else:
             table = read_segment_table(source, source_fps, video_root, allow_names=True)
-            _add_table(labels, table, display_location(os.fspath(source)), finder, label_column, group_column)
-    if finder.unmatched:
-        count = pluralize(len(finder.unmatched), "labeled video")
-        missing = f"no saved features for {count}, such as {min(finder.unmatched)}"
+            _add_table(labels, table, display_location(os.fspath(source)), label_column, group_column)
+    if labels.unmatched:
+        count = pluralize(len(labels.unmatched), "labeled video")
+        missing = f"no saved features for {count}, such as {min(labels.unmatched)}"
         if not labels.ranges:
-            raise SettingsError(f"{missing}; name the videos that were extracted, such as {outputs[0].source}")
+            raise SettingsError(f"{missing}; name the videos that were extracted, such as {index.videos[0].path}")
         labels.warnings.append(missing)
     if not labels.ranges:
         raise SettingsError(f"no row has a {label_column}")
-    if finder.moved:
-        video, path = min(finder.moved.items())
-        count = pluralize(len(finder.moved), "labeled video")
-        labels.warnings.append(f"found {count} in another folder, such as {path} at {video}")
     if open_ended := [labeled for labeled in labels if labeled.start > 0 and labeled.end == math.inf]:
         count = pluralize(len(open_ended), "label")
         labels.warnings.append(
@@ -112,35 +118,79 @@ def read_labels(
     return labels
 
 
-def _add_folder_names(labels: Labels, folder: Location, outputs: Sequence[SavedOutput]) -> None:
-    root = parse_location(canonical_location(str(folder)))
-    found = {output.source: label for output in outputs if (label := _find_class_folder(root, output.source))}
+def _add_folder_names(labels: Labels, folder: Location) -> None:
+    root, videos = parse_location(canonical_location(str(folder))), labels.index.videos
+    moved = _find_moved_files(videos, root) if isinstance(root, Path) else {}
+    saved_paths = {video.path for video in videos if video not in moved}
+    found, relabeled, unclear, absent = {}, [], [], []
+    for video in videos:
+        old_class = _get_class_folder(root, video.path)
+        paths = moved.get(video) or [video.path]
+        if video in moved and not moved[video] and old_class is not None:
+            absent.append(video.path)
+        elif video in moved and saved_paths.issuperset(paths):  # it was extracted there too
+            continue
+        label, *others = {_get_class_folder(root, path) for path in paths}
+        if others:
+            unclear.append(video.path)
+        elif label is not None:
+            found[video] = label
+            if old_class not in (None, label):
+                relabeled.append(video.path)
     if not found:
         raise SettingsError(
-            f"{display_location(root)}: none of the extracted videos, such as {outputs[0].source}, is in a subfolder "
+            f"{display_location(root)}: none of the extracted videos, such as {videos[0].path}, is in a subfolder "
             "of it; pass the folder that has one subfolder of videos per class, or label files as --labels DIR/*"
         )
     for video, label in found.items():
         labels.add(video, LabeledRange(label))
+    for paths, what in (
+        (relabeled, "moved to another class folder, and labeled by that one; `extract` updates the paths"),
+        (unclear, "moved, and now in several class folders, so not labeled"),
+        (absent, "no longer in a class folder, but still labeled by the old one; `extract --prune` removes them"),
+    ):
+        if paths:
+            labels.warnings.append(f"{pluralize(len(set(paths)), 'video')}, such as {paths[0]}: {what}")
 
 
-def _find_class_folder(root: Location, video: str) -> str | None:
-    if (parent := relative_parent(root, video)) is not None:
-        return None if parent == "." else PurePosixPath(parent).parts[0]
-    if not isinstance(root, Path) or path_exists(video):
-        return None
-    parts = to_posix(video).parts  # the folder may have been moved since the extraction
-    return next((parts[k] for k in range(1, len(parts) - 1) if root.joinpath(*parts[k:]).exists()), None)
+def _get_class_folder(root: Location, path: str) -> str | None:
+    parent = relative_parent(root, path)
+    return None if parent in (None, ".") else PurePosixPath(str(parent)).parts[0]
 
 
-def _add_table(
-    labels: Labels, table: SegmentTable, name: str, finder: VideoFinder, label_column: str, group_column: str | None
-) -> None:
+def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:
+    """Return, for each video that has left its path, the files below `root` that have its content, if any."""
+    gone = [video for video in videos if video.sources and video.sources[0].is_gone]
+    if not gone:
+        return {}
+    by_size = defaultdict[int | None, list[str]](list)
+    for file in walk_files(root, None):
+        with suppress(OSError):
+            by_size[file.stat().st_size].append(str(file))
+    moved = {}
+    for video in gone:
+        saved = video.sources[0].metadata
+        paths = [path for path in by_size[saved.size_bytes] if may_hold(path, saved)]
+        if not paths and video.is_missing:  # the folder was moved or copied, and the content cannot be compared
+            paths = _find_by_ending(video, root)
+        if paths or video.is_missing:
+            moved[video] = paths
+    return moved
+
+
+def _find_by_ending(video: SavedVideo, root: Path) -> list[str]:
+    """Return the file or folder of frames below `root` that has the end of a video's path, with a class folder."""
+    parts = split_path(video.path)
+    candidates = (root.joinpath(*parts[start:]) for start in range(len(parts) - 1))
+    return [str(path) for path in candidates if path.is_relative_to(root) and path_exists(str(path))][:1]
+
+
+def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str, group_column: str | None) -> None:
     if not table:
         raise SettingsError(f"{name}: has no rows")
     label_column = _find_column(table, label_column, name, "--label-column")
     group_column = group_column and _find_column(table, group_column, name, "--group")
-    missing = []
+    missing, videos = [], labels.index.match_paths(row.path for row in table)
     for row in table:
         label, group = _get_name(row, label_column), _get_name(row, group_column or "")
         if is_missing_cell(label_column, label):
@@ -150,10 +200,13 @@ def _add_table(
                 f"{name}: a row of {row.path} has no {group_column} (the cell is {group or 'empty'}); "
                 "fill it in, or omit --group"
             )
-        elif (video := finder.find(row.path)) is not None:
+        elif not videos[row.path]:
+            labels.unmatched.add(display_location(row.path))
+        else:
             start = -math.inf if row.start_seconds is None else row.start_seconds
             end = math.inf if row.end_seconds is None else row.end_seconds
-            labels.add(video, LabeledRange(label, start, end), group if group_column else None)
+            for video in videos[row.path]:
+                labels.add(video, LabeledRange(label, start, end), group if group_column else None)
     if missing:
         warning = f"{name}: ignored {pluralize(len(missing), 'row')} with an empty {label_column}"
         if markers := sorted(set(missing) - {""}):

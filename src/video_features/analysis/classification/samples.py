@@ -83,9 +83,9 @@ def collect_samples(
 ) -> Samples:
     vectors = [np.zeros((0, feature_set.get_embedding_dim(key)), np.float32)]
     names, groups, used = list[str](), list[str](), set[tuple[str, LabeledRange]]()
-    outputs = [output for output in feature_set.videos if output.source in labels.ranges]
+    outputs = [output for output in feature_set.videos if labels.get_ranges(output)]
     for output in with_progress_bar(outputs, f"reading {name}", progress):
-        video, ranges = output.source, labels.ranges[output.source]
+        video, ranges = output.source, labels.get_ranges(output)
         if per == "video":
             step_vectors, covering = load_steps(output, key, per).vectors, [(0, tuple(ranges))]
         else:
@@ -98,7 +98,8 @@ def collect_samples(
         names += [label for _, label in pairs]
         groups += [labels.groups[video]] * len(vectors[-1])
     videos, warnings = frozenset(output.source for output in outputs), []
-    if unused := [(video, one) for video in sorted(videos) for one in labels.ranges[video] if (video, one) not in used]:
+    given = dict.fromkeys((output.source, labeled) for output in outputs for labeled in labels.get_ranges(output))
+    if unused := [item for item in given if item not in used]:
         warnings.append(
             f"{name}: no time step falls in {pluralize(len(unused), 'labeled range')}, such as "
             f"{unused[0][1].describe()} in {unused[0][0]}; "

@@ -163,10 +163,15 @@ def find_duplicates_in(
 def _open_sets(
     path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None
 ) -> tuple[FeatureSet, FeatureSet | None]:
+    index = open_index(path)
+    first = index.select_embeddings(feature)
+    index.warn_about_missing()
     if against is None:
-        return get_single_feature_set(open_index(path).select_embeddings(feature)), None
+        return get_single_feature_set(first), None
     check_not_empty("against", fspath(against))
-    first, second = open_index(path).select_embeddings(feature), open_index(against).select_embeddings(feature)
+    other_index = open_index(against)
+    second = other_index.select_embeddings(feature)
+    other_index.warn_about_missing()
     return get_single_feature_set(first, among=second), get_single_feature_set(second, among=first)
 
 

@@ -1,6 +1,6 @@
 """Match each video to a kept video that contains it. Videos are indices here, and lower indices are kept first.
 
-The shots of `--per shot` outputs are matched like videos, but never within one file.
+Shots of `--per shot` outputs and separately extracted time ranges are matched like videos, but never within one file.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.saved_videos import get_file_key
 from ...results.vectors import Vectors
 from ..progress import with_progress_bar
 from .embedding_store import StoredVideo
@@ -47,6 +48,7 @@ class DuplicateMatcher:
     ) -> None:
         self.neighbors = NeighborSearch(vectors)
         self._vectors, self._videos, self._share, self._progress = vectors, videos, share, progress
+        self._files = [get_file_key(video.saved) for video in videos]
         self._sides = self._assign_sides()
         self._candidates = [set[int]() for _ in videos]
         self._matches: dict[tuple[int, int], Match] = {}
@@ -77,7 +79,7 @@ class DuplicateMatcher:
         return self._matches[video, original]
 
     def _assign_sides(self) -> list[int]:
-        """Number the files in keep priority. Only videos of different sides are compared."""
+        """Number the outputs in keep priority. Only videos of different sides are compared."""
         files: dict[SavedOutput, int] = {}
         return [files.setdefault(video.saved, len(files)) for video in self._videos]
 
@@ -86,6 +88,7 @@ class DuplicateMatcher:
         for video, candidates in enumerate(with_progress_bar(self._candidates, "Comparing videos", self._progress)):
             # Compare with kept videos only: a copy of a copy may share nothing with the original.
             kept = {selected[other].original if other in selected else other for other in candidates}
+            kept = {other for other in kept if self._files[other] != self._files[video]}  # other time ranges
             matches = [match for other in sorted(kept) if (match := self.match(video, other)).similarity >= threshold]
             if matches and self._videos[video].coverage > MIN_COVERAGE:
                 selected[video] = max(matches, key=lambda match: match.mean)

@@ -140,7 +140,10 @@ def _load_video_texts(
 ) -> dict[SavedOutput, str]:
     """Return the text of each video. Every generated video must have one; reference videos may."""
     texts = source if isinstance(source, Mapping) else read_texts(fspath(source))
-    matched = match_texts([video for side in sets for video in side.videos], texts)
+    matched: dict[SavedOutput, str] = {}
+    for side in sets:
+        if side.feature_set is not None and side.feature_set.index is not None:
+            matched |= match_texts(side.feature_set.index, texts)
     if missing := [video.name for video in sets[-1].videos if video not in matched]:
         raise SettingsError(
             f"texts: no text for {pluralize(len(missing), 'video')}, such as {missing[0]!r}; "

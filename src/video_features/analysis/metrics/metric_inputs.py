@@ -91,7 +91,10 @@ def _load_summary(file: Location) -> ComparedSet:
 def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None, key: str | None) -> list[ComparedSet]:
     """Open each path. If a folder has features of several models, use the model that the sets have in common."""
     summaries = {path: _load_summary(parse_location(path)) for path in paths if fspath(path).endswith(SUMMARY_SUFFIX)}
-    folders = {path: open_index(path).select_embeddings(feature) for path in paths if path not in summaries}
+    indexes = {path: open_index(path) for path in paths if path not in summaries}
+    folders = {path: index.select_embeddings(feature) for path, index in indexes.items()}
+    for index in indexes.values():
+        index.warn_about_missing()
     summary_models = ({summary.metadata.made_by[0].model_label} for summary in summaries.values())
     common = set.intersection(*map(set, folders.values()), *summary_models)
 

@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from pathlib import PureWindowsPath
-from unicodedata import normalize
 
 import numpy as np
 
@@ -19,6 +17,8 @@ from ...inputs.tables.cells import cell_text
 from ...inputs.tables.table_readers import read_text_rows
 from ...models.loading import build_extractor
 from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.saved_videos import split_path
 from ...results.vectors import Vectors, l2_normalize
 from ...storage.text_files import read_text_file
 from ..saved_model import restore_model_settings
@@ -64,19 +64,18 @@ class ClipScore(ClapScore):
     bounds = (-100, 100)
 
 
-def match_texts(videos: Sequence[SavedOutput], texts: Mapping[str, str]) -> dict[SavedOutput, str]:
-    """Look up the text of each video by its output name, or else by the longest suffix of its path."""
-    by_parts, matched = {_split_path(name): text for name, text in texts.items() if text.strip()}, {}
-    for video in videos:
-        path = _split_path(video.source)
-        names = (_split_path(video.name), *(path[start:] for start in range(len(path))))
-        if text := next(filter(None, map(by_parts.get, names)), None):
-            matched[video] = text
+def match_texts(index: OutputIndex, texts: Mapping[str, str]) -> dict[SavedOutput, str]:
+    """Return the text of each output. One name may serve several videos, as for seeds; the most specific one counts."""
+    matches = index.match_all(name for name, text in texts.items() if text.strip())
+
+    def get_specificity(name: str) -> tuple[bool, bool, int, int]:
+        return matches[name].is_exact, not matches[name].is_foreign, len(split_path(name)), len(name)
+
+    matched = {}
+    for name in sorted(matches, key=get_specificity):
+        for video in matches[name].videos:
+            matched.update(dict.fromkeys(video.outputs.values(), texts[name]))
     return matched
-
-
-def _split_path(name: str) -> tuple[str, ...]:
-    return PureWindowsPath(normalize("NFC", name)).parts  # accepts slashes and backslashes
 
 
 def read_texts(file: str) -> dict[str, str]:

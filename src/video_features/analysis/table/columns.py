@@ -10,7 +10,6 @@ from typing import Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from ...outputs.readers.index import open_index
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.time_ranges import TimeRanges, find_steps, find_words
 from ...results.transcript import get_words, join_words
@@ -41,7 +40,7 @@ class SourceColumns:
         return {"seconds": float, "width": int, "height": int, "fps": float, "source_seconds": float}
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
-        source, count = video.saved.source, len(ranges.starts)
+        source, count = video.source, len(ranges.starts)
         # Without a declared end, the time steps of a time range do not reveal that of the video.
         duration = source.duration_seconds if video.saved.segment else video.end_seconds
         fps, duration = to_cells(np.array([source.fps, duration], float), 6)
@@ -127,12 +126,11 @@ class SimilarityColumns:
         from ..search.queries import compute_query_vectors
         from ..search.query_parsing import TextQuery
 
-        index = open_index(run.root)
         queries = [TextQuery(text) for text in texts]
-        outputs = select_embeddings(CatalogItems(index), queries, feature)
+        outputs = select_embeddings(CatalogItems(run.index), queries, feature)
         self.label = outputs[0].model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
-        self._embed = partial(compute_query_vectors, index, outputs, queries)
+        self._embed = partial(compute_query_vectors, run.index, outputs, queries)
         self._vectors: npt.NDArray[np.float32] | None = None  # embedded on first use, after the condition is checked
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:

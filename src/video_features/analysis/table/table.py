@@ -10,6 +10,7 @@ from typing import Literal, get_args, overload
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
 from ...outputs.readers.guard_inputs import folder_inputs
+from ...outputs.readers.index import open_index
 from ...outputs.segments import (
     SegmentRow,
     SegmentTable,
@@ -154,7 +155,7 @@ def prepare_table(
     elif segments is not None and not isinstance(segments, SegmentTable):
         segments = SegmentTable(segments)
     pairs_file = None if duplicates is None else os.fspath(duplicates)
-    return TableBuilder(SavedRun(parse_location(output_path)), per or "video", segments, texts, feature, pairs_file)
+    return TableBuilder(SavedRun(open_index(output_path)), per or "video", segments, texts, feature, pairs_file)
 
 
 @contextmanager

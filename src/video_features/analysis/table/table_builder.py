@@ -26,7 +26,7 @@ from .columns import (
     find_prediction_columns,
 )
 from .duplicate_columns import DuplicateColumns, find_pairs_file
-from .given_segments import match_rows
+from .given_segments import assign_rows
 from .saved_videos import LoadedVideo, SavedRun
 
 log = logging.getLogger(__name__)
@@ -55,7 +55,7 @@ class TableBuilder:
             raise SettingsError(f"{run.name} has no feature {feature!r}; use {choices}")
         self._run, self._segments = run, segments
         self._rows_label = self._choose_rows_label(per, feature)
-        self._groups = list(self._choose_groups(texts, feature, pairs_file or find_pairs_file(run.root)))
+        self._groups = list(self._choose_groups(texts, feature, pairs_file or find_pairs_file(run.index.root)))
         computed = {name: kind for group in self._groups for name, kind in group.types.items()}
         self._given_names = _rename_taken(segments.columns if segments is not None else (), list(computed))
         self.columns: dict[str, type | None] = {**dict.fromkeys(self._given_names.values()), **computed}
@@ -92,7 +92,7 @@ class TableBuilder:
                 run.warn_if_incomplete(label, "their transcripts are empty")
             yield TranscriptColumn(label)
         if pairs_file is not None:
-            yield DuplicateColumns(pairs_file)
+            yield DuplicateColumns(run.index, pairs_file)
         if texts:
             has_embeddings = any(run.by_label[label][0].has_embeddings for label in run.find_labels(feature))
             similarity = SimilarityColumns(run, texts, feature if has_embeddings else None)
@@ -117,10 +117,11 @@ class TableBuilder:
 
     def iter_rows(self, progress: bool) -> Iterator[SegmentRow]:
         self._run.warn_about_unfinished()
+        self._run.index.warn_about_missing()
         if self._segments is not None:
             yield from self._annotate_segments(self._segments, progress)
             return
-        for saved in with_progress_bar(self._run.videos, "Videos", progress):
+        for saved in with_progress_bar(self._run.index.videos, "Videos", progress):
             video = LoadedVideo(saved)
             yield from self._iter_video_row(video) if self._rows_label is None else self._iter_step_rows(video)
 
@@ -146,8 +147,8 @@ class TableBuilder:
     def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
         """Add the columns to the user's rows. These keep their order, although each video is read only once."""
         rows = [_rename_columns(row, self._given_names) for row in segments]
-        for index, numbers in with_progress_bar(match_rows(self._run, rows).items(), "Videos", progress):
-            annotated = self._annotate(LoadedVideo(self._run.videos[index]), [rows[number] for number in numbers])
+        for saved, numbers in with_progress_bar(assign_rows(self._run.index, rows).items(), "Videos", progress):
+            annotated = self._annotate(LoadedVideo(saved), [rows[number] for number in numbers])
             for number, row in zip(numbers, annotated, strict=True):
                 rows[number] = row
         return [replace(row, columns=dict.fromkeys(self.columns) | dict(row.columns)) for row in rows]

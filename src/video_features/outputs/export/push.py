@@ -10,12 +10,12 @@ from pathlib import Path
 
 import yaml
 
-from ...errors import OutputError, SettingsError, one_line_message
+from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
 from ...storage.locations import parse_location
 from ..provenance import OutputMetadata
-from ..readers.base import SavedOutput
-from ..readers.discovery import iter_outputs
+from ..readers.index import OutputIndex, open_index
+from ..readers.saved_videos import SavedVideo
 from .hub.card_merge import merge_cards
 from .hub.dataset_card import DESCRIPTION_TEMPLATE, FeatureGroup, list_lance_datasets, render_dataset_card
 from .hub.storage_limits import check_hub_limits
@@ -56,9 +56,16 @@ def push(output_path: str | PathLike[str], target: str, *, dry_run: bool = False
     repo_id, folder = match[1], parse_location(output_path)
     if not isinstance(folder, Path):
         raise SettingsError(f"{folder}: expected a local folder; copy the outputs there first")
-    groups = _group_by_provenance(iter_outputs(folder), folder)
+    index = open_index(folder)
+    groups = _group_by_provenance(index, folder)
     if not groups:
         raise OutputError(f"{folder}: has no finished outputs to upload")
+    index.warn_about_missing()
+    if index.former_outputs:
+        log.warning(
+            "%s under former names of videos: uploaded too, so that these names load; `extract --prune` removes them",
+            pluralize(len(index.former_outputs), "output"),
+        )
     feature_files = (name for group in groups for name in group.files)
     names = sorted({*feature_files, *_iter_lance_metadata_files(groups, folder)} - {CARD_NAME})
     has_flow = any(is_flow([0, *shape]) for group in groups for shape in group.shapes.values())
@@ -90,16 +97,21 @@ def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
     return card
 
 
-def _group_by_provenance(outputs: Iterable[SavedOutput], folder: Path) -> list[FeatureGroup]:
+def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]:
     groups: dict[tuple[str, str], FeatureGroup] = {}
-    for output in outputs:
+    former, counted = set(index.former_outputs), set[tuple[tuple[str, str], SavedVideo]]()
+    for output in [*index.outputs, *index.former_outputs]:
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
         provenance = metadata.provenance
-        group = groups.setdefault((provenance.feature, provenance.get_fingerprint()), FeatureGroup(provenance))
+        key = provenance.feature, provenance.get_fingerprint()
+        group = groups.setdefault(key, FeatureGroup(provenance))
         group.files.update((Path(file).relative_to(folder).as_posix(), None) for file in output.files)
+        if output in former or (key, index.get_video(output)) in counted:  # in another format or layout
+            continue
+        counted.add((key, index.get_video(output)))
         group.num_videos += 1
         group.num_steps += metadata.num_steps if metadata.shapes else 0
-        group.shapes = {key: shape[1:] for key, shape in metadata.shapes.items()}
+        group.shapes = {name: shape[1:] for name, shape in metadata.shapes.items()}
     return list(groups.values())
 
 

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Literal
+from typing import Literal, TypeVar
 
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
 from ...results import Features, LazyFeatures, Outcome
@@ -23,10 +23,12 @@ from ...storage.locations import Location, display_location
 from ...storage.write_guard import GuardedFolder, WriteGuard
 from ..formats import SUBTITLE_FORMATS
 from ..readers.base import SavedOutput
+from ..readers.saved_videos import get_file_key
 from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
 
 log = logging.getLogger(__name__)
+Key = TypeVar("Key")
 
 Per = Literal["shot", "sentence", "word"]
 TABLE_FORMATS, TIMELINE_FORMATS = ("csv", "json", "parquet"), ("edl", "otio")
@@ -97,7 +99,7 @@ def export_segments(
             f"`video-features extract {features[0]}` computes them{hint}"
         )
     _check_single_transcripts(outputs)
-    sources = {output.source for output in outputs}
+    sources = {path for output in outputs for path in (output.source, *(output.metadata.source.former_paths or ()))}
     folder = GuardedFolder(target, "convert", guard, partial(_is_exported_file, sources=sources))
     if format in TABLE_FORMATS:
         units = [unit for unit in units if any(output.feature == unit.feature for output in outputs)]
@@ -151,7 +153,7 @@ def _write_tables(
     files: dict[str, list[Location]] = {}  # by feature
     for unit in units:
         name = f"{unit.name}.{format}"
-        groups = _group_by_name(output for output in outputs if output.feature == unit.feature).values()
+        groups = _group((output for output in outputs if output.feature == unit.feature), get_file_key).values()
         rows = (row for group in groups for row in _load_rows(group, unit, errors))
         with folder.write(name) as temporary:
             write_segments(rows, temporary, unit.columns, format=format)
@@ -162,7 +164,7 @@ def _write_tables(
 def _write_video_files(
     outputs: Sequence[SavedOutput], unit: _Unit, format: str, storage: Storage, write: Callable[[str, bytes], None]
 ) -> Iterator[Outcome]:
-    for name, group in _group_by_name(outputs).items():
+    for name, group in _group(outputs, lambda output: output.name).items():
         errors: dict[SavedOutput, VideoFeaturesError] = {}
         rows, files = _load_rows(group, unit, errors), {}
         try:
@@ -174,17 +176,17 @@ def _write_video_files(
         yield from (_make_outcome(output, map(storage.location, files), errors.get(output)) for output in group)
 
 
-def _group_by_name(outputs: Iterable[SavedOutput]) -> dict[str, list[SavedOutput]]:
-    groups: dict[str, list[SavedOutput]] = {}
+def _group(outputs: Iterable[SavedOutput], get_key: Callable[[SavedOutput], Key]) -> dict[Key, list[SavedOutput]]:
+    groups: dict[Key, list[SavedOutput]] = {}
     for output in outputs:
-        groups.setdefault(output.name, []).append(output)
+        groups.setdefault(get_key(output), []).append(output)
     return groups
 
 
 def _load_rows(
     outputs: Iterable[SavedOutput], unit: _Unit, errors: dict[SavedOutput, VideoFeaturesError]
 ) -> list[SegmentRow]:
-    """Return each row once, as a video may be saved in two formats. Unreadable outputs are added to `errors`."""
+    """Return each row once, as a video may have two formats or layouts. Unreadable outputs go into `errors`."""
     rows: list[SegmentRow] = []
     for output in outputs:
         try:

@@ -90,6 +90,16 @@ class OutputIndex:
         """All outputs in the order of their files, except for the copies under the former names of videos."""
         return self._in_file_order(output for video in self._videos for output in video.all_outputs)
 
+    @cached_property
+    def former_outputs(self) -> list[SavedOutput]:
+        """The copies under the former names of videos, with the paths that they were saved with."""
+        outputs: list[SavedOutput] = []
+        for video in self._videos:
+            versions = {output.version for output in video.former_outputs}
+            for source in video.sources if versions else ():
+                outputs += (output for output in source.outputs if output.version in versions)
+        return self._in_file_order(outputs)
+
     def find(self, video: str | PathLike[str]) -> SavedVideo:
         """Return the video that a path, the end of a path or an output name means.
 
@@ -115,6 +125,10 @@ class OutputIndex:
         """Return all videos that a path or an ID may mean."""
         return self._names.match(name)
 
+    def match_all(self, names: Iterable[str]) -> dict[str, Match]:
+        """Like `match`, for the names of one table."""
+        return self._names.match_all(names)
+
     def match_paths(self, paths: Iterable[str]) -> dict[str, list[SavedVideo]]:
         """Return, for each path or ID in a table, the video or its separately extracted time ranges, or [].
 
@@ -122,13 +136,10 @@ class OutputIndex:
         """
         found: dict[str, list[SavedVideo]] = {}
         foreign: dict[str, str] = {}  # {video: path}
-        for path in dict.fromkeys(paths):
-            match, shown = self.match(path), display_location(path)
-            found[path] = match.videos
-            files = list({video.file_key: video for video in match.videos}.values())
-            if len(files) > 1:
-                first, second = sorted(_get_distinct_names(files[0], files[1]))
-                raise SettingsError(f"{shown} may be {first} or {second}; use one of these paths")
+        for path, match in self.match_all(paths).items():
+            match.check_unambiguous(path)
+            files = found[path] = match.videos
+            shown = display_location(path)
             if match.is_foreign and foreign.setdefault(files[0].path, shown) != shown:
                 other, video = foreign[files[0].path], files[0].path
                 raise SettingsError(
@@ -274,10 +285,6 @@ def prefer_entire_videos(videos: Sequence[SavedVideo]) -> list[SavedVideo]:
 
 def _is_same_range(first: Segment | None, second: Segment | None) -> bool:
     return first is second or segment_as_json(first) == segment_as_json(second)  # as they are stored, as floats
-
-
-def _get_distinct_names(first: SavedVideo, second: SavedVideo) -> tuple[str, str]:
-    return (first.name, second.name) if first.path == second.path else (first.path, second.path)
 
 
 def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSet]:

@@ -71,8 +71,7 @@ class SavedVideo:
     @property
     def file_key(self) -> Hashable:
         """Equal for the time ranges of one file."""
-        has_own_name = self.segment is None and (not self.sources or _is_named_by_id(self.sources[0].metadata))
-        return (self.path, self.name.rpartition("/")[2]) if has_own_name else self.path
+        return get_file_key(self.all_outputs[0]) if self.all_outputs else self.path
 
 
 @dataclass(eq=False)
@@ -110,6 +109,13 @@ class SavedSource:
             return get_file_digests(Path(self.path), with_git_blob=False, reread=False).sha256 != saved.sha256
         except OSError:
             return True
+
+
+def get_file_key(output: SavedOutput) -> Hashable:
+    """Return a value that is equal for all outputs of one file in an `OutputIndex`, whatever their time ranges."""
+    saved = output.stored_metadata.source if output.stored_metadata else None
+    has_own_name = saved is None or (saved.segment is None and _is_named_by_id(saved))
+    return (output.source, output.name.rpartition("/")[2]) if has_own_name else output.source
 
 
 def get_fingerprint(path: str) -> Fingerprint | None:

@@ -1,4 +1,4 @@
-"""`VideoNames`: the one rule for which saved video a path or an ID means.
+"""`VideoNames`: the one rule for which saved video, or which of some files, a path or an ID means.
 
 The first of these that matches decides. For a video at `/data/day1/a.mp4` with the output name `a`:
 
@@ -9,7 +9,8 @@ The first of these that matches decides. For a video at `/data/day1/a.mp4` with 
     another suffix               a.mkv
     a path of another machine    D:\\archive\\day1\\a.mp4, by the longest common end
 
-A path at which there is a different file never matches by its name.
+A path at which there is a different file never matches by its name. Nor does `D:\\day2\\a.mp4` if `day2` is a folder of
+other videos, if there is a file `/data/day2/a.mp4`, or if the same table has `D:\\day1\\a.mp4`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import os
 import posixpath
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, cached_property
@@ -27,6 +28,7 @@ from pathlib import PurePath
 from unicodedata import normalize
 from urllib.parse import unquote
 
+from ...errors import SettingsError
 from ...media.fingerprint import Fingerprint, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...storage.locations import (
@@ -38,7 +40,8 @@ from ...storage.locations import (
     is_remote,
     to_local_path,
 )
-from .saved_videos import SavedVideo, get_fingerprint, split_path
+from ..provenance import SourceMetadata
+from .saved_videos import SavedSource, SavedVideo, get_fingerprint, split_path
 
 TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
 VideosByName = dict[str, list[SavedVideo]]
@@ -57,6 +60,14 @@ class Match:
     is_exact: bool = False
     is_foreign: bool = False
 
+    def check_unambiguous(self, name: str) -> None:
+        """Raise SettingsError if the videos are not all of one file."""
+        files = list({video.file_key: video for video in self.videos}.values())
+        if len(files) > 1:
+            first, second = files[:2]
+            pair = (first.name, second.name) if first.path == second.path else (first.path, second.path)
+            raise SettingsError(f"{display_location(name)} may be {' or '.join(sorted(pair))}; use one of these paths")
+
 
 class VideoNames:
     """Looks up videos by name. Each lookup table is built when it is first needed."""
@@ -64,6 +75,16 @@ class VideoNames:
     def __init__(self, videos: Sequence[SavedVideo]) -> None:
         self._videos = videos
         self._get_endings = cache(self._build_endings)
+
+    def match_all(self, names: Iterable[str]) -> dict[str, Match]:
+        """Match the names of one table, which may rule each other out."""
+        matches = {name: self.match(name) for name in dict.fromkeys(names)}
+        if foreign := [name for name, match in matches.items() if match.is_foreign]:
+            listed = {tuple(_split_name(name)) for name in matches}
+            for name in foreign:
+                videos = [video for video in matches[name].videos if not _has_better_name(video, name, listed)]
+                matches[name] = Match(videos, is_foreign=bool(videos))
+        return matches
 
     def match(self, name: str) -> Match:
         """Return the videos that match best. `a.mp4 [1-3 s]` is a time range that was extracted by itself."""
@@ -92,6 +113,10 @@ class VideoNames:
         file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
         for match in self._iter_matches(name, paths, is_file=file is not None):
             videos = [video for video in match.videos if file is None or _may_be_file(video, file)]
+            if match.is_foreign and file is None:
+                if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
+                    break
+                videos = [video for video in videos if not _has_better_file(video, name)]
             if videos:
                 return Match(videos, match.is_exact and file is None, match.is_foreign)
         return Match([])
@@ -101,7 +126,7 @@ class VideoNames:
         yield Match(self._by_output_name.get(shown, []), is_exact=True)
         yield Match(self._by_former_output_name.get(shown, []), is_exact=True)
         yield Match(_look_up(self._by_former_path, paths))
-        parts = [part for part in split_path(shown) if part != ".."]
+        parts = _split_name(name)
         if not parts:
             return
         named = self._by_output_name.get(posixpath.splitext("/".join(parts))[0], [])
@@ -152,6 +177,46 @@ class VideoNames:
                 ending = "/".join(path.replace("\\", "/").rsplit("/", length)[-length:])
                 endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
         return _group(endings)
+
+
+def describe_file(path: str, *other_names: str) -> SavedVideo:
+    """Return a video without outputs, for matching names with a file that need not have been extracted."""
+    source = SavedSource(SourceMetadata(path, former_paths=list(other_names)), [], path)
+    return SavedVideo(path, None, is_missing=False, sources=[source])
+
+
+def list_stems(name: str) -> set[str]:
+    """Return the last part of a path with and without its suffix. Names that may match have one of them in common."""
+    last = "".join(_split_name(name)[-1:])
+    return {last, posixpath.splitext(last)[0]}
+
+
+def _split_name(name: str) -> list[str]:
+    return [part for part in split_path(_normalize(display_location(name))) if part != ".."]
+
+
+def _find_differing_folder(first: list[str], second: list[str]) -> int | None:
+    """Return the negative index of the last folder in which two paths differ."""
+    indices = range(-2, -min(len(first), len(second)) - 1, -1)
+    return next((index for index in indices if first[index] != second[index]), None)
+
+
+def _has_better_name(video: SavedVideo, name: str, listed: set[tuple[str, ...]]) -> bool:
+    """Return whether a table also has this name with the video's own folder."""
+    parts, own = _split_name(name), _split_name(video.path)
+    index = _find_differing_folder(parts, own)
+    return index is not None and (*parts[:index], own[index], *parts[index + 1 :]) in listed
+
+
+def _has_better_file(video: SavedVideo, name: str) -> bool:
+    """Return whether a folder beside the video's has a different file that shares more of its path with the name."""
+    parts, own = _split_name(name), _split_name(video.path)
+    index = _find_differing_folder(parts, own)
+    parents = PurePath(video.path).parents
+    if index is None or is_remote(video.path) or len(parents) < -index:
+        return False
+    file = get_fingerprint(str(parents[-index - 1].joinpath(*parts[index:])))
+    return file is not None and not _may_be_file(video, file)
 
 
 def list_likely_output_names(name: str) -> list[str]:

@@ -29,6 +29,7 @@ from ...media import identify
 from ...media.container import ffmpeg_error_text
 from ...media.encoding.video_encoder import DISK_ERRNOS
 from ...media.video_spec import Video
+from ...outputs.readers.video_names import list_stems
 from ...outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
 from ...results import Outcome
 from ...settings.parsing import check_not_empty
@@ -67,6 +68,7 @@ def cut(
     deinterlace: bool = False,
     background: str | None = None,
     overwrite: bool = False,
+    prune: bool = False,
     source_fps: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
     progress: bool = True,
@@ -95,6 +97,8 @@ def cut(
         background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb".
         overwrite: Replace clips that were cut from another source or range, or with other settings. Files that `cut`
             did not write are never replaced.
+        prune: Remove the clips that `cut` wrote into the folder and that the table no longer has, and log their names.
+            Without it, a warning counts them.
         source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
         video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
         progress: Show a progress bar on standard error.
@@ -120,7 +124,7 @@ def cut(
         deinterlace=deinterlace,
         background=background,
     )
-    job = CutJob(table, into, settings, overwrite=overwrite, video_root=video_root)
+    job = CutJob(table, into, settings, overwrite=overwrite, prune=prune, video_root=video_root)
     clips = dict(job.run(ProgressObserver(job.num_sources) if progress else Observer()))
     if failed := [clip for clip in clips.values() if clip.status == "failed"]:
         log.warning("%s failed; the first: %s", pluralize(len(failed), "row"), failed[0].reason)
@@ -128,7 +132,12 @@ def cut(
 
 
 class CutJob:
-    """One run of `cut`. The constructor reads the table, and raises SettingsError if it is invalid."""
+    """One run of `cut`. The constructor reads the table, and raises SettingsError if it is invalid.
+
+    Attributes:
+        removed: The clips that `prune` has removed.
+        num_unlisted: How many clips in the folder the table does not have, after the run.
+    """
 
     def __init__(
         self,
@@ -137,6 +146,7 @@ class CutJob:
         settings: CutSettings,
         *,
         overwrite: bool = False,
+        prune: bool = False,
         video_root: str | os.PathLike[str] | None = None,
     ) -> None:
         check_not_empty("into", os.fspath(into))
@@ -145,7 +155,13 @@ class CutJob:
         self.folder = folder
         self.rows = read_rows(table, settings.source_fps, video_root)
         self._settings = settings
-        self._overwrite = overwrite
+        self._overwrite, self._prune = overwrite, prune
+        self.removed: list[Path] = []
+        self.num_unlisted = 0
+        if prune and not self.rows:
+            raise SettingsError(
+                f"the table has no rows, so --prune would remove all clips in {folder}; check its filter"
+            )
         suggest = partial(suggest_video_root, table=table, video_root=video_root)
         self._tasks, self._unreadable = _create_tasks(self.rows, suggest)
         self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
@@ -168,10 +184,36 @@ class CutJob:
                 yield from self._unreadable.items()
                 for tasks in self._by_source.values():
                     yield from self._cut_source(tasks, folder, observer)
+                self._handle_unlisted(folder)
             finally:
                 for task in self._tasks:
                     folder.move_to_end(task.name)
                 folder.save()
+
+    def _handle_unlisted(self, folder: ClipFolder) -> None:
+        """Remove or count the clips that no row names."""
+        listed = {fold_name(task.name) for task in self._tasks}
+        unlisted = [entry for key, entry in folder.clips.items() if key not in listed]
+        # A row whose source cannot be read has no name, but its clip may be the only copy left.
+        unreadable = [clip.row for clip in self._unreadable.values()]
+        ids = {fold_name(str(row.columns["id"])) for row in unreadable if "id" in row.columns}
+        origins = {_describe_origin(str(row.path), row.start_seconds, row.end_seconds) for row in unreadable}
+        for entry in unlisted:
+            if entry.key in ids or _describe_origin(*entry.origin) in origins:
+                continue
+            if self._guard.is_input(folder.path / entry.file):
+                continue
+            if self._prune:
+                folder.remove(entry)
+                self.removed.append(folder.path / entry.file)
+                log.warning("removed: %s", escape_unprintable(str(folder.path / entry.file)))
+            else:
+                self.num_unlisted += 1
+        if self.num_unlisted:
+            text = (
+                "%s has %s that the table does not have, also in metadata.csv; --prune (prune=True) removes such clips"
+            )
+            log.warning(text, escape_unprintable(str(folder.path)), pluralize(self.num_unlisted, "clip"))
 
     def _cut_source(self, tasks: Sequence[ClipTask], folder: ClipFolder, observer: Observer) -> IndexedClips:
         pending, finished = [], {}
@@ -274,6 +316,11 @@ class CutJob:
             raise
         except OutputError as error:
             return _report_problem(task, "failed", error)
+
+
+def _describe_origin(path: str, start: float | None, end: float | None) -> tuple[object, ...]:
+    """Return a key that is equal for a clip and its row, however the row names the source."""
+    return min(list_stems(path), key=len), start or 0, end
 
 
 def _describe_settings(settings: CutSettings) -> dict[str, Any]:

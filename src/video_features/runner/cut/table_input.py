@@ -3,6 +3,7 @@
 in the table            video_root    found as
 a.mp4                   new           new/a.mp4
 /old/disk/cam1/a.mp4    new           new/cam1/a.mp4, or else new/a.mp4
+cam1/a.mp4, or a        new           new/2024/cam1/a.mp4, if no other file fits (see `VideoNames`)
 """
 
 from __future__ import annotations
@@ -13,15 +14,19 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
-from pathlib import Path
+from functools import cache
+from pathlib import Path, PureWindowsPath
 from typing import Any
 
 from ...errors import SettingsError, escape_unprintable, pluralize, short_repr
+from ...inputs.folder_scan import walk_files
 from ...inputs.segment_tables import read_segment_table
 from ...inputs.tables.cells import has_media_suffix, path_exists
 from ...inputs.tables.path_resolution import VideoRoot
+from ...outputs.readers.video_names import VideoNames, describe_file
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow
-from ...storage.locations import display_location, is_remote
+from ...storage.locations import absolute_path, display_location, is_remote
+from .clip_folder import JOURNAL_NAME
 
 log = logging.getLogger(__name__)
 
@@ -82,19 +87,45 @@ def _list_rows(table: SegmentRow | Iterable[SegmentRow], root: VideoRoot | None)
 
 
 def _find_moved_videos(paths: Collection[str], root: str) -> dict[str, str]:
-    """Return `{missing path: its file under root}`. A file that would stand for two paths stands for neither."""
-    local = [path for path in paths if not is_remote(path)]
-    present = set(filter(path_exists, local))
+    """Return `{missing path: its file under root}`, by the rule that matches names with saved videos."""
+    names = {path: path.removeprefix(f"{root.rstrip('/')}/") for path in paths if not is_remote(path)}  # as listed
+    present = set(filter(path_exists, names))
+    tails = {path: _find_longest_tail(path, root) for path in names if path not in present}
+    if not tails:
+        return {}
+    known = [*_list_videos(root), *present, *filter(None, tails.values())]  # a tail may be a folder of frames
+    files = {str(absolute_path(file)): file for file in known}
+    matches = VideoNames(list(map(describe_file, sorted(files)))).match_all(names.values())
     # If relative paths do start at the root, a missing one is not the file of the same name in another subfolder.
     is_prefix = any(Path(path).is_relative_to(root) for path in present)
-    missing = (path for path in local if path not in present and not (is_prefix and Path(path).is_relative_to(root)))
-    found = {path: file for path in missing if (file := _find_longest_tail(path, root))}
-    claims = Counter(map(os.path.realpath, [*present, *found.values()]))
-    moved = {path: file for path, file in found.items() if claims[os.path.realpath(file)] == 1}
+    moved, foreign = {}, []
+    for path, tail in tails.items():
+        match = matches[names[path]]
+        candidates = [files[video.path] for video in match.videos]
+        if len(candidates) > 1 and tail in candidates:  # root/a.mp4 rather than root/other/a.mp4
+            candidates = [str(tail)]
+        is_relative = names[path] != path and not PureWindowsPath(names[path]).anchor
+        if len(candidates) == 1 and not (match.is_foreign and is_prefix and is_relative):
+            moved[path] = candidates[0]
+            if match.is_foreign:
+                foreign.append(path)
+    # A file that would stand for two full paths stands for neither.
+    full_paths = [*(path for path in present if names[path] == path), *(moved[path] for path in foreign)]
+    claims = Counter(map(os.path.realpath, full_paths))
+    for path in foreign:
+        if claims[os.path.realpath(moved[path])] > 1:
+            del moved[path]
     if moved:
         old, new = map(escape_unprintable, next(iter(moved.items())))
         log.warning("%s found by name under the video root: %s → %s", pluralize(len(moved), "missing video"), old, new)
     return moved
+
+
+def _list_videos(root: str) -> list[str]:
+    """Return the media files below a folder, except for the clips that `cut` has written."""
+    has_clips = cache(lambda folder: folder != Path(root) and (folder / JOURNAL_NAME).exists())
+    files = walk_files(Path(root), None) if path_exists(root) else ()
+    return [str(file) for file in files if has_media_suffix(file.name) and not has_clips(file.parent)]
 
 
 def _find_longest_tail(path: str, root: str) -> str | None:
