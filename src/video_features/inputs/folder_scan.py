@@ -301,4 +301,6 @@ def _is_output(path: Path) -> bool:
     if path.name.endswith(FLOW_PREVIEW_ENDING):
         sidecar = path.with_name(f"{path.name.removesuffix(FLOW_PREVIEW_ENDING)}{SIDECAR_SUFFIX}")
         return sidecar.exists() and '"feature"' in sidecar.read_text(encoding="utf-8", errors="replace")
+    if path.suffix.lower() in COMMON_VIDEO_SUFFIXES:
+        return False
     return path.suffix in {SIDECAR_SUFFIX, f"{SIDECAR_SUFFIX}l", *(format.suffix for format in list_array_formats())}

@@ -127,9 +127,15 @@ class Fingerprint:
             return None
         path = Path(self.identity.address)
         with suppress(OSError, MediaError):
-            digest = compute(list_images(path, str(path)).paths if path.is_dir() else [path])
-            after = identify(path)
-            if (after.size_bytes, after.modified_ns) == (self.size_bytes, self.modified_ns):
+            if path.is_dir():
+                digest = compute(list_images(path, str(path)).paths)
+                after = identify(path)
+                state = after.size_bytes, after.modified_ns
+            else:
+                digest = compute([path])
+                status = path.stat()
+                state = status.st_size, status.st_mtime_ns
+            if state == (self.size_bytes, self.modified_ns):
                 return digest
         return None
 

@@ -171,9 +171,15 @@ class RunLog:
                 "stops; finished outputs are kept, and the same command continues with the rest"
             ) from error
 
-    def get_latest_outcome(self, feature: str, model: str, video: Video) -> LoggedOutcome | None:
-        """Return the latest outcome that any process has logged for a video, or None."""
-        self.read()
+    def get_latest_outcome(
+        self, feature: str, model: str, video: Video, *, reread: bool = True
+    ) -> LoggedOutcome | None:
+        """Return the latest outcome that any process has logged for a video, or None.
+
+        Without `reread`, entries since the last `read` are not seen.
+        """
+        if reread or not self.has_read:
+            self.read()
         return self._latest.get((feature, model, video.recorded_key()))
 
     def list_failed_videos(self, features: Iterable[Provenance]) -> list[Video]:

@@ -26,6 +26,7 @@ class LocalStorage(Storage):
     def __init__(self, root: Path) -> None:
         self.root = root
         self._root = absolute_path(root)  # stays valid if the working directory changes
+        self._prefix = os.path.join(self._root, "")  # noqa: PTH118  # building a Path takes longer than a system call
 
     def local_path(self, name: str) -> Path:
         return self._root / name
@@ -75,16 +76,17 @@ class LocalStorage(Storage):
         return 0
 
     def size(self, name: str) -> int | None:
-        with suppress(OSError):
-            return (self._root / name).stat().st_size
-        return None
+        try:
+            return os.stat(self._prefix + name).st_size  # noqa: PTH116
+        except OSError:
+            return None
 
     def read(self, name: str, end: int | None = None) -> bytes:
         with self.open(name) as file:
             return file.read(-1 if end is None else end)
 
     def open(self, name: str) -> IO[bytes]:
-        return (self._root / name).open("rb")
+        return open(self._prefix + name, "rb")  # noqa: PTH123
 
     def temporary_path(self, name: str) -> Path:
         return temporary_path(self._root / name)

@@ -44,7 +44,7 @@ class RunGroup:
     runs: list[RunMetadata] = field(default_factory=list)
 
     def get_latest_outcome(self, video: Video) -> LoggedOutcome | None:
-        return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video)
+        return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video, reread=False)
 
     def iter_videos(self, index: OutputIndex) -> Iterator[ExpectedVideo]:
         """Yield each video once, however often it has moved. A streamed list gives those with an outcome."""

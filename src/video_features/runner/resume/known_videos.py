@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import posixpath
 from collections import defaultdict, deque
-from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import PurePosixPath
@@ -68,6 +68,9 @@ class KnownVideos:
         self._folders = folders
         self._hashed_samples = set[Hashable]()  # only a video with one of these is worth reading in full
         self._names: dict[Hashable, list[str]] = {}  # by content and feature
+        self._has_read_index = False
+        self._sources_by_content = defaultdict[Hashable, list[SavedSource]](list)
+        self._origins = defaultdict[Hashable, deque[SavedSource]](deque)  # not tried yet, by content and time or None
         self._moved = set[SavedSource]()  # found at a new path during this run
         self._assigned_names = set[str]()
 
@@ -139,13 +142,12 @@ class KnownVideos:
             if is_unchanged and saved.path == task.identity.address:
                 fingerprint.assume(saved)
                 return []
-        gone = self._gone_sources
-        for key in self._iter_content_keys(task):
+        for key in self._list_content_keys(task):
             # Of identical files, the one with the same modification time is the one that was renamed.
-            for sources in filter(None, (gone.get((key, fingerprint.modified_ns)), gone.get(key))):
+            for sources in (self._origins.get((key, fingerprint.modified_ns)), self._origins.get((key, None))):
                 while sources:
                     source = sources.popleft()
-                    if source not in self._moved:
+                    if source.is_gone and not source.is_former and source not in self._moved:
                         self._moved.add(source)
                         return [path for path in source.known_paths if path != task.identity.address]
         return []
@@ -165,13 +167,10 @@ class KnownVideos:
 
     def list_names(self, task: Task, model_label: str) -> list[str]:
         """Return the names under which a model has outputs for the same content and time range."""
-        if task.fingerprint.sample_digest is None:
-            return []
-        _ = self._gone_sources  # lists the folder
-        return [name for key in self._iter_content_keys(task) for name in self._names.get((key, model_label), ())]
+        return [name for key in self._list_content_keys(task) for name in self._names.get((key, model_label), ())]
 
     def add(self, name: str, model_label: str, source: SourceMetadata) -> None:
-        """Remember an output. One without digests is found only if its file is gone."""
+        """Remember an output. Copies of its video can then reuse it."""
         if source.sample_digest is not None and (len(self._names) < MAX_STREAMED_OUTPUTS or not self._run.streams_list):
             self._add_name(self._register_content(source), name, model_label)
 
@@ -181,37 +180,41 @@ class KnownVideos:
             names[:] = [name, *names[: MAX_COPIES - 1]]
 
     def _register_content(self, source: SourceMetadata) -> Hashable:
+        """Return the key of a saved content: its SHA-256 if there is one, or else all that is known about it."""
         segment = _get_segment_key(source.segment)
         if source.sha256 is None:
             return segment, source.size_bytes, source.modified_ns, source.sample_digest
         self._hashed_samples.add((segment, source.size_bytes, source.sample_digest))
         return segment, source.sha256
 
-    def _iter_content_keys(self, task: Task) -> Iterator[Hashable]:
+    def _list_content_keys(self, task: Task) -> list[Hashable]:
+        """Return the keys under which a video may be known. It is read in full only if a sample of it is known."""
         fingerprint, segment = task.fingerprint, _get_segment_key(task.video.segment)
+        if fingerprint.sample_digest is None:
+            return []
+        if not self._has_read_index:
+            self._read_index()
+        state = segment, fingerprint.size_bytes, fingerprint.modified_ns
+        keys: list[Hashable] = [(*state, fingerprint.sample_digest)]
         if (segment, fingerprint.size_bytes, fingerprint.sample_digest) in self._hashed_samples:
-            yield segment, fingerprint.sha256
-        yield segment, fingerprint.size_bytes, fingerprint.modified_ns, fingerprint.sample_digest
-        yield segment, fingerprint.size_bytes, fingerprint.modified_ns, None
+            keys.insert(0, (segment, fingerprint.sha256))
+        # Files from one archive may share their size and time, so these identify only a single file that has left.
+        without_digests = self._sources_by_content.get((*state, None), [])
+        if len(without_digests) == 1 and without_digests[0].is_gone:
+            keys.append((*state, None))
+        return keys
 
-    @cached_property
-    def _gone_sources(self) -> dict[Hashable, deque[SavedSource]]:
-        """The files that are no longer where they were, by content, and by content and modification time."""
-        by_content = defaultdict[Hashable, list[SavedSource]](list)
-        for source in self._iter_sources():
-            by_content[self._register_content(source.metadata)].append(source)
-        gone = defaultdict[Hashable, deque[SavedSource]](deque)
-        for key, sources in by_content.items():
-            if sources[0].metadata.sample_digest is None and (len(sources) > 1 or not sources[0].is_gone):
-                continue  # files from one archive may share their size and time
-            for source in sorted(sources, key=lambda source: -len(source.known_paths)):
-                for output in source.outputs:
-                    if output.feature in self._features:
-                        self._add_name(key, output.name, output.model_label)
-                if source.is_gone and not source.is_former:
-                    gone[key].append(source)
-                    gone[key, source.metadata.modified_ns].append(source)
-        return gone
+    def _read_index(self) -> None:
+        self._has_read_index = True
+        sources = [source for video in self.index.videos for source in video.sources if source.metadata.is_local]
+        for source in sorted(sources, key=lambda source: -len(source.known_paths)):  # the latest name first
+            key = self._register_content(source.metadata)
+            self._sources_by_content[key].append(source)
+            self._origins[key, None].append(source)
+            self._origins[key, source.metadata.modified_ns].append(source)
+            for output in source.outputs:
+                if output.feature in self._features:
+                    self._add_name(key, output.name, output.model_label)
 
     @cached_property
     def _sources_by_path(self) -> dict[tuple[str, Segment | None], list[SavedSource]]:
@@ -229,9 +232,6 @@ class KnownVideos:
                 for name in {output.name for output in source.outputs}:
                     by_name[name.casefold()].append((name, source))
         return by_name
-
-    def _iter_sources(self) -> Iterator[SavedSource]:
-        return (source for video in self.index.videos for source in video.sources if source.metadata.is_local)
 
 
 def _get_segment_key(segment: Segment | None) -> Hashable:

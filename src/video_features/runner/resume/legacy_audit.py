@@ -50,12 +50,16 @@ class LegacyOutputAudit:
         if outcome.features is None:
             return False
         metadata, model = outcome.features.record, self._checker.provenance[outcome.feature].model_name
+        lacks_corrections = bool(list_missing_corrections(self._extractors[outcome.feature], metadata))
+        may_have_defect = may_have_decoding_defect(task, metadata)
+        if not lacks_corrections and not may_have_defect:
+            return False
         logged = self._run_log.get_latest_outcome(outcome.feature, model, task.video)
         last_audit = logged if logged is not None and logged.status == "skipped" else None
         # A release cannot have audited what it still got wrong itself.
         knew_corrections = last_audit is not None and last_audit.revision == REVISION
-        if not knew_corrections and list_missing_corrections(self._extractors[outcome.feature], metadata):
+        if lacks_corrections and not knew_corrections:
             return True
-        if not may_have_decoding_defect(task, metadata):
+        if not may_have_defect:
             return False
         return last_audit is None or (last_audit.range_rule != RANGE_RULE_VERSION and has_legacy_ranges(metadata))

@@ -41,10 +41,10 @@ def iter_unfinished(index: OutputIndex) -> Iterator[UnfinishedOutput]:
     for group in groups:
         pending = []
         for expected in group.iter_videos(index):
-            if expected.saved is not None and expected.outputs and not expected.saved.is_changed:
-                continue  # a run with other settings may have been refused since
             logged = group.get_latest_outcome(expected.video)
             if logged is not None and logged.status == "failed":
+                if expected.saved is not None and expected.outputs and not expected.saved.is_changed:
+                    continue  # the run had other settings, and was refused
                 reason = logged.reason.removeprefix(f"{logged.location}: ")
                 yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
             elif not expected.outputs and (logged is None or logged.status != NOT_APPLICABLE):
