@@ -15,7 +15,7 @@ from ..errors import MediaError, SettingsError, escape_unprintable
 from ..media import MediaSource
 from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
-from ..outputs.readers.saved_videos import SavedVideo
+from ..outputs.readers.saved_videos import SavedVideo, split_path
 from ..outputs.readers.video_names import Match, VideoNames, describe_file, list_stems
 from ..results.vectors import SEGMENTING_FEATURES
 from ..storage.atomic_write import short_hash
@@ -45,11 +45,13 @@ class SegmentFile:
         self.fits_any_video = self.is_label_file
         self._file, self._segments = file, defaultdict[str, list[Segment]](list)
         self._names_by_stem = defaultdict[str, set[str]](set)
+        self._names_by_ending = defaultdict[tuple[str, str], set[str]](set)  # by folder name and stem
         for video in videos:
             self._segments[_resolve_name(video.path)].append(video.segment or Segment())
         for name in self._segments:
             for stem in list_stems(name):
                 self._names_by_stem[stem].add(name)
+                self._names_by_ending[_get_folder_name(name), stem].add(name)
         self.name = f"table {short_hash(str(sorted(video.location for video in videos)), 16)}"
 
     def check_unambiguous(self, videos: Iterable[Video]) -> None:
@@ -64,8 +66,17 @@ class SegmentFile:
                 raise SettingsError(f"segments={self._file}: {error}") from None
 
     def _match(self, files: Sequence[SavedVideo]) -> dict[str, Match]:
-        stems = {stem for file in files for path in (file.path, *file.former_paths) for stem in list_stems(path)}
-        names = {name for stem in stems for name in self._names_by_stem.get(stem, ())}
+        """Match the names that may mean these files. In some datasets, every file is named `video.mp4`."""
+        names = set[str]()
+        for file in files:
+            stems = {stem for path in (file.path, *file.former_paths) for stem in list_stems(path)}
+            folder = _get_folder_name(file.path)
+            is_folder_listed = any((folder, stem) in self._names_by_ending for stem in stems)
+            for stem in stems:
+                if is_folder_listed:
+                    names.update(*(self._names_by_ending.get((one, stem), ()) for one in (folder, "")))
+                else:
+                    names.update(self._names_by_stem.get(stem, ()))
         return VideoNames(files).match_all(sorted(names))
 
     def get_segments(self, source: MediaSource) -> list[Segment]:
@@ -93,6 +104,10 @@ class SegmentFile:
             f"{source.location}: segments={self._file} has no row with its path, the end of its path or its name; "
             "add one, or leave the video out"
         )
+
+
+def _get_folder_name(path: str) -> str:
+    return "".join(split_path(path)[-2:-1])
 
 
 def _resolve_name(name: str) -> str:
