@@ -241,7 +241,8 @@ def test_catalog_lists_pending_and_failed_features(run: Path, tmp_path: Path) ->
     write_features(tmp_path, Path(videos[0].path), "timm", np.eye(4), "net")
     provenance = Provenance("clip", {"model_name": "RN50"}, {}, {})
     run_log = RunLog(tmp_path)
-    run_log.register_run(RunMetadata([provenance], RunSettings(output_path=tmp_path), videos))
+    other = Provenance("timm", {"model_name": "net"}, {}, {})
+    run_log.register_run(RunMetadata([provenance, other], RunSettings(output_path=tmp_path), videos))
     failed = Outcome("videos/old.mkv", "timm", "failed", "videos/old.mkv: too short")  # as it was given
     run_log.append([outcome_to_log_entry(failed, videos[1], "net")])
     with ClaimManager(tmp_path, 60).claim([tmp_path / OutputPaths.for_video("a", provenance).sidecar]) or pytest.fail(
