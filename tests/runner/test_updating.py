@@ -351,6 +351,16 @@ def test_recursive_names_stay_when_videos_are_added() -> None:
     assert listed() == {"v/day/a.avi": 2, "v/day/a.mov": 1, "w/day/a.avi": 3}
 
 
+def test_path_means_the_video_that_is_there_now() -> None:
+    write(v__a=1)
+    run(recursive=True)
+    Path("v/a.avi").rename("v/b.avi")
+    run(recursive=True)
+    write(v__a=2)
+    assert summarize(run(recursive=True)) == [("done", "new"), ("skipped", "")]
+    assert [to_content(load_features("out", video=name).embeddings[0]) for name in ("v/a.avi", "a")] == [2, 1]
+
+
 def test_recursive_run_in_object_storage() -> None:
     memory = fsspec.filesystem("memory")
     memory.pipe({"/tree/a.avi": encode(1), "/tree/x/a.avi": encode(2), "/tree/x/notes.txt": b""})

@@ -106,7 +106,8 @@ def _walk_outputs(
     if any(name.endswith(DATASET_SUFFIXES) for name in folder.files):
         outputs = list(iter_dataset_outputs(folder, seen_ids))
         seen_ids = {*seen_ids, *(output.version for output in outputs)}
-        yield from outputs
+        stems = tuple(map(posixpath.basename, videos))
+        yield from (output for output in outputs if not videos or posixpath.basename(output.name).startswith(stems))
     if videos:
         # Include the files of `v` when looking for `v_end`, see `get_colliding_names`.
         prefixes = tuple(f"{posixpath.basename(video).removesuffix('_end')}_" for video in videos)

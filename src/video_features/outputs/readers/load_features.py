@@ -22,7 +22,7 @@ from .base import SavedOutput
 from .catalog import list_outputs
 from .discovery import is_folder, is_output_file_in, iter_named_outputs, iter_outputs, list_outputs_of_file
 from .index import OutputIndex, open_index, prefer_entire_videos
-from .saved_videos import drop_copies
+from .saved_videos import SavedVideo, drop_copies
 from .video_names import list_likely_output_names
 
 log = logging.getLogger(__name__)
@@ -88,30 +88,35 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
         matching = (output for output in iter_outputs(location) if output.matches(feature))
         return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
     for outputs in iter_named_outputs(location, list_likely_output_names(video)):
-        if found := _select_outputs(location, outputs, video, feature, is_partial=True):
-            return found
+        match = OutputIndex(location, [output for output in outputs if output.matches(feature)]).match(video)
+        # Other outputs may fit better than an inexact match, or than one whose path another file has taken.
+        is_replaced = any(source.is_gone and not source.is_missing for one in match.videos for source in one.sources)
+        if match.is_exact and not is_replaced:
+            return _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
     return _select_outputs(location, list_outputs(location), video, feature)
 
 
 def _select_outputs(
-    root: Location, outputs: Sequence[SavedOutput], video: str | None, feature: str | None, *, is_partial: bool = False
+    root: Location, outputs: Sequence[SavedOutput], video: str | None, feature: str | None
 ) -> list[SavedOutput]:
-    """With `is_partial`, the folder has further outputs, so only an exact match counts."""
-    index = OutputIndex(root, outputs if not is_partial else [one for one in outputs if one.matches(feature)])
-    videos = index.videos
-    if video is not None:
-        match = index.match(video)
-        videos = [] if is_partial and not match.is_exact else match.videos
-        if match.is_foreign and len({one.file_key for one in videos}) == 1:
-            index.match_paths([video])  # warns
-    videos = [one for one in videos if any(output.matches(feature) for output in one.all_outputs)]
+    index = OutputIndex(root, outputs)
+    if video is None:
+        return _list_fitting_outputs(sorted(index.videos, key=lambda one: one.name), None, feature)
+    match = index.match(video)
+    if match.is_foreign and len({one.file_key for one in match.videos}) == 1:
+        index.match_paths([video])  # warns
+    videos = [one for one in match.videos if any(output.matches(feature) for output in one.all_outputs)]
+    return _list_fitting_outputs(prefer_entire_videos(videos), video, feature)
+
+
+def _list_fitting_outputs(videos: Sequence[SavedVideo], name: str | None, feature: str | None) -> list[SavedOutput]:
+    """Of the outputs of one video, those that have the requested name come first, even if it is a former name."""
     found = []
-    for one in sorted(videos, key=lambda one: one.name) if video is None else prefer_entire_videos(videos):
-        outputs = [output for output in one.all_outputs if output.matches(feature)]
-        named = [
-            output for output in (*outputs, *one.former_outputs) if output.name == video and output.matches(feature)
-        ]
-        found += drop_copies(named or outputs)
+    for video in videos:
+        current = [output for output in video.all_outputs if output.matches(feature)]
+        former = [output for output in video.former_outputs if output.matches(feature)]
+        named = [output for output in (*current, *former) if output.name == name]
+        found += drop_copies(named or current)
     return found
 
 
