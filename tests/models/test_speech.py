@@ -317,7 +317,7 @@ def test_legacy_transcript_in_another_language_than_declared_is_reported(tiny_fo
     for video, detected in zip(videos, ("fr", "it"), strict=True):
         sidecar = next((tmp_path / "out").rglob(f"{video.stem}_speech.json"))
         metadata = json.loads(sidecar.read_text())
-        del metadata["revision"]
+        del metadata["versions"]["video_features_revision"]
         metadata["source"]["languages"] = [detected]
         sidecar.write_text(json.dumps(metadata))
     outcomes = [(outcome.status, "outdated" in str(outcome.warnings)) for outcome in run()]

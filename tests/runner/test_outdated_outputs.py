@@ -57,7 +57,9 @@ def check_outdated(videos: list[Path], expected: list[bool], feature: str, **set
     """Make the outputs look like those of an older release that has skipped them before, and run again."""
     root = videos[0].parent / "out"
     for sidecar in (root / feature).rglob("*.json"):
-        sidecar.write_text(json.dumps({k: v for k, v in json.loads(sidecar.read_text()).items() if k != "revision"}))
+        metadata = json.loads(sidecar.read_text())
+        del metadata["versions"]["video_features_revision"]
+        sidecar.write_text(json.dumps(metadata))
     log = root / "outcomes.jsonl"
     log.write_text(log.read_text().replace('"status": "done"', '"range_rule": 2, "status": "skipped"'))
     assert ["outdated" in str(outcome.warnings) for outcome in run(videos, feature, **settings)] == expected

@@ -24,7 +24,7 @@ from ..media.timestamps import FrameTimes
 from ..media.video_spec import Video
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
-from ..outputs.provenance import REVISION, Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
+from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
 from ..results.transcript import split_sentences
 from ..runtimes.base import Placement
@@ -273,7 +273,7 @@ class Extractor:
                 settings["per"] = per
             compared = segmenter.provenance().get_compared_settings()
             settings |= {f"{segmenter.feature}.{name}": value for name, value in compared.items()}
-        return Provenance(self.feature, settings, weights, get_library_versions(), REVISION)
+        return Provenance(self.feature, settings, weights, get_library_versions())
 
     @property
     def extras(self) -> ExtraFiles:

@@ -47,6 +47,7 @@ DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
 REVISION = 2  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
 FIRST_REVISION = 1
+REVISION_KEY = "video_features_revision"  # among the versions
 
 
 @dataclass(frozen=True)
@@ -74,15 +75,17 @@ class Provenance:
     Attributes:
         settings: The JSON values of the settings that affect the features.
         weights: The checkpoint of each stream, by key.
-        versions: The versions of Python and the relevant libraries.
-        revision: The REVISION at extraction.
+        versions: The versions of Python and the relevant libraries, and the REVISION at extraction.
     """
 
     feature: str
     settings: dict[str, Any]
     weights: dict[str, WeightsMetadata]
     versions: dict[str, str]
-    revision: int = FIRST_REVISION
+
+    @property
+    def revision(self) -> int:
+        return get_revision(self.versions)
 
     @property
     def model_name(self) -> str:
@@ -108,17 +111,13 @@ class Provenance:
 
     def as_json(self) -> dict[str, Any]:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}
-        data = {**vars(self), "settings": dict(self.settings), "weights": weights, "versions": dict(self.versions)}
-        if self.revision == FIRST_REVISION:  # as older releases wrote it
-            data.pop("revision", None)
-        return data
+        return {**vars(self), "settings": dict(self.settings), "weights": weights, "versions": dict(self.versions)}
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> Provenance:
         """Raises KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
         weights = {key: _from_known_keys(WeightsMetadata, item) for key, item in data["weights"].items()}
-        revision = int(data.get("revision", FIRST_REVISION))
-        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})), revision)
+        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})))
 
 
 @dataclass(frozen=True)
@@ -325,9 +324,13 @@ def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
     return is_tfhub and settings["stack_size"] % 4 != 0
 
 
+def get_revision(versions: Mapping[str, str]) -> int:
+    return int(versions.get(REVISION_KEY, FIRST_REVISION))
+
+
 @cache
 def get_library_versions() -> dict[str, str]:
-    versions = {"python": platform.python_version()}
+    versions = {"python": platform.python_version(), REVISION_KEY: str(REVISION)}
     versions |= {name: importlib.metadata.version(name) for name in RECORDED_LIBRARIES}
     for name in OPTIONAL_LIBRARIES:
         with suppress(importlib.metadata.PackageNotFoundError):

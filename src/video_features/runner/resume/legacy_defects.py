@@ -25,7 +25,7 @@ from ...media import Frame, MediaSource
 from ...media.timeline.segments import make_segment
 from ...models import registry
 from ...models.base import ModelFamily
-from ...outputs.provenance import FIRST_REVISION, has_legacy_i3d_padding
+from ...outputs.provenance import get_revision, has_legacy_i3d_padding
 from ...results import Features
 from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import get_segmentation_settings
@@ -71,7 +71,7 @@ def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) 
     """Return the corrections that may change a stored output whose settings match the extractor's."""
     if not metadata.get("weights"):  # another tool's output
         return []
-    revision = metadata.get("revision", FIRST_REVISION)
+    revision = get_revision(metadata.get("versions", {}))
     newer = (correction for correction in CORRECTIONS if correction.revision > revision)
     return [correction for correction in newer if correction.applies(extractor)]
 
