@@ -176,6 +176,17 @@ def test_features_that_are_not_extracted_again_follow_a_rename(installed_familie
     assert video.path == os.path.realpath("v/b.avi") and sorted(video.outputs) == ["colour", "trouble"]
 
 
+def test_name_means_the_video_that_has_it_now(installed_families: None) -> None:
+    write(v__a=1, v__b=2)
+    list(extract("v", "colour,trouble", output_path="out", device="cpu"))
+    write(v__a=2, v__b=1)
+    run(overwrite=True)
+    for name in ("a", "v/a.avi"):
+        assert [
+            to_content(load_features("out", video=name, feature=one).embeddings[0]) for one in ("colour", "trouble")
+        ] == [2, 2]
+
+
 def test_swapped_names_need_overwrite_but_no_model(embedded: list[int]) -> None:
     write(v__a=1, v__b=2)
     run()
@@ -412,6 +423,54 @@ def test_prune_follows_a_project_that_has_moved() -> None:
     assert listed("new/out") == {"new/v/a.avi": 1}
 
 
+def test_prune_follows_a_folder_that_was_copied_and_deleted(embedded: list[int]) -> None:
+    write(v__x__a=1, v__b=2, v__c=3)
+    run(recursive=True)
+    shutil.copytree("v", "w")
+    Path("w/c.avi").unlink()
+    embedded.clear()
+    assert summarize(run("w", recursive=True, prune=True)) == [("skipped", "moved")] * 2
+    assert listed() == {"w/x/a.avi": 1, "w/b.avi": 2, "v/c.avi": 3}
+    shutil.rmtree("v")
+    run("w", recursive=True, prune=True)
+    assert listed() == {"w/x/a.avi": 1, "w/b.avi": 2} and not embedded
+
+
+def test_prune_keeps_an_unmounted_disk_from_which_one_video_was_taken() -> None:
+    write(disk__a=1, disk__b=2, v__c=3)
+    run(["disk", "v"])
+    Path("disk/a.avi").rename("v/a.avi")
+    Path("disk").rename("unmounted")
+    run(prune=True)
+    assert listed() == {"v/a.avi": 1, "disk/b.avi": 2, "v/c.avi": 3}
+
+
+def test_time_ranges_and_other_formats_follow_a_rename_and_survive_pruning() -> None:
+    write(v__a=1)
+    run([Video("v/a.avi", 0, 0.04, "first"), Video("v/a.avi", 0.04, 0.08, "second"), "v/a.avi"])
+    run(on_extraction="parquet")
+    Path("v/a.avi").rename("v/b.avi")
+    run(prune=True)
+    assert sorted(features.name for features in iter_features("out")) == ["a", "b", "first", "second"]
+    assert {(video.path, video.is_missing) for video in open_index("out").videos} == {
+        (os.path.realpath("v/b.avi"), False)
+    }
+    assert not Path("out/colour/a_colour.npy").exists() and list(Path("out/colour").glob("*.parquet"))
+
+
+def test_prune_keeps_what_the_run_cannot_judge(installed_families: None) -> None:
+    write(v__a=1, v__b=2)
+    write_file("v/c.mov", encode(3))
+    list(extract("v", "colour,trouble", output_path="out", device="cpu"))
+    shutil.copy("v/a.avi", "v/copy.avi")
+    run()
+    Path("v/a.avi").unlink()
+    Path("v/c.mov").rename("v/d.mov")
+    run(prune=True, pattern="*.avi")
+    names = {(features.name, features.feature) for features in iter_features("out")}
+    assert ("a", "colour") not in names and {("a", "trouble"), ("c", "colour")} <= names
+
+
 @pytest.mark.parametrize("state", ["missing", "empty", "only system files"])
 @pytest.mark.parametrize("recursive", [False, True])
 def test_prune_refuses_an_unmounted_disk(state: str, recursive: bool) -> None:
@@ -470,6 +529,21 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
     refused = command("extract colour v -o out --fps 12.5 --device cpu")
     assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in refused.output
     assert look() == before and before[0][0][:2] == (2, 1)
+
+
+def test_renamed_video_is_refused_for_other_settings_too() -> None:
+    write(v__a=1)
+    run()
+    Path("v/a.avi").rename("v/b.avi")
+    assert "--fps was not set and is 5" in run(extraction_fps=5)[0].reason
+    assert summarize(run()) == [("done", "moved")]
+
+
+def test_table_warns_about_a_replaced_video(caplog: pytest.LogCaptureFixture) -> None:
+    write(v__a=1)
+    run()
+    write(v__a=2)
+    assert command("table out").exit_code == 0 and "a.avi: changed since extraction" in caplog.text
 
 
 def test_folder_that_was_refused_does_not_stay_failed() -> None:

@@ -128,7 +128,8 @@ class RunSummary:
 def describe_changes(counts: Mapping[str, int]) -> str:
     """Return `videos: 2 new, 1 moved, 0 changed, 0 missing`."""
     text = ", ".join(f"{counts[change]} {change}" for change in CHANGES if counts[change] or change != "pruned")
-    return f"videos: {text}" + (" (their outputs are kept; --prune removes them)" if counts["missing"] else "")
+    note = "; the outputs of missing videos are kept until `extract --prune` is run on their folder"
+    return f"videos: {text}{note if counts['missing'] else ''}"
 
 
 def format_duration(seconds: float) -> str:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import logging
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+import os
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Sequence
 from contextlib import ExitStack
-from pathlib import Path
+from functools import cache
+from pathlib import Path, PurePosixPath
 
 from ..errors import OutputError, SettingsError, WriteError, escape_unprintable
 from ..media.fingerprint import Fingerprint, may_be_same_content
@@ -28,6 +30,7 @@ from ..storage.locations import URL_PREFIX, Location, absolute_path, relative_pa
 
 log = logging.getLogger(__name__)
 
+Parts = tuple[str, ...]  # of a path
 Removal = tuple[SavedSource, list[SavedOutput]]  # a file that is gone, and its outputs
 
 
@@ -56,50 +59,94 @@ def find_prunable(
     Args:
         unprocessed: Videos that have not taken over their outputs, because they failed or this is a dry run.
     """
-    roots = [Path(folder).resolve() for folder in folders]
-    includes_subfolders = run.recursive or any(sign in (run.pattern or "").rstrip("/") for sign in ("/", "**"))
-    moves = {move for video in index.videos if not video.is_missing for move in _iter_folder_moves(video)}
+    scope = PruneScope(index, folders, run)
     by_size = defaultdict[int | None, list[Fingerprint]](list)
     for fingerprint in unprocessed:
         by_size[fingerprint.size_bytes].append(fingerprint)
-
-    def is_in_folders(source: SavedSource) -> bool:
-        path = Path(_get_expected_path(source, moves))
-        return any(root in path.parents if includes_subfolders else root == path.parent for root in roots)
-
-    prunable = []
+    copies = defaultdict[Hashable, list[SavedVideo]](list)
     for video in index.videos:
-        is_deleted = video.is_missing and is_in_folders(video.sources[0])
-        if is_deleted:
-            saved = video.sources[0].metadata
-            is_deleted = not any(may_be_same_content(saved, other) for other in by_size[saved.size_bytes])
-        needed = {output.version for output in video.all_outputs if not is_deleted and video.former_outputs}
-        for source in video.sources:
-            if is_deleted or (video.former_outputs and source.is_former and is_in_folders(source)):
-                outputs = [output for output in source.outputs if output.version not in needed]
-                if outputs:
-                    prunable.append((source, outputs))
-    return prunable
+        if not video.is_missing and video.sources and video.sources[0].metadata.sha256 is not None:
+            copies[video.sources[0].metadata.sha256, video.segment].append(video)
+
+    removals = []
+    for video in index.videos:
+        if not video.is_missing or not scope.contains(video.sources[0]):
+            unneeded = {output.version for output in video.former_outputs}
+            sources = [source for source in video.sources if source.is_former and scope.contains(source)]
+        else:
+            saved, sources = video.sources[0].metadata, video.sources
+            if any(may_be_same_content(saved, other) for other in by_size[saved.size_bytes]):
+                continue
+            needed = _list_outputs_for_copies(video, copies[saved.sha256, video.segment])
+            unneeded = {output.version for source in sources for output in source.outputs} - needed
+        for source in sources:
+            if outputs := [output for output in source.outputs if output.version in unneeded]:
+                removals.append((source, outputs))
+    return removals
 
 
-def _iter_folder_moves(video: SavedVideo) -> Iterator[tuple[str, str]]:
-    return (_get_folder_move(former, video.path) for former in video.former_paths)
+def _list_outputs_for_copies(deleted: SavedVideo, copies: Sequence[SavedVideo]) -> set[str]:
+    """Return the versions of a deleted video's outputs that none of its remaining copies has yet."""
+    if not copies:
+        return set()
+    labels = {label for copy in copies for label in copy.outputs}
+    return {output.version for label, output in deleted.outputs.items() if label not in labels}
 
 
-def _get_folder_move(old: str, new: str) -> tuple[str, str]:
-    """Return `(old, new)` for `/old/day1/a.mp4` and `/new/day1/a.mp4`."""
-    old_parts, new_parts = split_path(old), split_path(new)
-    while old_parts and new_parts and old_parts[-1] == new_parts[-1]:
-        del old_parts[-1], new_parts[-1]
-    return "/".join(old_parts), "/".join(new_parts)
+class PruneScope:
+    """The files that a run may prune: those in its folders, and those that were there before a folder moved."""
+
+    def __init__(self, index: OutputIndex, folders: Sequence[Location], run: RunSettings) -> None:
+        self._videos = index.videos
+        self._run = run
+        self._roots = [tuple(split_path(os.path.realpath(folder))) for folder in folders]
+        self._get_former_roots = cache(self._find_former_roots)
+
+    def contains(self, source: SavedSource) -> bool:
+        parts = tuple(split_path(source.path))
+        for root in self._roots:
+            if self._is_selected(_strip_prefix(parts, root)):
+                return True
+            for former, is_evident in self._get_former_roots(root).items():
+                if self._is_selected(name := _strip_prefix(parts, former)):
+                    beside_outputs = get_relative_location(source.outputs[0]) or ""
+                    if is_evident or tuple(split_path(beside_outputs)) == root + name:
+                        return True
+        return False
+
+    def _is_selected(self, name: Parts) -> bool:
+        """Return whether the run would take a file at this place below one of its folders."""
+        pattern = (self._run.pattern or "*").rstrip("/").lower()
+        is_any_depth = self._run.recursive or "**" in pattern
+        if not name or not (is_any_depth or len(name) == pattern.count("/") + 1):
+            return False
+        last_pattern = pattern.rpartition("**")[2].lstrip("/") or "*"
+        return PurePosixPath("/".join(name).lower()).match(last_pattern)
+
+    def _find_former_roots(self, root: Parts) -> dict[Parts, bool]:
+        """Return the folders from which videos have moved to the same place in `root`.
+
+        Each comes with whether it has evidently moved as a whole: it is gone, and most of its videos are in `root`.
+        """
+        moved, examples = Counter[Parts](), dict[Parts, str]()
+        for video in self._videos:
+            name = _strip_prefix(tuple(split_path(video.path)), root)
+            for path in video.former_paths if name and not video.is_missing else ():
+                parts = tuple(split_path(path))
+                if parts[-len(name) :] == name:
+                    moved[parts[: -len(name)]] += 1
+                    examples[parts[: -len(name)]] = path[: -len("/".join(name))]
+        missing = [tuple(split_path(video.path)) for video in self._videos if video.is_missing]
+        roots = {}
+        for former, num_moved in moved.items():
+            num_missing = sum(1 for parts in missing if _strip_prefix(parts, former))
+            roots[former] = num_moved > num_missing and not os.path.lexists(examples[former])
+        return roots
 
 
-def _get_expected_path(source: SavedSource, moves: set[tuple[str, str]]) -> str:
-    """Return where a file would be. It has moved with the outputs if other videos have made the same move."""
-    beside_outputs = get_relative_location(source.outputs[0])
-    if beside_outputs is not None and _get_folder_move(source.path, beside_outputs) in moves:
-        return beside_outputs
-    return source.path
+def _strip_prefix(parts: Parts, prefix: Parts) -> Parts:
+    """Return the part of a path below a folder, which is empty if the path is not below it."""
+    return parts[len(prefix) :] if parts[: len(prefix)] == prefix else ()
 
 
 def describe_removal(removal: Removal) -> str:

@@ -103,6 +103,7 @@ def classify(
     index = open_index(output_path)
     feature_sets = index.select_embeddings(feature)
     index.warn_about_missing()
+    index.warn_about_changed()
     guard = guard_classification(output_path, labels, classifier)
     if labels is None:
         assert classifier is not None

@@ -166,6 +166,7 @@ def _open_sets(
     index = open_index(path)
     first = index.select_embeddings(feature)
     index.warn_about_missing()
+    index.warn_about_changed()
     if against is None:
         return get_single_feature_set(first), None
     check_not_empty("against", fspath(against))

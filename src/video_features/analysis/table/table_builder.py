@@ -118,6 +118,7 @@ class TableBuilder:
     def iter_rows(self, progress: bool) -> Iterator[SegmentRow]:
         self._run.warn_about_unfinished()
         self._run.index.warn_about_missing()
+        self._run.index.warn_about_changed()
         if self._segments is not None:
             yield from self._annotate_segments(self._segments, progress)
             return

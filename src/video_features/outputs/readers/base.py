@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Hashable, Iterator
 from functools import cached_property
 from math import prod
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -51,6 +52,11 @@ class SavedOutput(ABC):
     @abstractmethod
     def stored_metadata(self) -> OutputMetadata | None:
         """The metadata that was saved with the arrays. The reference tool saves none."""
+
+    @property
+    def suffix(self) -> str:
+        """The suffix of its format's files, such as `.npy`."""
+        return PurePath(str(self.files[0])).suffix
 
     @property
     def local_folder(self) -> str | None:

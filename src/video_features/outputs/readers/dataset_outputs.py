@@ -53,6 +53,10 @@ class DatasetOutput(SavedOutput):
         return self.video.entry.predictions is not None
 
     @property
+    def suffix(self) -> str:
+        return self.dataset.format.suffix
+
+    @property
     def local_folder(self) -> str | None:
         return self.dataset.local_folder
 

@@ -250,9 +250,13 @@ class OutputIndex:
             advice = "`extract` finds moved videos, and `extract --prune` removes the outputs of deleted ones"
             log.warning("%s: not found; %s", _describe_paths(paths), advice)
 
-    def warn_about_changed(self, videos: Collection[SavedVideo]) -> None:
-        """Log one warning if some of the videos have changed. This may read them, so pass only a few."""
-        if paths := {video.path for video in videos if video.is_changed}:
+    def warn_about_changed(self, videos: Collection[SavedVideo] | None = None) -> None:
+        """Log one warning if some videos have changed. Given ones are read in full if they were touched."""
+        if videos is None:
+            paths = {video.path for video in self._videos if video.looks_changed}
+        else:
+            paths = {video.path for video in videos if video.is_changed}
+        if paths:
             log.warning("%s: changed since extraction; run `extract --overwrite` on it", _describe_paths(paths))
 
     def warn_about_other_settings(self, labels: Iterable[str]) -> None:

@@ -90,8 +90,7 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
     for outputs in iter_named_outputs(location, list_likely_output_names(video)):
         match = OutputIndex(location, [output for output in outputs if output.matches(feature)]).match(video)
         # Other outputs may fit better than an inexact match, or than one whose path another file has taken.
-        is_replaced = any(source.is_gone and not source.is_missing for one in match.videos for source in one.sources)
-        if match.is_exact and not is_replaced:
+        if match.is_exact and not any(one.looks_changed for one in match.videos):
             return _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
     return _select_outputs(location, list_outputs(location), video, feature)
 

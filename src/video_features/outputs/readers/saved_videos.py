@@ -58,6 +58,14 @@ class SavedVideo:
         return self.all_outputs[0].name
 
     @property
+    def former_names(self) -> set[str]:
+        """The output names that the video got before it was renamed."""
+        if len(self.sources) < 2:
+            return set()
+        former = {output.name for source in self.sources if source.is_former for output in source.outputs}
+        return former - {output.name for source in self.sources if not source.is_former for output in source.outputs}
+
+    @property
     def former_paths(self) -> list[str]:
         """Where the video was before it was moved or renamed."""
         paths = (path for source in self.sources for path in source.known_paths)
@@ -67,6 +75,11 @@ class SavedVideo:
     def is_changed(self) -> bool:
         """Whether the file has other content than at extraction. A file with a new modification time is read, once."""
         return any(source.is_changed for source in self.sources if not source.is_former)
+
+    @property
+    def looks_changed(self) -> bool:
+        """Like `is_changed`, judged by the size and a few kilobytes."""
+        return any(source.is_gone and not source.is_missing for source in self.sources if not source.is_former)
 
     @property
     def file_key(self) -> Hashable:
@@ -274,7 +287,7 @@ def _exists(path: str) -> bool:
 
 def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
     """Return one video for each file, with the sources that recorded it under former names or at other times."""
-    successors = _find_successors(sources)
+    successors = _follow_moves(sources)
     at_path: dict[tuple[str, Segment | None], list[SavedVideo]] = {}
     video_of: dict[SavedSource, SavedVideo] = {}
     for source in sources:
@@ -308,7 +321,7 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
 
 def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOutput, int]) -> None:
     """A feature that was not extracted again under the video's new name follows the video."""
-    replacing = {_get_output_kind(output) for output in video.all_outputs} if source.is_former else ()
+    replacing = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
     for listed in source.outputs:
         output = listed
         if source.metadata.path != video.path and source.metadata.is_local:
@@ -316,7 +329,7 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
             former_paths = [path for path in (*(saved.former_paths or ()), saved.path) if path != video.path]
             output = listed.with_source(replace(saved, path=video.path, former_paths=former_paths))
             positions[output] = positions[listed]
-        if replacing and _get_output_kind(output) in replacing:
+        if replacing and _get_file_kind(output) in replacing:
             video.former_outputs.append(output)
         else:
             video.all_outputs.append(output)
@@ -330,34 +343,49 @@ def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
     return list(kinds.values())
 
 
+def _get_file_kind(output: SavedOutput) -> Hashable:
+    """Equal for outputs that can replace each other in the files of a folder."""
+    return _get_output_kind(output), output.suffix
+
+
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
     return output.feature, str(sorted(output.metadata.provenance.get_compared_settings().items()))
 
 
-def _find_successors(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
-    """Return `{source that is gone: the same video under its current path}`, for the moves that `extract` recorded."""
+def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
+    """Give the sources that are gone the path to which `extract` has seen their file move.
+
+    Returns:
+        `{source that is gone: the source that has the same time range under the current path}`.
+    """
     successors = {}
     for group in _iter_linked_sources(sources):
-        current = min(group, key=lambda source: (source.is_gone, -len(source.known_paths)))
+        group.sort(key=lambda source: (source.is_gone, -len(source.known_paths)))
+        current, by_segment = group[0], dict[Segment | None, SavedSource]()
         for source in group:
             # If all are gone, a new modification time suggests two downloads of one video, rather than a rename.
             is_renamed = not current.is_gone or source.metadata.modified_ns == current.metadata.modified_ns
-            if source is not current and source.is_gone and is_renamed:
-                successors[source] = current
+            if source.is_gone and not is_renamed:
+                continue
+            successor = by_segment.setdefault(source.metadata.segment, source)
+            if source.is_gone and successor is not source:
+                successors[source] = successor
+            elif source.is_gone:  # a time range that was not extracted again follows its file
+                source.path, source.is_missing, source.is_gone = current.path, current.is_missing, current.is_gone
     return successors
 
 
 def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
     """Yield the groups of sources with the same content that are connected by their former paths."""
     moved = [source for source in sources if source.metadata.former_paths]
-    by_path = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
+    by_path = defaultdict[str, list[SavedSource]](list)
     for source in sources if moved else ():
         for path in {source.metadata.path, source.path}:
-            by_path[path, source.metadata.segment].append(source)
+            by_path[path].append(source)
     links = defaultdict[SavedSource, list[SavedSource]](list)
     for source in moved:
         for path in source.metadata.former_paths or ():
-            for other in by_path.get((path, source.metadata.segment), ()):
+            for other in by_path.get(path, ()):
                 if other is not source and may_be_same_content(source.metadata, other.metadata):
                     links[source].append(other)
                     links[other].append(source)

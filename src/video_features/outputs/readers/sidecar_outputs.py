@@ -63,6 +63,10 @@ class SidecarOutput(SavedOutput):
         return basename(OutputPaths(self.folder.name, self.stem, self.feature).predictions) in self.folder.files
 
     @property
+    def suffix(self) -> str:
+        return self.format.suffix
+
+    @property
     def local_folder(self) -> str | None:
         return self.folder.local_path
 

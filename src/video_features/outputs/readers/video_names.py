@@ -163,11 +163,12 @@ class VideoNames:
 
     @cached_property
     def _by_output_name(self) -> VideosByName:
-        return _group([(output.name, video) for video in self._videos for output in video.all_outputs])
+        named = ((output.name, video) for video in self._videos for output in video.all_outputs)
+        return _group([(name, video) for name, video in named if name not in video.former_names])
 
     @cached_property
     def _by_former_output_name(self) -> VideosByName:
-        return _group([(output.name, video) for video in self._videos for output in video.former_outputs])
+        return _group([(name, video) for video in self._videos for name in video.former_names])
 
     def _build_endings(self, length: int, is_former: bool) -> VideosByName:
         """Return the videos by the last `length` parts of their paths, with and without the suffix."""

@@ -8,7 +8,7 @@ from collections import defaultdict, deque
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from ...errors import VideoFeaturesError
 from ...inputs.videos import Task
@@ -99,7 +99,9 @@ class KnownVideos:
             return task
         at_path = self._sources_by_path.get((task.identity.address, task.video.segment), [])
         if current := [source for source in at_path if not source.is_former]:
-            name = min(current, key=lambda source: len(current) > 1 and source.is_gone).outputs[0].name
+            source = min(current, key=lambda source: len(current) > 1 and source.is_gone)
+            names = [output.name for output in source.outputs]  # a link to the file may have outputs too
+            name = next((name for name in candidates if name in names), names[0])
         else:
             name = next((name for name in candidates if self._is_free(name, task)), candidates[-1])
         self._assigned_names.add(name.casefold())
@@ -128,9 +130,17 @@ class KnownVideos:
         if holders is None:
             return self._sources_by_name.keys().isdisjoint(get_colliding_names(folded))
         return all(
-            held == name and source.is_gone and is_same_content(source.metadata, task.fingerprint)
+            held == name and self._may_leave_name(source) and is_same_content(source.metadata, task.fingerprint)
             for held, source in holders
         )
+
+    def _may_leave_name(self, source: SavedSource) -> bool:
+        """An archive is often moved by copying it, so a copy takes over the name of an original in another folder."""
+        return source.is_gone or not any(Path(source.path).is_relative_to(folder) for folder in self._real_folders)
+
+    @cached_property
+    def _real_folders(self) -> list[Path]:
+        return [folder.resolve() for folder in self._folders if isinstance(folder, Path)]
 
     def find_origin(self, task: Task) -> list[str]:
         """Return the former paths of a video that was moved or renamed since its extraction, or []."""

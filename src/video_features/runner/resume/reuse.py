@@ -32,7 +32,7 @@ from ...results import Change, Features, Outcome
 from ...results.vectors import SEGMENTING_FEATURES
 from ...settings import RunSettings
 from .checker import ResumeChecker
-from .conflicts import SourceMatch
+from .conflicts import SourceMatch, describe_settings_conflict
 from .decision import OutputCheck, OutputState, check_output
 from .known_videos import KnownVideos
 from .video_probe import VideoProbe
@@ -112,6 +112,19 @@ class OutputReuser:
                 raise
             except (OutputError, OSError):  # damaged, or just removed
                 continue
+        return self._refuse_other_settings(task, extractor)
+
+    def _refuse_other_settings(self, task: Task, extractor: Extractor) -> Outcome | None:
+        """Fail a renamed video whose outputs have other settings, as it would fail under its old name."""
+        if self._run.overwrite or not task.former_paths:
+            return None
+        provenance, source = extractor.provenance(), task.source_metadata(self._checker.source_fps)
+        for name in self._known.list_names(task, provenance.model_label):
+            with suppress(OutputError):
+                stored = self._reading_sink.find(name, provenance, extractor.extras)
+                if stored and (conflict := describe_settings_conflict(stored.metadata, provenance, source)):
+                    check = OutputCheck(OutputState.CONFLICTING, error=OutputError(conflict))
+                    return self._checker.to_outcome(task, extractor.feature, check)
         return None
 
     def _update_source(self, task: Task, extractor: Extractor, check: OutputCheck) -> Outcome | None:
