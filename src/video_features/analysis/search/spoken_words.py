@@ -33,7 +33,7 @@ from .ranking import SearchHit, drop_repeated_hits
 
 # Latin, Greek and Cyrillic accents, and the optional vowels of Hebrew and Arabic. Other marks are parts of letters.
 ACCENTS = re.compile("[\u0300-\u036f\u0591-\u05bd\u05bf\u05c1\u05c2\u05c7\u0640\u064b-\u065f\u0670]")
-# Letters that Unicode does not decompose, and apostrophes.
+# Letters that Unicode does not decompose, apostrophes, and the slash of a decomposed ½.
 PLAIN_LETTERS = str.maketrans(
     {
         "æ": "ae",
@@ -47,6 +47,7 @@ PLAIN_LETTERS = str.maketrans(
         "\u02bb": "'",
         "\u02bc": "'",
         "\u2019": "'",
+        "\u2044": "/",
     }
 )
 # A match may begin or end at any of these. Korean has spaces, but attaches particles to its words.
@@ -54,6 +55,8 @@ UNSPACED = f"(?:{UNSPACED_CHARACTER.pattern}|[\uac00-\ud7af])"
 INSIDE_WORD = f"(?!{UNSPACED})[^ -]"
 # Chinese writes a full-width comma between clauses, never within a number. Arabic has separators of its own.
 PLAIN_SEPARATORS = str.maketrans({"\uff0c": ";", "\u066b": ".", "\u066c": "'"})
+# Unicode normalization turns these into plain digits, which would make 3½ into 31/2, and 10² into 102.
+FRACTION_OR_EXPONENT = re.compile(r"(?<=\d)(?=[¼-¾⅐-⅞¹²³⁰⁴-⁹])")
 NUMBER_PUNCTUATION = ".,:/'"
 # The languages that write two and a half thousand as 2.500 or 2 500, and where 2,500 is a decimal.
 DECIMAL_COMMA_LANGUAGE = re.compile(
@@ -177,7 +180,7 @@ def _fold_words(speech: Features) -> list[str]:
 @lru_cache(maxsize=1 << 14)
 def _fold(text: str) -> str:
     """Fold all but the punctuation that may be part of a number, which can span words."""
-    text = text.translate(PLAIN_SEPARATORS)
+    text = FRACTION_OR_EXPONENT.sub(" ", text.translate(PLAIN_SEPARATORS))
     decomposed = unicodedata.normalize("NFKD", unicodedata.normalize("NFKD", text).casefold())
     plain = unicodedata.normalize("NFC", ACCENTS.sub("", decomposed)).translate(PLAIN_LETTERS)
     return "".join(map(_fold_character, plain))
