@@ -390,3 +390,11 @@ def test_only_the_shot_with_a_moving_object_is_kept(tmp_path: Path) -> None:
     list(extract(video, "shots,quality", output_path=tmp_path / "run"))
     (row,) = table(tmp_path / "run", per="shot", where="seconds > 2 and object_motion > 0.01")
     assert (row.start_seconds, row.end_seconds, row.width, row.fps) == (2.4, 4.8, 320, 10)
+
+
+def test_percentiles_of_a_column_with_infinity(run: Path) -> None:
+    labels = run.parent / "psnr.csv"
+    labels.write_text("path,start_seconds,end_seconds,psnr\na.mp4,0,1,20\na.mp4,1,2,30\na.mp4,2,3,inf\n")
+    result = CliRunner().invoke(cli, ["table", str(run), "--segments", str(labels), "--json"])
+    psnr = json.loads(result.stdout)["columns"]["psnr"]
+    assert [psnr[key] for key in ("min", "p25", "p50", "max")] == [20, 25, 30, np.inf]

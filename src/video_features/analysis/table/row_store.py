@@ -167,7 +167,7 @@ class RowStore:
         for rank in sorted({bound(rank) for rank in ranks.values() for bound in (math.floor, math.ceil)}):
             (values[rank],), position = next(islice(cursor, rank - position, None)), rank + 1
         percentiles = {
-            key: round(values[math.floor(rank)] * (1 - rank % 1) + values[math.ceil(rank)] * (rank % 1), 6)
+            key: round(_interpolate(values[math.floor(rank)], values[math.ceil(rank)], rank % 1), 6)
             for key, rank in ranks.items()
         }
         return {"count": count, **percentiles}
@@ -176,6 +176,12 @@ class RowStore:
         """Return the most common texts of a column in the matching rows, with their counts."""
         rest = f"AND typeof({quote_name(name)}) = 'text' GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}"
         return dict(self._query(f"{quote_name(name)}, count(*)", rest)) if name in self._names else {}
+
+
+def _interpolate(lower: float, upper: float, weight: float) -> float:
+    if weight == 0:  # inf * 0 is NaN
+        return lower
+    return lower * (1 - weight) + upper * weight
 
 
 def _choose_affinity(content: ColumnContent) -> str:
