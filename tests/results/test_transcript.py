@@ -53,6 +53,7 @@ def test_words_of_spaced_languages_are_stored_bare() -> None:
         ["I am 30.", "Peter is 20.", "It was in 1990.", "Germany won.", "See example.com.", "Google did."],
         ["Wir kommen am 3. Oktober zu seinem 50. Jubiläum.", "Ich bin 30.", "Peter kommt am 4.", "Dann gehen wir."],
         ["Montag, 3. Oktober, z. B. Äpfel bzw. Birnen für ca. 30 Euro.", "Der 1. und 2. Preis ist weg."],
+        ["Maj. Smith met Messrs. Lee and Day.", "Fr. Müller kennt Dipl.-Ing. Novak.", "Es kostet 20 Fr.", "Das geht."],
         ["Это А. С. Пушкин.", "Да."],
         ["यह ठीक है।", "हाँ"],
     ],

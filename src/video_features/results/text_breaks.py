@@ -20,7 +20,7 @@ TITLE = re.compile(
 # A period after these ends a sentence only if something else shows it: "in the U.S. Then", but "the U.S. Army".
 ABBREVIATION = re.compile(
     r"(.*\W)?((?:[^\W\d_]{1,2}\.)+[^\W\d_]|Inc|Ltd|Co|Corp|Bros|Jr|Gen|Ave|Blvd|Dept|Ft|etc|approx|ca|usw|evtl|ggf"
-    r"|Mio|Mrd|Str|[dhuvz])\."
+    r"|Messrs|Adm|Cmdr|Cpl|Maj|Hon|Pres|Fr|Ing|Dipl|Univ|Mio|Mrd|Str|[dhuvz])\."
 )
 BEFORE_NUMBER = re.compile(
     r"\W*(No|[Ff]ig|[Vv]ol|[Aa]rt|Abs|Abb|Kap|Tel|pp?|Jan|Feb|Mar|Apr|Aug|Sept?|O[ck]t|Nov|De[cz])\."
