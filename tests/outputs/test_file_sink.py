@@ -138,6 +138,20 @@ def test_damaged_output_is_recomputed(tmp_path: Path, damage: str) -> None:
     assert find_finished(sink, "a") is None
 
 
+@pytest.mark.parametrize("content", ['{"caption": "a dog"}', '[{"start": 0, "text": "Hello"}]'])
+def test_other_json_with_the_name_of_a_sidecar_needs_overwrite(tmp_path: Path, content: str) -> None:
+    sidecar = tmp_path / "clip" / "ViT-B_32" / "a_clip.json"
+    sidecar.parent.mkdir(parents=True)
+    sidecar.write_text(content)
+    with pytest.raises(OutputError, match="has the name of a sidecar file"):
+        find_finished(FileSink(tmp_path, NUMPY), "a")
+    with pytest.raises(OutputError, match="has the name of a sidecar file"):
+        write(FileSink(tmp_path, NUMPY), features())
+    assert sidecar.read_text() == content
+    write(FileSink(tmp_path, NUMPY, overwrite=True), features())
+    assert find_finished(FileSink(tmp_path, NUMPY), "a") is not None
+
+
 @pytest.mark.parametrize(
     ("changes", "message"),
     [

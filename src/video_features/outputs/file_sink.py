@@ -147,11 +147,17 @@ class FileSink:
         return LazyFeatures(load, record, features.predictions)
 
     def _read_sidecar(self, paths: OutputPaths) -> OutputMetadata | None:
-        """Return None if the sidecar is missing or damaged."""
+        """Return None if the sidecar is missing or damaged. Raises OutputError if another file has its name."""
         try:
-            metadata = OutputMetadata.from_json(json.loads(self.storage.read(paths.sidecar)))
+            content = json.loads(self.storage.read(paths.sidecar))
+            if _is_foreign_json(content) and not self._overwrite:
+                raise OutputError(
+                    f"{display_location(self.storage.location(paths.sidecar))} has the name of a sidecar file, but "
+                    "other content; move it, or set overwrite (--overwrite) to replace it"
+                )
+            metadata = OutputMetadata.from_json(content)
             return metadata if metadata.shapes else None
-        except OutputError:  # object storage is unreachable
+        except OutputError:  # also if object storage is unreachable
             raise
         except Exception:
             return None
@@ -176,6 +182,13 @@ class FileSink:
         if not self._overwrite:
             return replaced  # keep the arrays, which another tool may have written
         return replaced | paths.list_all_formats({*metadata.arrays, *(previous.arrays if previous else ())})
+
+
+def _is_foreign_json(content: object) -> bool:
+    """Damage leaves invalid or empty JSON, or some of a sidecar's keys. Anything else is another program's file."""
+    if not isinstance(content, dict | list) or not content:
+        return False
+    return "shapes" not in content and "weights" not in content
 
 
 def _checksum_staged_file(path: Path) -> str:
