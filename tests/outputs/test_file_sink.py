@@ -306,7 +306,7 @@ def test_input_arrays_are_identified_by_content(tmp_path: Path) -> None:
     assert run(rgb, tmp_path, source_fps=5)[0].status == "skipped"
     assert run(255 - rgb, tmp_path, source_fps=5)[0].status == "failed"
     (refused,) = run(rgb, tmp_path, source_fps=10)
-    assert "source_fps was 5.0 and is 10.0" in refused.reason
+    assert "--source-fps was 5 and is 10" in refused.reason
 
 
 @pytest.mark.parametrize("name", list_format_names()[1:])
