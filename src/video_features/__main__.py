@@ -1,6 +1,5 @@
 """Runs the command `video-features`."""
 
-import atexit
 import gc
 import sys
 
@@ -14,7 +13,6 @@ LISTING_GC_THRESHOLD = 2_000_000  # new objects; at Python's default, garbage co
 def main() -> None:
     if sys.argv[1:] and sys.argv[1] in LISTING_COMMANDS:
         gc.set_threshold(LISTING_GC_THRESHOLD)
-        atexit.register(gc.freeze)  # skips the collection at exit
     exit_on_interrupt()  # the imports below take a moment
     from .runner.engines.forkserver import prestart_forkserver
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +16,7 @@ import safetensors.numpy
 import safetensors.torch
 import webdataset
 
-from plugins import colour
+from plugins import colour, command
 from support.packed_datasets import SUFFIXES, check, corner, extracted, files, videos
 from support.s3_server import s3
 from video_features import (
@@ -264,3 +265,10 @@ def test_unsupported_feature_is_refused_before_extraction(tmp_path: Path) -> Non
         extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_parquet", device="cpu")
     with pytest.raises(SettingsError, match="preview needs a format with files per video"):
         extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_hdf5", preview=True, device="cpu")
+
+
+@pytest.mark.processes
+def test_command_exits_cleanly_with_an_open_hdf5_shard(tmp_path: Path) -> None:
+    """The HDF5 library crashes the interpreter at exit unless its files are collected first."""
+    extracted(videos(2), tmp_path, "hdf5")
+    assert subprocess.run(command("status", tmp_path, "--verify")).returncode == 0

@@ -37,7 +37,8 @@ def read_segment_table(
     """Read a table of time ranges with its further columns: CSV, JSON, Parquet, .xlsx, EDL, subtitles or labels.
 
     Column names such as `video`, `start` and `duration` are recognized, as by `read_list`. Columns of CSV and .xlsx
-    are typed as by pandas, with None for empty cells and markers such as `NA`. IDs and codes such as `007` stay text.
+    are typed as by pandas, with None for markers such as `NA`, and for empty cells among numbers. IDs such as `007`
+    stay text.
 
     Args:
         file: The path or URL of the table, or `-` for standard input.
@@ -91,7 +92,12 @@ def _type_text_column(name: str, cells: Sequence[Any]) -> list[Any]:
         return parse_names(cells)
     if (values := _parse_uniform(cells)) is not None:
         return values
-    return [None if is_missing(cell) and not isinstance(cell, TextCell) else _to_text(cell) for cell in cells]
+    return [None if _is_missing_marker(cell) else _to_text(cell) for cell in cells]
+
+
+def _is_missing_marker(cell: Any) -> bool:
+    """An empty cell of a text column stays an empty string, which `is_missing_cell` recognizes too."""
+    return cell != "" and is_missing(cell) and not isinstance(cell, TextCell)
 
 
 def _type_mixed_column(name: str, cells: Sequence[Any]) -> list[Any]:

@@ -168,12 +168,12 @@ class Job:
 
     def _needs_model(self, task: Task) -> bool:
         """Return False if a video is finished, or may get its features from the outputs of another name."""
-        if self._known is not None and task.identity is not None:
-            labels = [provenance.model_label for provenance in self._checker.provenance.values()]
-            is_unsettled = self._run.recursive or not self._checker.is_finished(task)
-            if is_unsettled and all(self._known.list_names(task, label) for label in labels):
-                return False
-        return not self._checker.is_finished(task)
+        if not self._run.recursive and self._checker.is_finished(task):  # with it, the task lacks its name
+            return False
+        if self._known is None or task.identity is None:
+            return task.identity is not None
+        labels = [provenance.model_label for provenance in self._checker.provenance.values()]
+        return not all(self._known.list_names(task, label) for label in labels)
 
     def outcomes(self, observer: Observer | None = None) -> Iterator[Outcome]:
         """Yield each video's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable.
