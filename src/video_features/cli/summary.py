@@ -13,7 +13,7 @@ from ..results import NOT_APPLICABLE, Outcome, format_realtime_factor
 from ..storage.locations import Location, display_location
 
 STATUSES = ("done", "skipped", "failed")  # always reported, even if the count is 0
-CHANGES = ("new", "moved", "changed", "missing", "pruned")
+CHANGES = ("new", "moved", "changed")
 
 
 class RunSummary:
@@ -56,10 +56,12 @@ class RunSummary:
             self._failures[category] += 1
             self._examples.setdefault(category, outcome.location)
 
-    def finish(self, missing: int = 0, pruned: int = 0) -> None:
+    def finish(self, missing: int | None = None, pruned: int = 0) -> None:
         """Mark the run as complete. Inputs without an outcome were duplicates."""
         self._total = self._counts.total()
-        self._changes.update(missing=missing, pruned=pruned)
+        self._changes["pruned"] = pruned
+        if missing is not None:
+            self._changes["missing"] = missing
 
     @property
     def has_news(self) -> bool:
@@ -85,7 +87,8 @@ class RunSummary:
         return {
             **{status: self._counts[status] for status in STATUSES},
             "not_applicable": self._counts[NOT_APPLICABLE],
-            **{change: self._changes[change] for change in CHANGES},
+            **{change: self._changes[change] for change in (*CHANGES, "pruned")},
+            "missing": self._changes.get("missing"),  # None if they were not counted
             "left": None if self._total is None else max(0, self._total - ended),
             "rows": self._rows,
             "video_seconds": round(self._video_seconds, 3),
@@ -127,7 +130,8 @@ class RunSummary:
 
 def describe_changes(counts: Mapping[str, int]) -> str:
     """Return `videos: 2 new, 1 moved, 0 changed, 0 missing`."""
-    text = ", ".join(f"{counts[change]} {change}" for change in CHANGES if counts[change] or change != "pruned")
+    changes = [*CHANGES, *(["missing"] if "missing" in counts else []), *(["pruned"] if counts["pruned"] else [])]
+    text = ", ".join(f"{counts[change]} {change}" for change in changes)
     note = "; the outputs of missing videos are kept until `extract --prune` is run on their folder"
     return f"videos: {text}{note if counts['missing'] else ''}"
 

@@ -87,14 +87,16 @@ class Job:
         total: The number of videos in this run's shard, if known.
         features: The feature names.
         root: The output folder or URL, or None if no files are written.
-        num_missing: After `outcomes`, the number of videos that have outputs of these features but are gone.
+        num_missing: After `outcomes`, the number of videos that have outputs of these features but are gone,
+            or None if they were not counted.
         num_pruned: After `outcomes`, the number of files whose outputs were removed.
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
         request = replace(request, features=add_segmenting_features(request.features, request.run.output_path))
         request, self._folders = resolve_folders(request)
-        self.num_missing = self.num_pruned = 0
+        self.num_missing: int | None = None
+        self.num_pruned = 0
         self._request, self._run, self._checks_paths = request, request.run, checks_paths
         self.features = list(request.features)
         self._config = WorkerConfig(request.features, request.run)
@@ -221,7 +223,9 @@ class Job:
         if run.prune:
             self._prune(failed_paths)
         self._write_benchmark_files()
-        if self.root is not None and (self._folders or (self.total or 0) > 1) and reuser and reuser.has_local_videos:
+        # Listing the outputs would be out of proportion for one video, or for a list of them in object storage.
+        is_large_run = bool(self._folders) or (isinstance(self.root, Path) and (self.total or 0) > 1)
+        if is_large_run and reuser is not None and reuser.has_local_videos:
             with suppress(VideoFeaturesError):  # the outcomes have reported it
                 self.num_missing = count_missing(open_run_index(run, self.features), self.features)
 
