@@ -525,6 +525,28 @@ FAULTS = [
         "if False else value",
         "outputs/test_segment_table.py",
     ),
+    # Moved videos
+    Fault(
+        "an edit between the samples goes unnoticed",
+        "media/fingerprint.py",
+        "return saved.sha256 == current.sha256",
+        "return True",
+        "runner/test_updating.py -k edit",
+    ),
+    Fault(
+        "a renamed video is listed twice",
+        "outputs/readers/saved_videos.py",
+        "successors[source] = successor",
+        "pass",
+        "runner/test_updating.py -k known_content",
+    ),
+    Fault(
+        "pruning removes the outputs of an unmounted disk",
+        "runner/prune.py",
+        "num_moved > num_missing",
+        "num_moved > 0",
+        "runner/test_updating.py -k unmounted",
+    ),
 ]
 
 

@@ -260,6 +260,9 @@ class Job:
 
     def _list_videos(self) -> list[Video]:
         videos = collect_request_videos(self._request, self._folders)
+        if self._folders:  # without the folders of frames, which are videos themselves
+            paths = {video.key()[0] for video in videos}
+            self._folders[:] = [folder for folder in self._folders if str(folder) not in paths]
         if get_label_files(self._checker.extractors):
             self._match_labels(videos)
         check_segment_tables(self._checker.extractors, videos)
