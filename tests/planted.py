@@ -471,8 +471,8 @@ FAULTS = [
     Fault(
         "a recipe overrides the user",
         "runner/request.py",
-        "settings = merge_settings(recipe_settings, settings, names())",
-        "settings = merge_settings(settings, recipe_settings, names())",
+        "return merge_settings(recipe_settings, settings, [*names(), *selections])",
+        "return merge_settings(settings, recipe_settings, [*names(), *selections])",
         "settings/recipes/test_recipes.py",
     ),
     Fault(

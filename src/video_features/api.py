@@ -160,8 +160,8 @@ def extract(
             frames, or PIL images. URLs may be globs, such as `s3://bucket/videos/*.mp4`. The outputs of a single array
             are named `array`, and those of a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
             choose the names.
-        features: A feature name, or several as a list or a comma-separated string. Each video is decoded once for all
-            of them. May be omitted with a `recipe`.
+        features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". Each
+            video is decoded once for all of them. May be omitted with a `recipe`.
         model_name: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         model: Short for `model_name`, like `--model`.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.

@@ -98,7 +98,8 @@ def test_explicit_model_overrides_a_well_known_name() -> None:
     [
         ("resnet", {"model_name": LITE}, f"`video-features extract timm --model {LITE} PATH…`"),
         ("clip", {"model_name": "siglip"}, "extract hf_image --model google/siglip-base-patch16-224"),
-        ("siglip,dinov2", {}, "both use the feature hf_image"),
+        ("siglip,google/siglip-base-patch16-224", {}, "are the same model"),
+        ("siglip,dinov2", {"model": "facebook/dinov2-small"}, "in place of one of them"),
         ("resnet18", {"model_name": "resnet34"}, "two models are given"),
         ("vit_base_patch16_224", {}, "`timm --model vit_base_patch16_224` or `videomae_v2 --model"),
         ("siglpi", {}, r"did you mean siglip\?"),

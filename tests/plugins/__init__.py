@@ -6,7 +6,7 @@ import os
 import sys
 from pathlib import Path
 
-NAMES = ("colour", "loudness", "trouble")
+NAMES = ("channel", "colour", "loudness", "trouble")
 
 
 def install(site: Path) -> dict[str, str]:

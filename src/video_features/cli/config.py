@@ -18,7 +18,7 @@ from ..settings.parsing import get_setting_names
 from ..settings.recipes import find_recipe
 from ..storage.locations import parse_location
 from ..storage.write_guard import WriteGuard
-from .parsed_config import PATH_KEYS, VIDEO_LIST_KEY, ParsedConfig, parse_config
+from .parsed_config import PATH_KEYS, VIDEO_LIST_KEY, ParsedConfig, list_feature_names, parse_config
 
 CONFIG_OPTION = "--config"
 RECIPE_OPTION = "--recipe"
@@ -29,20 +29,28 @@ CLI_DEFAULTS = {"output_path": "output", "isolate": True}
 def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
     """Read a config file and check its setting names. `features` defaults to those that the file names."""
     where = f"{CONFIG_OPTION} {file}"
-    values = read_config_values(file, where)
+    values = read_config_values(file, where, features)
     try:
         parsed = parse_config(values, features)
     except SettingsError as error:
         raise SettingsError(f"{where}: {error}") from error
-    known = {feature: get_setting_names(registry.family(feature).Settings) for feature in features or parsed.features}
+    known = {}
+    for name, (feature, _) in lookup.select_all(features or parsed.features).items():
+        known[name] = get_setting_names(registry.family(feature).Settings)
+        if any(key.startswith(f"{feature}.") for key in parsed.settings):
+            known[feature] = known[name]
     for name in parsed.settings:
         check_setting_name(name, known, where, also=(*PATH_KEYS, VIDEO_LIST_KEY, "video_root", FEATURE_KEY))
     return parsed
 
 
-def read_config_values(file: str, where: str) -> dict[str, Any]:
+def read_config_values(file: str, where: str, features: Sequence[str] = ()) -> dict[str, Any]:
     """Read a YAML file, accepting hyphens in setting names."""
-    return {normalize_setting_name(name, registry.names()): value for name, value in read_config(file, where).items()}
+    values = read_config(file, where)
+    names = [*registry.names(), *features]
+    with suppress(SettingsError):  # `parse_config` reports it
+        names += list_feature_names(values)
+    return {normalize_setting_name(key, names): value for key, value in values.items()}
 
 
 def prepend_features(args: Sequence[str]) -> list[str]:
@@ -103,8 +111,11 @@ def config(features: str, output: str | None) -> None:
 
     Command-line options take precedence over the file.
     """
-    names, models = lookup.resolve_features(features, {})
-    text = render_config_template({name: registry.family(name).Settings for name in names}, CLI_DEFAULTS, models)
+    selections = lookup.select_all(features)
+    all_features = [selection.feature for selection in selections.values()]
+    sections = {name if all_features.count(one.feature) > 1 else one.feature: one for name, one in selections.items()}
+    classes = {name: registry.family(selection.feature).Settings for name, selection in sections.items()}
+    text = render_config_template(classes, CLI_DEFAULTS, lookup.resolve_settings(sections, {}))
     if output is None:
         click.echo(text, nl=False)
         return

@@ -5,14 +5,13 @@ from __future__ import annotations
 import dataclasses
 import os
 import sys
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import click
 from click.shell_completion import CompletionItem
 
-from .._utils.model_catalog import WELL_KNOWN
 from .._utils.option_names import ALIASES, preferred_option, to_option
 from ..errors import SettingsError
 from ..models import lookup, registry
@@ -83,6 +82,7 @@ def extract() -> None:
     \b
       video-features extract clip a.mp4 b.mkv --fps 1 -o features
       video-features extract siglip,vggish videos/ -r --format parquet
+      video-features extract siglip,dinov2 videos/ --siglip.fps 1 --dinov2.fps 2
       video-features extract facebook/dinov2-small frames/ --source-fps 25
       video-features extract clip,resnet *.mp4 --clip.model RN50 --resnet.batch-size 32
       video-features extract --recipe thumos14-i3d *.mp4
@@ -102,22 +102,21 @@ def extract() -> None:
 
 
 def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
-    features = [selection.feature for selection in selections.values()]
+    features = {name: selection.feature for name, selection in selections.items()}
 
     def run(**options: Any) -> None:
-        sys.exit(_run_extract(list(selections), options))
+        sys.exit(_run_extract(selections, options))
 
     run_fields = dataclasses.fields(RunSettings)
-    taken = _setting_names(features)
+    taken = _setting_names(features.values())
     return GroupedCommand(
         ",".join(features),
         callback=run,
         params=[
             click.Argument(["paths"], nargs=-1, metavar="PATH…", shell_complete=completion.complete_file),
             *_feature_options(features),
-            *_well_known_options(selections),
             click.Option(
-                _option_names("file_with_video_paths", "", taken),
+                [*_option_names("file_with_video_paths", taken), "file_with_video_paths"],
                 metavar="FILE",
                 shell_complete=completion.complete_file,
                 help="Read more inputs from a text file with one path per line, or from a table (CSV, JSON or .xlsx) "
@@ -161,32 +160,27 @@ def _reporting_flags() -> list[click.Option]:
     return [click.Option(names, is_flag=True, help=help) for names, help in flags.items()]
 
 
-def _feature_options(features: list[str]) -> Iterator[click.Option]:
-    """Yield `--SETTING` and `--FEATURE.SETTING` for every setting. Help shows the former if all features share it."""
-    taken = _setting_names(features)
-    classes = {name: registry.family(name).Settings for name in features}
-    fields = {name: {field.name: field for field in get_ordered_fields(cls)} for name, cls in classes.items()}
-    first = fields[features[0]]
+def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
+    """Yield `--SETTING` and `--NAME.SETTING` for every setting. Help shows the former if all extractors share it.
+
+    `features` has the feature of each extractor, by name. `--FEATURE.SETTING` is accepted too.
+    """
+    taken = _setting_names(features.values())
+    classes = {feature: registry.family(feature).Settings for feature in features.values()}
+    fields = {feature: {field.name: field for field in get_ordered_fields(cls)} for feature, cls in classes.items()}
+    first = next(iter(fields.values()))
     shared = {setting for setting in first if all(own.get(setting) is first[setting] for own in fields.values())}
-    for setting in dict.fromkeys(setting for name in features for setting in fields[name]):
-        owners = [name for name in features if setting in fields[name]]
+    for setting in dict.fromkeys(setting for own in fields.values() for setting in own):
+        owners = [feature for feature in fields if setting in fields[feature]]
         yield from _setting_options(
             classes[owners[0]], fields[owners[0]][setting], owners, taken, hidden=setting not in shared
         )
-    for name in features:
-        for field in fields[name].values():
+    for name, feature in (features | {feature: feature for feature in classes}).items():
+        for field in fields[feature].values():
+            hidden = field.name in shared or name not in features
             yield from _setting_options(
-                classes[name], field, [name], fields[name], prefix=f"{name}.", hidden=field.name in shared
+                classes[feature], field, [feature], fields[feature], prefix=f"{name}.", hidden=hidden
             )
-
-
-def _well_known_options(selections: dict[str, lookup.Selection]) -> Iterator[click.Option]:
-    """Yield hidden options such as `--siglip.fps`."""
-    for name in selections.keys() & WELL_KNOWN.keys() - set(registry.names()):
-        feature = selections[name].feature
-        cls = registry.family(feature).Settings
-        for field in dataclasses.fields(cls):
-            yield from _setting_options(cls, field, [feature], get_setting_names(cls), prefix=f"{name}.", hidden=True)
 
 
 def _setting_options(
@@ -202,10 +196,10 @@ def _setting_options(
     setting, help, metavar = prefix + field.name, field.metadata["help"], field.metadata["metavar"]
     default = CLI_DEFAULTS.get(setting, field.default)
     if field.type in ("bool", bool):
-        *_, flag, name = _option_names(field.name, prefix, taken)
+        flag = to_option(field.name)
         short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
         flags = f"{flag}/--no-{flag.removeprefix('--')}" if default else flag
-        yield click.Option([*short, flags, name], is_flag=True, default=None, help=help, hidden=hidden)
+        yield _make_option([*short, flags], prefix, field.name, is_flag=True, default=None, help=help, hidden=hidden)
         return
     choices = list_choices(cls, field.name)
     if choices and metavar == DEFAULT_METAVAR:
@@ -213,40 +207,50 @@ def _setting_options(
     if default not in (None, ""):
         help = f"{help}  [default: {f'{default:g}' if isinstance(default, float) else default}]"
     complete = completion.get_setting_completer(field, choices, features)
-    names = _option_names(field.name, prefix, taken, is_model=is_model_field(field))
-    yield click.Option(names, help=help, metavar=metavar, shell_complete=complete, hidden=hidden)
-    for part in field.metadata["parts"]:
-        names = _option_names(f"{field.name}.{part}", prefix, taken)
-        yield click.Option(names, metavar=metavar, shell_complete=complete, hidden=True)
+    names = _option_names(field.name, taken, is_model=is_model_field(field))
+    yield _make_option(names, prefix, field.name, help=help, metavar=metavar, shell_complete=complete, hidden=hidden)
+    for part in (f"{field.name}.{part}" for part in field.metadata["parts"]):
+        names = _option_names(part, taken)
+        yield _make_option(names, prefix, part, metavar=metavar, shell_complete=complete, hidden=True)
 
 
-def _option_names(setting: str, prefix: str, taken: Container[str], *, is_model: bool = False) -> list[str]:
-    """Return an option's spellings, the preferred one first, and then the name of its value.
+def _make_option(spellings: list[str], prefix: str, setting: str, **attributes: Any) -> click.Option:
+    """Return the option for `prefix + setting`. Click would split a declaration at the slash in a model's name."""
+    option = click.Option([*spellings, "value"], **attributes)
+    option.name = prefix + setting
+    option.opts = [spelling.replace("--", to_option(prefix), 1) for spelling in option.opts]
+    option.secondary_opts = [flag.replace("--no-", to_option(f"no-{prefix}"), 1) for flag in option.secondary_opts]
+    return option
+
+
+def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> list[str]:
+    """Return an option's spellings, the preferred one first.
 
     `taken` holds the names of the features' settings, which take precedence over an alias.
     """
     alias = ALIASES.get("model_name" if is_model and "model_name" not in taken else setting)
     spellings = [setting] if alias is None or alias in taken else [alias, setting]
     short = SHORT_OPTIONS.get(setting, [])
-    return [*short, *(to_option(prefix + name) for name in spellings), (prefix + setting).replace(".", "__")]
+    return [*short, *map(to_option, spellings)]
 
 
-def _setting_names(features: list[str]) -> set[str]:
+def _setting_names(features: Iterable[str]) -> set[str]:
     return {name for feature in features for name in get_setting_names(registry.family(feature).Settings)}
 
 
-def _run_extract(names: list[str], options: dict[str, Any]) -> int:
+def _run_extract(selections: dict[str, lookup.Selection], options: dict[str, Any]) -> int:
+    names = list(selections)
     as_json, profile, quiet = options.pop("log_json"), options.pop("profile"), options.pop("quiet")
     with handle_errors(as_json=as_json, quiet=quiet):
         paths, dry_run, file = options.pop("paths"), options.pop("dry_run"), options.pop("config")
-        settings = drop_empty_values({k.replace("__", "."): v for k, v in options.items() if v is not None})
+        settings = drop_empty_values({key: value for key, value in options.items() if value is not None})
         list_file = settings.pop("file_with_video_paths", None)
         _check_inputs(names, paths, list_file)
         given = list(settings)
-        features, settings = lookup.resolve_features(names, settings)
-        config = ParsedConfig() if file is None else load_config_file(file, features)
+        config = ParsedConfig() if file is None else load_config_file(file, names)
+        settings = lookup.resolve_settings(selections, settings, config.settings)
         with _naming_options(given):
-            request = config.with_overrides(settings, paths, list_file).to_request(features, CLI_DEFAULTS)
+            request = config.with_overrides(settings, paths, list_file, names).to_request(names, CLI_DEFAULTS)
         if not request.videos and not request.run.retry_failed:
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
         if dry_run:

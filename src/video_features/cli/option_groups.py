@@ -42,5 +42,5 @@ class GroupedCommand(click.Command):
 def _position(option: click.Parameter) -> tuple[str, int]:
     if "--help" in option.opts:
         return COMMON_GROUP, len(POSITIONS)
-    setting = (option.name or "").rpartition("__")[2]  # without the feature of `--FEATURE.SETTING`
+    setting = (option.name or "").rpartition(".")[2]  # without the name of `--NAME.SETTING`
     return POSITIONS.get(setting, (MODEL_GROUP, len(POSITIONS)))

@@ -14,9 +14,9 @@ from typing import Any
 
 from ..errors import SettingsError
 from ..models import registry
-from ..models.lookup import resolve_features
+from ..models.lookup import Selection, resolve_settings, select_all
 from ..runner.request import Request, merge_settings
-from ..settings.config_files import FEATURE_KEY
+from ..settings.config_files import FEATURE_KEY, split_setting_name
 from ..settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
 from ..settings.raw_values import QuotedString
 
@@ -53,12 +53,15 @@ class ParsedConfig:
     is_reference_syntax: bool = False
 
     def with_overrides(
-        self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None
+        self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None, names: Sequence[str] = ()
     ) -> ParsedConfig:
-        """Apply command-line arguments on top of this config. Their inputs, if any, replace all of its inputs."""
+        """Apply command-line arguments on top of this config. Their inputs, if any, replace all of its inputs.
+
+        `names` are those of the run's extractors.
+        """
         inputs = (paths, () if list_file is None else (list_file,))
         paths, list_files = inputs if any(inputs) else (self.paths, self.list_files)
-        merged = merge_settings(self.settings, settings, registry.names())
+        merged = merge_settings(self.settings, settings, [*registry.names(), *self.features, *names])
         if self.is_reference_syntax:
             for text in self.warnings:
                 log.warning(text)
@@ -92,26 +95,51 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
 
     `features` defaults to those named in `values`. Settings of named features that are not extracted are dropped.
     """
-    rest = dict(values)
-    names = [name for key in (FEATURE_KEY, FEATURE_TYPE_KEY) for name in to_string_tuple(key, rest.pop(key, None))]
-    named, rest = resolve_features(",".join(names), rest) if names else ([], rest)
+    named = select_all(list_feature_names(values))
+    extracted = select_all(features) if features else named
+    rest = {key: value for key, value in values.items() if key not in (FEATURE_KEY, FEATURE_TYPE_KEY)}
+    if named:
+        rest = _keep_extracted(resolve_settings(named, rest), named, extracted)
     paths = tuple(path for key in PATH_KEYS for path in to_string_tuple(key, rest.pop(key, None)))
     list_files = to_string_tuple(VIDEO_LIST_KEY, rest.pop(VIDEO_LIST_KEY, None))
-    extracted = features or named
-    known = {name for feature in extracted for name in get_setting_names(registry.family(feature).Settings)}
+    extracted_features = [selection.feature for selection in extracted.values()]
+    known = {name for feature in extracted_features for name in get_setting_names(registry.family(feature).Settings)}
     is_reference = FEATURE_TYPE_KEY in values
     settings, warnings = {}, []
     for name, value in rest.items():
-        feature = name.partition(".")[0]
-        is_empty_section = name in (*extracted, *named) and value is None  # everything in it is commented out
-        if is_empty_section or name in IGNORED_KEYS or (feature in named and feature not in extracted):
+        is_empty_section = (
+            name in (*extracted, *extracted_features) and value is None
+        )  # everything in it is commented out
+        if is_empty_section or name in IGNORED_KEYS:
             continue
         if is_reference and name in FEATURE_SPECIFIC_KEYS - known:
             if value is not None:
                 warnings.append(f"{name} has no meaning for {FEATURE_TYPE_KEY}={','.join(extracted)} and is ignored")
         else:
             settings[name] = value
-    return ParsedConfig(named, paths, list_files, settings, tuple(warnings), is_reference)
+    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference)
+
+
+def list_feature_names(values: Mapping[str, Any]) -> list[str]:
+    """Return the features and models that raw values name."""
+    names = [name for key in (FEATURE_KEY, FEATURE_TYPE_KEY) for name in to_string_tuple(key, values.get(key))]
+    return registry.split(",".join(names)) if names else []
+
+
+def _keep_extracted(
+    settings: Mapping[str, Any], named: Mapping[str, Selection], extracted: Mapping[str, Selection]
+) -> dict[str, Any]:
+    """Drop the settings of the names that are not extracted. Those of a feature's only name pass to the feature."""
+    named_features = [selection.feature for selection in named.values()]
+    extracted_features = {selection.feature for selection in extracted.values()}
+    kept = {}
+    for key, value in settings.items():
+        name, setting = split_setting_name(key, [*named, *extracted])
+        if not name or name in extracted:
+            kept[key] = value
+        elif named_features.count(named[name].feature) == 1 and named[name].feature in extracted_features:
+            kept[f"{named[name].feature}.{setting}"] = value
+    return kept
 
 
 def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:

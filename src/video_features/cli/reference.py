@@ -16,7 +16,7 @@ import click
 from .._utils.signals import exit_on_interrupt
 from ..errors import SettingsError
 from ..models import registry
-from ..models.lookup import resolve_features
+from ..models.lookup import resolve_settings, select
 from ..runner.request import Request
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
@@ -69,11 +69,13 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
         raise SettingsError(unknown_name_message("key", misspelled[0], [FEATURE_TYPE_KEY]))
     if len(names) != 1 or "," in names[0]:
         raise SettingsError(f"feature_type=… is missing; available: {', '.join(registry.names())}")
-    (feature,), values = resolve_features(names, values)
-    config = parse_config({**values, FEATURE_TYPE_KEY: feature}, [feature])
-    _check_names(feature, config.settings)
+    name = names[0].strip()
+    selection = select(name)
+    values = resolve_settings({name: selection}, values)
+    config = parse_config({**values, FEATURE_TYPE_KEY: name}, [name])
+    _check_names(name, selection.feature, config.settings)
     _check_folders(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
-    request = config.with_overrides({}, (), None).to_request([feature], REFERENCE_DEFAULTS)
+    request = config.with_overrides({}, (), None).to_request([name], REFERENCE_DEFAULTS)
     if not request.videos and not request.run.retry_failed:
         raise SettingsError("no videos: give video_paths=PATH or file_with_video_paths=FILE")
     return request
@@ -89,11 +91,11 @@ def _check_folders(output_path: Any, tmp_path: Any) -> None:
         )
 
 
-def _check_names(feature: str, settings: Mapping[str, Any]) -> None:
+def _check_names(name: str, feature: str, settings: Mapping[str, Any]) -> None:
     feature_settings = get_setting_names(registry.family(feature).Settings)
     names = {"dry_run", "video_root", *get_setting_names(RunSettings), *feature_settings}
     for key in settings:
-        if key.removeprefix(f"{feature}.") not in names:
+        if key.removeprefix(f"{name}.") not in names:
             keys = names | IGNORED_KEYS | {CONFIG_KEY, FEATURE_TYPE_KEY, VIDEO_LIST_KEY, *PATH_KEYS}
             see = f"video-features config {feature}"
             raise SettingsError(unknown_name_message(f"key for feature_type={feature}", key, sorted(keys), see=see))

@@ -45,16 +45,16 @@ def run_and_report(
     from ..runner.engines.base import Observer
     from ..runner.progress import ProgressObserver
 
-    summary = RunSummary(job.total, len(job.features), began, job.root)
+    summary = RunSummary(job.total, len(job.names), began, job.root)
     observer = Observer() if as_json or quiet else ProgressObserver(job.total, began)
     suggester = FileSuggester()
     try:
         with logging_redirect_tqdm(tqdm_class=tqdm):
-            pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per feature
+            pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
             for outcome in job.outcomes(observer):
                 summary.add(outcome)
                 pending.append(outcome)
-                if len(pending) < len(job.features):
+                if len(pending) < len(job.names):
                     continue
                 with progress_bar_hidden():
                     for item in pending if as_json else _suggest_files(_merge_failures(pending), suggester):
@@ -94,9 +94,10 @@ def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
     """Merge a video's outcomes that failed, or were not applicable, for the same reason."""
     merged: dict[tuple[str, ...], Outcome] = {}
     for outcome in outcomes:
-        key = outcome.status, outcome.reason, "" if outcome.status in ("failed", NOT_APPLICABLE) else outcome.feature
+        name = outcome.extractor_name
+        key = outcome.status, outcome.reason, "" if outcome.status in ("failed", NOT_APPLICABLE) else name
         first = merged.get(key)
-        merged[key] = outcome if first is None else replace(first, feature=f"{first.feature}, {outcome.feature}")
+        merged[key] = outcome if first is None else replace(first, extractor_name=f"{first.extractor_name}, {name}")
     return list(merged.values())
 
 
@@ -127,14 +128,14 @@ def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = T
     """
     if outcome.status in ("failed", NOT_APPLICABLE):
         if outcome.status == "failed" or not quiet:
-            _print_problem(outcome.status, outcome.feature, outcome.reason)
+            _print_problem(outcome.status, outcome.extractor_name, outcome.reason)
         return
     if not quiet:
         click.echo(_format_outcome(outcome, with_speed=with_speed), err=True)
     if outcome.features is None or outcome.features.predictions is None:
         return
     for key, steps in outcome.features.predictions.items():
-        title = f"{escape_unprintable(outcome.location)}  {_output_name(outcome.feature, key)}"
+        title = f"{escape_unprintable(outcome.location)}  {_output_name(outcome.extractor_name, outcome.feature, key)}"
         if with_logits:
             tables = (f"{title}  {s.start_seconds:.2f}–{s.end_seconds:.2f} s\n{s.as_table()}\n" for s in steps)
             click.echo("\n".join(tables))
@@ -144,7 +145,11 @@ def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = T
 
 def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
     assert outcome.features is not None
-    shapes = ", ".join(f"{key} {shape}" for key, shape in outcome.features.shapes.items())
+    name, feature = outcome.extractor_name, outcome.feature
+    shapes = ", ".join(
+        f"{key if name == feature else _output_name(name, feature, key)} {shape}"
+        for key, shape in outcome.features.shapes.items()
+    )
     previews = (path for path in outcome.files if str(path).endswith(".mp4"))
     files = [*outcome.files[:1], *previews]
     where = f" → {' and '.join(map(display_location, files))}" if files else ""
@@ -169,12 +174,12 @@ def report_dry_run(request: Request) -> int:
     suggester = FileSuggester()
     dry_run, changes = DryRun(request), Counter[str]()
     for plan in dry_run.iter_plans():
-        _print_plan(plan)
+        _print_plan(plan, request)
         changes[plan.change] += 1
-        for feature, reason in plan.reasons.items():
-            if (feature, reason) not in failures:
-                failures.add((feature, reason))
-                _print_problem("would fail", feature, suggester.annotate(reason, plan.location))
+        for name, reason in plan.reasons.items():
+            if (name, reason) not in failures:
+                failures.add((name, reason))
+                _print_problem("would fail", name, suggester.annotate(reason, plan.location))
     removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
     for removal in removals:
         click.echo(f"would remove {removal}")
@@ -183,30 +188,32 @@ def report_dry_run(request: Request) -> int:
     return EXIT_FAILED if failures else EXIT_OK
 
 
-def _print_plan(plan: Plan) -> None:
+def _print_plan(plan: Plan, request: Request) -> None:
     if plan.frames or plan.sound_seconds:
         length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
         rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
         change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
         click.echo(f"{escape_unprintable(plan.location)}: {length}{rate}{change}")
     about = "about " if plan.is_estimate else ""
-    for feature, shapes in plan.shapes.items():
-        frames = plan.frames.get(feature)
-        source = f"{plan.sound_seconds[feature]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
+    for name, shapes in plan.shapes.items():
+        frames = plan.frames.get(name)
+        source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
         for key, shape in shapes.items():
             rows = pluralize(shape[0], "row")
-            click.echo(f"  {_output_name(feature, key)}: {about}{source} → {about}{rows}, {shape}")
+            click.echo(
+                f"  {_output_name(name, request.get_feature(name), key)}: {about}{source} → {about}{rows}, {shape}"
+            )
     for path, arrays in plan.files.items():
         contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
         click.echo(f"  → {escape_unprintable(path)}: {', '.join(contents)}")
-    for feature, reason in plan.not_applicable.items():
-        _print_problem(NOT_APPLICABLE, feature, reason)
+    for name, reason in plan.not_applicable.items():
+        _print_problem(NOT_APPLICABLE, name, reason)
 
 
-def _print_problem(status: str, feature: str, reason: str) -> None:
-    line = escape_unprintable(f"{status}: {feature}: {fit_hints(reason)}")
+def _print_problem(status: str, name: str, reason: str) -> None:
+    line = escape_unprintable(f"{status}: {name}: {fit_hints(reason)}")
     click.echo(line if status == NOT_APPLICABLE else click.style(line, fg="red"), err=True)
 
 
-def _output_name(feature: str, key: str) -> str:
-    return feature if key == feature else f"{feature} {key}"
+def _output_name(name: str, feature: str, key: str) -> str:
+    return escape_unprintable(name if key == feature else f"{name} {key}")

@@ -40,7 +40,8 @@ def status(output_path: str, as_json: bool, verify: bool) -> None:
 
 
 def _print_status(state: Status, latest: Status) -> None:
-    title = f"{state.feature}{f' ({state.model})' if state.model else ''}: {pluralize(state.videos, 'video')}"
+    model = "" if state.model in ("", state.extractor_name) else f" ({state.model})"
+    title = f"{state.extractor_name}{model}: {pluralize(state.videos, 'video')}"
     if state.began is not None:
         title += f", last started {state.began.astimezone():%Y-%m-%d %H:%M:%S}"
     if state is not latest:

@@ -68,6 +68,7 @@ class Extractor:
 
     Attributes:
         feature: The feature name, such as "clip".
+        name: The name that selected the extractor: the feature, or a model such as "siglip". Unique within a run.
         settings: Model name, sampling rate, batch size and so on.
         streams: The outputs. All have the same number of embeddings, with the same timestamps.
         sound: For audio models, the window of audio behind each embedding.
@@ -88,6 +89,7 @@ class Extractor:
     audio: InitVar[AudioWindow | None] = None
     audio_rate: InitVar[int | None] = None
     previews: InitVar[bool] = False  # ignored; plug-ins for version 0.1.0 pass it
+    name: str = field(default="", init=False, repr=False, compare=False)
     segmenter: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
     restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)
@@ -95,6 +97,7 @@ class Extractor:
     _decoding_gpu: int | None = field(default=None, init=False, repr=False)
 
     def __post_init__(self, audio: AudioWindow | None, audio_rate: int | None, previews: bool) -> None:
+        self.name = self.feature
         self.sound, self.sound_rate = audio or self.sound, audio_rate or self.sound_rate
         for stream in self.all_streams():
             stream.state.fetch_command = fetch_command(self.feature, get_model_name(self.settings))
@@ -197,7 +200,7 @@ class Extractor:
         if isinstance(result, Exception):
             raise result
         start, end = (None, None) if segment is None else (float(segment.start), float(segment.end or 0) or None)
-        return result.with_name(Video(video, start, end, video_id).named(opened.identity.name))
+        return result.with_name(Video(video, start, end, video_id).named(opened.identity.name), self.name)
 
     def create_pipeline(
         self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | ShotFollower | None = None
@@ -211,6 +214,7 @@ class Extractor:
             source,
             batcher,
             settings=self.settings,
+            name=self.name,
             provenance=self.provenance(),
             staging=staging,
             segmentation=self.division(source, shots),

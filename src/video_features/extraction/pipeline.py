@@ -60,6 +60,7 @@ class FeaturePipeline:
         *,
         settings: FeatureSettings,
         provenance: Provenance,
+        name: str = "",
         staging: Staging,
         segmentation: Segmentation | None = None,
     ) -> None:
@@ -71,6 +72,7 @@ class FeaturePipeline:
         self._streams = streams
         self._source = source
         self._provenance = provenance
+        self._name = name or provenance.feature  # for messages
         self._staging = staging
         self._buffers = {stream.key: _create_buffer(stream, staging, settings.dtype == "int8") for stream in streams}
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
@@ -165,7 +167,7 @@ class FeaturePipeline:
             self.error = self.error or self._fail(error)
 
     def _check_length(self) -> None:
-        feature, streams, sampler = self._provenance.feature, self._streams, self.sampler
+        feature, streams, sampler = self._name, self._streams, self.sampler
         if isinstance(self._processor, SegmentProcessor):
             return check_min_length(feature, streams, sampler, sampler.num_selected)
         assert self.segmentation is not None

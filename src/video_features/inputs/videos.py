@@ -76,11 +76,13 @@ class Task:
         assert self.identity is not None
         return SourceMetadata.from_identity(self.identity, self.video.segment, source_fps)
 
-    def failed_outcome(self, feature: str, error: BaseException) -> Outcome:
+    def failed_outcome(self, feature: str, error: BaseException, extractor_name: str = "") -> Outcome:
         reason = failure_reason(error, self.video.shown)
         if self.video.is_part:  # name the segment, not only the file
             reason = escape_unprintable(self.location) + reason.removeprefix(escape_unprintable(self.video.shown))
-        return Outcome(self.location, feature, "failed", reason, error=type(error).__name__)
+        return Outcome(
+            self.location, feature, "failed", reason, error=type(error).__name__, extractor_name=extractor_name
+        )
 
 
 def collect_videos(

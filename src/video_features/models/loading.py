@@ -32,16 +32,22 @@ MAX_RESTORED_EXTRACTORS = 8  # that a worker keeps loaded between tasks
 
 
 def build_extractors(
-    features: Mapping[str, FeatureSettings], *, predict: bool, source_fps: float | None = None
+    features: Mapping[str, FeatureSettings],
+    *,
+    predict: bool,
+    source_fps: float | None = None,
+    feature_by_name: Mapping[str, str] | None = None,
 ) -> list[Extractor]:
-    """Build the extractor of each feature, without weights. Raises SettingsError if a table cannot be read."""
+    """Build the extractor of each name, without weights. Raises SettingsError if a table cannot be read."""
     built = {}
-    for name, given in add_segmenting_features(features).items():
-        with suggesting_feature(name, get_model_name(given)), building_models(fixes_cores=False):
-            built[name] = registry.family(name).build(given, predict=predict)
+    for name, given in add_segmenting_features(features, None, feature_by_name).items():
+        feature = (feature_by_name or {}).get(name, name)
+        with suggesting_feature(feature, get_model_name(given)), building_models(fixes_cores=False):
+            built[name] = registry.family(feature).build(given, predict=predict)
+        built[name].name = name
     for extractor in built.values():
         if (segments := get_segmentation_settings(extractor.settings)[0]) in SEGMENTING_FEATURES:
-            extractor.segmenter = built[SEGMENTING_FEATURES[segments]]
+            extractor.segmenter = next(one for one in built.values() if one.feature == SEGMENTING_FEATURES[segments])
         elif segments is not None:
             extractor.table = SegmentFile(segments, source_fps)
     return [built[name] for name in features]
@@ -75,7 +81,7 @@ def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
     values = {}
     for item in filter(None, (extractor, extractor.segmenter)):
         values[item.feature] = {field.name: getattr(item.settings, field.name) for field in fields(item.settings)}
-    return pickle.dumps((values, run.device, run.show_pred))
+    return pickle.dumps((extractor.name, values, run.device, run.show_pred))
 
 
 def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
@@ -95,9 +101,10 @@ def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
 
 
 def _rebuild(pickled_settings: bytes) -> Extractor:
-    values, device, show_pred = pickle.loads(pickled_settings)
+    extractor_name, values, device, show_pred = pickle.loads(pickled_settings)
     features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
     extractor = build_extractors(features, predict=show_pred)[0]
+    extractor.name = extractor_name
     extractor.deferred_load = partial(load_extractor, extractor, RunSettings(device=device, show_pred=show_pred))
     return extractor
 
@@ -115,16 +122,14 @@ def obtain_weights(
     """Download and verify the checkpoints of the extractors, without loading any model.
 
     Args:
-        verified: Checkpoints that need no second check, by feature and stream key. Updated in place.
+        verified: Checkpoints that need no second check, by extractor name and stream key. Updated in place.
 
     Raises:
         SettingsError: A clip does not fit into the memory limit. This is checked before any download.
         WeightsError: A checkpoint cannot be obtained.
     """
     set_memory_limit(run)
-    streams = {
-        (extractor.feature, stream.key): stream for extractor in extractors for stream in extractor.all_streams()
-    }
+    streams = {(extractor.name, stream.key): stream for extractor in extractors for stream in extractor.all_streams()}
     for stream in streams.values():
         stream.check_memory_before_reading()
     for key, stream in streams.items():
@@ -137,7 +142,7 @@ def warn_without_classes(extractors: Iterable[Extractor]) -> None:
         if not extractor.predicts and extractor.feature not in NON_EMBEDDING_FEATURES:
             can_preview = any(field.name == "preview" for field in fields(extractor.settings))
             instead = "; preview=true (--preview) writes a video of the flow" if can_preview else ""
-            log.warning("%s has no classifier, so show_pred has no effect%s", extractor.feature, instead)
+            log.warning("%s has no classifier, so show_pred has no effect%s", extractor.name, instead)
 
 
 def get_label_files(extractors: Iterable[Extractor]) -> list[SegmentFile]:

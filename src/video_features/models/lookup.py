@@ -12,7 +12,7 @@ import json
 import mimetypes
 import os
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -22,7 +22,8 @@ from .._utils.option_names import ALIASES, preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..results.vectors import SPEECH
 from ..settings.choices import find_close_names, unknown_name_message
-from ..settings.parsing import get_model_setting, get_setting_names
+from ..settings.config_files import split_setting_name
+from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names
 from ..weights import Weights
 from ..weights.resolve import OFFLINE_ADVICE_START, resolve_weights
 from ..weights.revisions import is_hub_name, split_revision
@@ -46,27 +47,54 @@ def list_names() -> list[str]:
     return sorted({*registry.names(), *WELL_KNOWN})
 
 
-def resolve_features(names: str | Sequence[str], settings: Mapping[str, Any]) -> tuple[list[str], dict[str, Any]]:
-    """Replace models with their features, and add the settings that select those models.
+def resolve_settings(
+    selections: Mapping[str, Selection], settings: Mapping[str, Any], base: Container[str] = ()
+) -> dict[str, Any]:
+    """Return the settings as `address_settings` does, and add those that select the models.
 
-    Settings may be addressed to a name as it was given: `siglip.batch_size` becomes `hf_image.batch_size`.
+    Args:
+        base: The keys of a config file or recipe that the result will override. A model that it gives to one of the
+            names, as in `siglip.model_name`, is not replaced with that name's default.
     """
-    selections = select_all(names)
-    resolved = {_address_to_feature(key, selections): value for key, value in settings.items()}
-    resolved = _resolve_aliases(resolved, [selection.feature for selection in selections.values()])
+    resolved = address_settings(selections, settings)
     for name, (feature, model) in selections.items():
         if model is None:
             continue
-        setting = get_model_setting(registry.family(feature).Settings)
-        section = resolved.get(feature)
-        given = resolved.get(f"{feature}.{setting}") or (section.get(setting) if isinstance(section, Mapping) else None)
+        setting = str(get_model_setting(registry.family(feature).Settings))
+        key = f"{name}.{setting}"
+        given = resolved.get(key)
         if given is None and len(selections) == 1:
-            given = resolved.get(str(setting))
-        resolved[f"{feature}.{setting}"] = _choose_model(name, model, given)
-    return [selection.feature for selection in selections.values()], resolved
+            given = resolved.get(setting)
+        if given is not None or key not in base:
+            resolved[key] = _choose_model(name, model, given)
+    return resolved
 
 
-def _resolve_aliases(settings: Mapping[str, Any], features: Sequence[str]) -> dict[str, Any]:
+def address_settings(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings without aliases, keyed by `setting`, or by `name.setting` if they are for one extractor.
+
+    `siglip={"fps": 1}` becomes `siglip.extraction_fps`. Unless an extractor is named `hf_image`, `hf_image.fps` is for
+    all models of that feature that have no such setting of their own.
+    """
+    features = {name: selection.feature for name, selection in selections.items()}
+    sections: dict[str, dict[str, Any]] = {name: {} for name in ("", *features, *features.values())}
+    for key, value in settings.items():
+        if key and key in sections and isinstance(value, Mapping):
+            sections[key].update(drop_empty_values(value))
+        elif key in features and value is None:  # everything in the section is commented out
+            continue
+        else:
+            name, setting = split_setting_name(key, filter(None, sections))
+            sections[name][setting] = value
+    addressed = _resolve_aliases(sections[""], features.values())
+    for name, feature in features.items():
+        inherited = {} if feature in features else _resolve_aliases(sections[feature], [feature])
+        own = _resolve_aliases(sections[name], [feature])
+        addressed |= {f"{name}.{setting}": value for setting, value in (inherited | own).items()}
+    return addressed
+
+
+def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> dict[str, Any]:
     """Rename `model` and `fps` to the settings that `--model` and `--fps` set, unless a feature has such a setting."""
     classes = [registry.family(feature).Settings for feature in features]
     taken = {name for cls in classes for name in get_setting_names(cls)}
@@ -76,15 +104,7 @@ def _resolve_aliases(settings: Mapping[str, Any], features: Sequence[str]) -> di
         targets[ALIASES["model_name"]] = "model_name"
     resolved = {}
     for key, value in settings.items():
-        feature, dot, setting = key.partition(".")
-        name = key
-        if key in features and isinstance(value, Mapping):
-            value = _resolve_aliases(value, [key])
-        elif dot and feature in features:
-            (setting,) = _resolve_aliases({setting: value}, [feature])
-            name = f"{feature}.{setting}"
-        elif key in targets and key not in taken:
-            name = targets[key]
+        name = key if key in taken else targets.get(key, key)
         if name != key and name in settings:
             raise SettingsError(f"{key} and {name} are the same setting: give only one of them")
         resolved[name] = value
@@ -98,16 +118,8 @@ def resolve_feature(name: str, model: str | None) -> Selection:
 
 
 def select_all(names: str | Sequence[str], *, use_hub: bool = True) -> dict[str, Selection]:
-    """Return what each name stands for. Raises SettingsError if two of them need the same feature."""
-    selections = {name: select(name, use_hub=use_hub) for name in registry.split(names)}
-    first_names: dict[str, str] = {}
-    for name, (feature, _) in selections.items():
-        if (first := first_names.setdefault(feature, name)) != name:
-            raise SettingsError(
-                f"{first} and {name} both use the feature {feature}, which takes one model per run: extract them one "
-                "after the other, into the same output folder if you like"
-            )
-    return selections
+    """Return what each name stands for. A run has one extractor for each of these names."""
+    return {name: select(name, use_hub=use_hub) for name in registry.split(names)}
 
 
 def select(name: str, *, use_hub: bool = True) -> Selection:
@@ -213,13 +225,6 @@ def _choose_model(name: str, model: str, given: Any) -> Any:
         raise SettingsError(f"two models are given, {name} and {given}: remove one of them")
     _check_has_owner(WELL_KNOWN[name.casefold()], str(given))
     return given
-
-
-def _address_to_feature(key: str, selections: Mapping[str, Selection]) -> str:
-    for name, selection in selections.items():
-        if key == name or key.startswith(f"{name}."):
-            return selection.feature + key.removeprefix(name)
-    return key
 
 
 def _find_model(name: str, *, use_hub: bool) -> Selection | None:

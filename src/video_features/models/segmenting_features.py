@@ -26,19 +26,24 @@ INHERITED_SETTINGS = {SHOTS: ("runtime", "video_stream", "decoder"), SPEECH: ("r
 
 
 def add_segmenting_features(
-    features: Mapping[str, FeatureSettings], root: Location | None = None
+    features: Mapping[str, FeatureSettings],
+    root: Location | None = None,
+    feature_by_name: Mapping[str, str] | None = None,
 ) -> dict[str, FeatureSettings]:
     """Prepend `shots` or `speech` if another feature takes its segments from them.
 
     Args:
         root: The output folder. Shots and transcripts that are already saved there keep their settings.
+        feature_by_name: The feature of each key of `features` that is a model.
     """
     features, added = dict(features), {}
-    if SPEECH in features and get_segmentation_settings(features[SPEECH])[0] == SENTENCES:  # meant for the others
-        features[SPEECH] = replace(features[SPEECH], segments=None)
+    present = {name: (feature_by_name or {}).get(name, name) for name in features}
+    for key, feature in present.items():
+        if feature == SPEECH and get_segmentation_settings(features[key])[0] == SENTENCES:  # meant for the others
+            features[key] = replace(features[key], segments=None)
     for settings in features.values():
         name = SEGMENTING_FEATURES.get(get_segmentation_settings(settings)[0] or "")
-        if name is not None and name not in features and name not in added:
+        if name is not None and name not in present.values() and name not in added:
             added[name] = _derive_settings(name, settings, root)
     return added | features
 

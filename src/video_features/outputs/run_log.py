@@ -233,6 +233,7 @@ class RunMetadata:
         videos: In-memory arrays are not saved. None if the list is streamed, as it may be too long to save.
         started_at: When the run last started. Set only when read from the run log.
         folders: The folders among the inputs. They had no other videos than `videos`.
+        names: The name that selected each of `features`. Empty in legacy files.
     """
 
     features: list[Provenance]
@@ -240,6 +241,7 @@ class RunMetadata:
     videos: list[Video] | None
     started_at: datetime | None = None
     folders: Sequence[Location] = ()
+    names: Sequence[str] = ()
 
     def get_recorded_settings(self) -> dict[str, str]:
         """Return the settings that determine where the outputs are and what they contain."""
@@ -256,8 +258,10 @@ class RunMetadata:
         videos = None
         if self.videos is not None:
             videos = [list(video.recorded_key()) for video in self.videos if not isinstance(video.source, np.ndarray)]
+        has_model_names = any(name != one.feature for name, one in zip(self.names, self.features, strict=False))
         return {
             "made_by": [feature.as_json() for feature in self.features],
+            **({"extractor_names": list(self.names)} if has_model_names else {}),
             "settings": self.get_recorded_settings(),
             "videos": videos,
             **({"folders": list(map(display_location, self.folders))} if self.folders else {}),
@@ -274,6 +278,7 @@ class RunMetadata:
             check_format(settings.on_extraction)
             videos = None if data["videos"] is None else [Video(*_parse_video_key(key)) for key in data["videos"]]
             folders = [parse_location(folder) for folder in data.get("folders", ())]
-            return cls(list(map(Provenance.from_json, data["made_by"])), settings, videos, started_at, folders)
+            names = list(map(str, data.get("extractor_names", ())))
+            return cls(list(map(Provenance.from_json, data["made_by"])), settings, videos, started_at, folders, names)
         except (ValueError, KeyError, TypeError, AttributeError):
             return None

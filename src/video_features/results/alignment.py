@@ -42,8 +42,9 @@ def align(
     A feature covers a cell of the grid if one of its time steps overlaps the cell, however briefly.
 
     Args:
-        features: The features, or the outcomes of `extract` for one video. Each is named after its feature; pass
-            `{name: features}` to choose the names. They must have the same `source` or the same `name`.
+        features: The features, or the outcomes of `extract` for one video. Each keeps the name that was given to
+            `extract`, `load` or `load_features`, or else is named after its feature or model; pass `{name: features}`
+            to choose the names. They must have the same `source` or the same `name`.
         step_seconds: Use a regular grid: cells of this length, at multiples of it, from the earliest to the latest
             time step of any feature.
         like: Use the time steps of this feature as the grid: its name here, or the name that was given to `extract`.
@@ -84,7 +85,8 @@ def align(
             raise _make_uncovered_error(name, named[name], ~resampler.is_covered, start_seconds, end_seconds)
     kept = np.flatnonzero(keep)
 
-    values = {}
+    values, aliases = {}, {}
+    all_features = [item.feature for item in named.values()]
     for name, item in named.items():
         for key in item.values:
             array = item.read_float32(key)
@@ -93,14 +95,17 @@ def align(
             if aligned_key in values:
                 raise SettingsError(f"two arrays would have the key {aligned_key!r}; choose other names in the dict")
             values[aligned_key] = aligned
+            if name == item.extractor_name and all_features.count(item.feature) == 1:
+                aliases[item.feature + aligned_key.removeprefix(name)] = aligned_key  # the released key
 
     first = next(iter(named.values()))
     record = {
-        "feature": ",".join(item.feature for item in named.values()),
+        "feature": ",".join(all_features),
         "source": next((item.record["source"] for item in named.values() if item.source), {}),
         "shapes": {key: list(array.shape) for key, array in values.items()},
     }
     arrays = LazyArrays.wrap(first.values).with_arrays(values)
+    arrays.aliases = {alias: key for alias, key in aliases.items() if alias not in values}
     grid_texts = None if like is None else named[like].texts
     texts = None if grid_texts is None else [grid_texts[index] for index in kept]
     times = start_seconds[kept], end_seconds[kept]
@@ -167,10 +172,13 @@ def _name_features(given: Iterable[Features | Outcome] | Mapping[str, Features |
     if not isinstance(given, Iterable) or isinstance(given, str):
         raise SettingsError(f"align takes a list of features, as in align([frames, audio]), got {short_repr(given)}")
     named: dict[str, Features] = {}
-    for chosen_name, item in given.items() if isinstance(given, Mapping) else (("", item) for item in given):
-        features = _get_features(item)
-        name = chosen_name or features.feature or next(iter(features.values))
-        _check_same_video(next(iter(named.values()), features), features)
+    pairs = given.items() if isinstance(given, Mapping) else (("", item) for item in given)
+    items: list[tuple[str, Features]] = []
+    for chosen_name, item in pairs:  # stops a lazy run at its second video
+        items.append((chosen_name, _get_features(item)))
+        _check_same_video(items[0][1], items[-1][1])
+    for chosen_name, features in items:
+        name = chosen_name or features.extractor_name or _get_default_name(features, [other for _, other in items])
         if name in named:
             raise SettingsError(f'two features are named {name!r}; name them in a dict: align({{"a": …, "b": …}})')
         check_timestamps(features.start_seconds, features.end_seconds, f"{name} of {features.name!r}")
@@ -180,13 +188,20 @@ def _name_features(given: Iterable[Features | Outcome] | Mapping[str, Features |
     return named
 
 
+def _get_default_name(features: Features, others: Iterable[Features]) -> str:
+    """Return the feature, or the model if that is what tells two of them apart."""
+    if any(other.feature == features.feature and other.model_name != features.model_name for other in others):
+        return features.model_name
+    return features.feature or next(iter(features.values))
+
+
 def _get_features(item: Any) -> Features:
     if isinstance(item, Features):
         return item
     if not isinstance(item, Outcome):
         raise SettingsError(f"align takes Features or outcomes, which have timestamps, got {type(item).__name__}")
     if item.features is None:
-        raise SettingsError(f"{item.feature} cannot be aligned, because it failed: {item.reason}")
+        raise SettingsError(f"{item.extractor_name} cannot be aligned, because it failed: {item.reason}")
     return item.features
 
 

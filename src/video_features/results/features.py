@@ -19,6 +19,7 @@ from .data_frame import to_data_frame
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import QUALITY, split_measures
+from .selectors import format_model_title
 from .time_ranges import TimeRanges, check_timestamps, find_steps, find_words, to_nanosecond_ranges
 from .vectors import SPEECH
 
@@ -54,6 +55,7 @@ class Features:
             `values[key][k] * scales[key][k]`.
         texts: One string per step, or None. For `speech`, the word; with `segments="sentences"`, the sentence that is
             spoken.
+        extractor_name: The name that was given to `extract`, `load` or `load_features`, such as "siglip", or "".
     """
 
     values: Mapping[str, npt.NDArray[np.floating[Any]]]
@@ -66,6 +68,7 @@ class Features:
     scales: Mapping[str, npt.NDArray[np.float32]] | None = None
     texts: list[str] | None = field(default=None, kw_only=True)
     output_name: str = field(default="", kw_only=True, compare=False)  # see `name`; old pickles lack it
+    extractor_name: str = field(default="", kw_only=True, compare=False)
 
     __array_priority__ = 1  # `array == features` then calls our `__eq__`, and does not read the embeddings
 
@@ -169,7 +172,7 @@ class Features:
 
     @property
     def _label(self) -> str:
-        return f"{self.feature or 'the feature'} of {self.name!r}"
+        return f"{self.extractor_name or self.feature or 'the feature'} of {self.name!r}"
 
     @property
     def shapes(self) -> dict[str, tuple[int, ...]]:
@@ -237,8 +240,9 @@ class Features:
         Raises:
             SettingsError: `values` has no such key.
         """
-        if key not in (keys := list(self.values)):
-            raise SettingsError(f"{self._label} has no array {key!r}; choose from {', '.join(map(repr, keys))}")
+        if key not in self.values:
+            choices = ", ".join(map(repr, self.values))
+            raise SettingsError(f"{self._label} has no array {key!r}; choose from {choices}")
         return self._take([key], np.arange(len(self)))
 
     def _take(self, keys: Sequence[str], indices: npt.NDArray[np.intp]) -> Features:
@@ -259,12 +263,14 @@ class Features:
             scales=None if self.scales is None else {key: self.scales[key][steps] for key in keys},
             texts=None if self.texts is None else [self.texts[index] for index in indices],
             output_name=self.name,
+            extractor_name=self.extractor_name,
         )
 
-    def with_name(self, name: str) -> Features:
-        """Return the same features with another `name`. No array is read or copied."""
+    def with_name(self, name: str, extractor_name: str | None = None) -> Features:
+        """Return the same features with another `name`, and `extractor_name` if given. No array is read or copied."""
         features = copy.copy(self)
         vars(features)["output_name"] = name
+        vars(features)["extractor_name"] = extractor_name or self.extractor_name
         return features
 
     def read_float32(self, key: str) -> npt.NDArray[np.float32]:
@@ -309,7 +315,8 @@ class Features:
         """
         from .plot import plot_features
 
-        return plot_features(self, f"{self.source.rpartition('/')[2]} · {self.feature} {self.model_name}".rstrip())
+        model = format_model_title(self.extractor_name or self.feature, self.model_name)
+        return plot_features(self, f"{self.source.rpartition('/')[2]} · {model}")
 
 
 def quantize_int8(embedding: npt.NDArray[np.floating[Any]]) -> tuple[npt.NDArray[np.int8], float]:
@@ -353,6 +360,7 @@ class Outcome:
         warnings: One sentence for each thing in the video that was repaired, skipped or inconsistent.
         change: What has happened to the video since the output folder last saw it: "new", "moved" (also renamed),
             "changed", or "" for nothing. A moved video and a copy of another one need no model; `reason` says so.
+        extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
     """
 
     location: str
@@ -366,20 +374,30 @@ class Outcome:
     error: str = ""
     warnings: tuple[str, ...] = ()
     change: Change = ""
+    extractor_name: str = field(default="", kw_only=True)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "extractor_name", self.extractor_name or self.feature)
 
     def __repr__(self) -> str:
         names = ("location", "feature", "status", "reason", "features", "warnings")
-        return _format_repr("Outcome", {name: getattr(self, name) for name in names})
+        return _format_repr("Outcome", {name: getattr(self, name) for name in names} | self._get_name_item())
+
+    def _get_name_item(self) -> dict[str, str]:
+        return {} if self.extractor_name == self.feature else {"extractor_name": self.extractor_name}
 
     def with_name(self, name: str) -> Outcome:
-        """Return the outcome with `features.name` set."""
-        return self if self.features is None else replace(self, features=self.features.with_name(name))
+        """Return the outcome with `features.name` and `features.extractor_name` set."""
+        if self.features is None:
+            return self
+        return replace(self, features=self.features.with_name(name, self.extractor_name))
 
     def as_json(self) -> dict[str, Any]:
         """Return a JSON-serializable dict, with the number of time steps (`rows`) in place of the features."""
         return {
             "status": self.status,
             "feature": self.feature,
+            **self._get_name_item(),
             "location": self.location,
             "reason": self.reason,
             "error": self.error,

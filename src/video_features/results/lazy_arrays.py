@@ -31,7 +31,12 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
 
     A file is memory-mapped read-only on each access, so data is read only when it is used and no file stays open.
     Access raises OutputError if the file was removed, changed or replaced.
+
+    Attributes:
+        aliases: {other key: key}, for arrays in memory. Iteration leaves them out.
     """
+
+    aliases: Mapping[str, str] = {}
 
     def __init__(self, arrays: Mapping[str, npt.NDArray[Any] | Path | DeferredArray]) -> None:
         self._arrays = {key: array for key, array in arrays.items() if isinstance(array, np.ndarray)}
@@ -53,6 +58,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         """Return other arrays with the same converter."""
         values = LazyArrays(arrays)
         values._convert = self._convert
+        values.aliases = {alias: key for alias, key in self.aliases.items() if key in arrays}
         return values
 
     def with_converter(self, convert: Callable[[npt.NDArray[Any]], Any]) -> LazyArrays:
@@ -79,6 +85,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return array if self._convert is None else self._convert(array)
 
     def _get_array(self, key: str) -> npt.NDArray[Any]:
+        key = self.aliases.get(key, key)
         if key in self._arrays:
             return self._arrays[key]
         if key in self._deferred:
@@ -116,7 +123,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return view
 
     def __contains__(self, key: object) -> bool:
-        return key in self._keys
+        return key in self._keys or key in self.aliases
 
     @property
     def is_remote(self) -> bool:

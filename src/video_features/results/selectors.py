@@ -32,3 +32,8 @@ def matches_selector(selector: str | None, feature: str, model: str) -> bool:
 def suggest_selector(feature: str, model: str) -> str:
     """Return the name to show in a hint: the model if the feature, like hf_image, says little about it."""
     return model if model and feature in MULTI_ARCHITECTURE_FEATURES else feature
+
+
+def format_model_title(name: str, model: str) -> str:
+    """Return an extractor's name followed by its model, unless the name is the model: `siglip google/siglip-…`."""
+    return name if name.endswith(model) else f"{name} {model}"

@@ -52,6 +52,13 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
         raise SettingsError(
             f"recipe {run.recipe}: OUTPUT_PATH/{recipe.name} is reserved for other files; rename the recipe"
         )
+    features = [request.get_feature(name) for name in request.features]
+    for name in sorted({name for file in recipe.files for name in file.features}):
+        if features.count(name) > 1 or name in request.feature_by_name:
+            raise SettingsError(
+                f"recipe {run.recipe}: its files need {request.get_feature(name)} under that name, with one model; "
+                "extract other models in another run"
+            )
     recipe.check(
         {extractor.feature: {stream.key: stream.crops for stream in extractor.streams} for extractor in extractors}
     )

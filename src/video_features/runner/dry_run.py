@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
+from typing import Any
 
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
@@ -14,8 +15,7 @@ from ..extraction.stream import check_min_length, count_embeddings
 from ..inputs.videos import Task, iter_tasks
 from ..media import MediaSource, ReadOptions, iter_samples
 from ..media.fingerprint import Fingerprint
-from ..models.loading import build_extractors, has_several_videos, match_labels_by_stem
-from ..models.segmenting_features import add_segmenting_features
+from ..models.loading import has_several_videos, match_labels_by_stem
 from ..outputs.readers.load_features import load_features
 from ..outputs.readers.saved_videos import get_fingerprint
 from ..results import Change, Features
@@ -27,7 +27,7 @@ from ..settings.recipes import Recipe
 from ..settings.visual_settings import get_min_change
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
-from .job import collect_request_videos, resolve_folders
+from .job import check_distinct_folders, collect_request_videos, resolve_folders
 from .prune import Removal, describe_removal, find_prunable
 from .request import Request
 from .resume.conflicts import SourceMatch, compare_sources, describe_source_conflict
@@ -43,6 +43,9 @@ FileShapes = dict[str, dict[str, tuple[int, ...]]]  # {path: {array name: shape}
 @dataclass(frozen=True)
 class Plan:
     """What extracting one video would produce.
+
+    The dicts are keyed by feature, or by the given names if a feature has several models. The given name always works
+    as an index: `shapes["siglip"]`.
 
     Attributes:
         location: The video's path or URL, with the time range of a segment.
@@ -74,20 +77,55 @@ class Plan:
     change: Change = ""
 
 
+class AliasedDict(dict[str, Any]):
+    """A dict whose items can also be looked up by other keys, such as `siglip` for `hf_image`.
+
+    Args:
+        aliases: {other key: key}.
+    """
+
+    def __init__(self, items: Any = (), aliases: Mapping[str, str] | None = None) -> None:
+        super().__init__(items)
+        self.aliases = {alias: key for alias, key in (aliases or {}).items() if key in self.keys() and alias != key}
+
+    def __missing__(self, key: str) -> Any:
+        return self[self.aliases[key]]
+
+    def __contains__(self, key: object) -> bool:
+        return super().__contains__(key) or key in self.aliases
+
+    def get(self, key: str, default: Any = None) -> Any:
+        return self[key] if key in self else default  # noqa: SIM401
+
+
 def plan_videos(request: Request) -> Iterator[Plan]:
     """Return a lazy iterator with one plan per video. See `video_features.plan`."""
-    return DryRun(request).iter_plans()
+    keys = {name: request.get_stored_key(name) for name in request.features}
+    return (_with_keys(plan, keys) for plan in DryRun(request).iter_plans())
+
+
+def _with_keys(plan: Plan, keys: dict[str, str]) -> Plan:
+    changes: dict[str, Any] = {}
+    for attribute in ("frames", "sound_seconds", "shapes", "reasons", "not_applicable"):
+        items = {keys.get(name, name): value for name, value in getattr(plan, attribute).items()}
+        changes[attribute] = AliasedDict(items, keys)
+    return replace(plan, **changes)
 
 
 class DryRun:
-    """Plans a run, and compares its videos with the output folder. Nothing is written, and no weights are needed."""
+    """Plans a run, and compares its videos with the output folder. Nothing is written, and no weights are needed.
+
+    Its plans are keyed by extractor name.
+    """
 
     def __init__(self, request: Request) -> None:
         request.check_list_file()
-        request, self._folders = resolve_folders(request)
+        request, self._folders = resolve_folders(request.with_segmenting_features())
         self._run = request.run
         self._extractors, self._weights_errors = _build_extractors(request)
-        self._features = [*(extractor.feature for extractor in self._extractors), *self._weights_errors]
+        check_distinct_folders(request, self._extractors)
+        self._names = list(request.features)
+        self._features = list(map(request.get_feature, self._names))
         self._recipe = get_recipe_to_write(request, self._extractors)
         self._videos = collect_request_videos(request, self._folders)
         if has_several_videos(self._videos):
@@ -105,7 +143,7 @@ class DryRun:
     def iter_plans(self) -> Iterator[Plan]:
         for task in iter_tasks(self._videos, self._run, None if self._known is None else self._known.choose_name):
             if task.error is not None:
-                reasons = {feature: task.failed_outcome(feature, task.error).reason for feature in self._features}
+                reasons = dict.fromkeys(self._names, task.failed_outcome("", task.error).reason)
                 plan = Plan(task.location, reasons=reasons)
             else:
                 plan = self._compare_with_outputs(task, _plan_video(task, self._extractors, self._run, self._recipe))
@@ -121,7 +159,7 @@ class DryRun:
         for extractor in self._extractors:
             source = self._known.get_source(task.name, extractor.feature, get_model_name(extractor.settings) or "")
             match = None if source is None else compare_sources(source.metadata, current, task.fingerprint)
-            matches[extractor.feature] = match
+            matches[extractor.name] = match
             if source is None or match is None:
                 continue
             if match is SourceMatch.MOVED:
@@ -129,10 +167,10 @@ class DryRun:
                 self._known.note_move(task)
             conflict = describe_source_conflict(match, source.metadata, current, task.fingerprint)
             if conflict and not self._run.overwrite:
-                reasons[extractor.feature] = task.failed_outcome(extractor.feature, OutputError(conflict)).reason
+                reasons[extractor.name] = task.failed_outcome(extractor.feature, OutputError(conflict)).reason
         if len(reasons) == len(self._extractors):
             return replace(plan, reasons=reasons, change="changed" if SourceMatch.CHANGED in matches.values() else "")
-        needs_work = [matches[feature] for feature in plan.shapes if matches[feature] not in UNCHANGED]
+        needs_work = [matches[name] for name in plan.shapes if matches[name] not in UNCHANGED]
         has_no_output = any(match is not SourceMatch.MOVED for match in needs_work)
         origin = self._known.find_origin(task) if has_no_output and task.fingerprint.sample_digest else []
         self._found_paths.update(origin)
@@ -153,14 +191,13 @@ class DryRun:
 
 
 def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]]:
-    """Return the extractors, and for each feature whose weights are unusable, the reason."""
-    run = request.run
+    """Return the extractors, and for each name whose weights are unusable, the reason."""
     extractors: list[Extractor] = []
-    weights_errors: dict[str, str] = {}  # by feature
-    features = add_segmenting_features(request.features, run.output_path)
+    weights_errors: dict[str, str] = {}
+    features = request.features
     for name, settings in features.items():
         try:
-            (extractor,) = build_extractors({name: settings}, predict=run.show_pred, source_fps=run.source_fps)
+            (extractor,) = replace(request, features={name: settings}).build_extractors()
             extractor.check_files()
             extractors.append(extractor)
         except WeightsError as error:
@@ -184,10 +221,11 @@ def _plan_video(task: Task, extractors: list[Extractor], run: RunSettings, recip
             saved = {name: features for name in names if (features := _load_saved(name, task, run)) is not None}
             plan = _plan_source(location, source, extractors, saved)
             if recipe is not None:
-                plan.files.update(_plan_recipe_files(recipe, run.output_path, task.name, plan))
+                by_feature = _with_keys(plan, {extractor.name: extractor.feature for extractor in extractors})
+                plan.files.update(_plan_recipe_files(recipe, run.output_path, task.name, by_feature))
             return plan
     except Exception as error:  # any error fails this video only
-        return Plan(location, reasons={extractor.feature: failure_reason(error, location) for extractor in extractors})
+        return Plan(location, reasons={extractor.name: failure_reason(error, location) for extractor in extractors})
 
 
 def _load_saved(feature: str, task: Task, run: RunSettings) -> Features | None:
@@ -225,7 +263,7 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
     seconds, fps, is_estimate = None, None, False
     plan = Plan(location)
     for extractor in extractors:
-        feature = extractor.feature
+        name, feature = extractor.name, extractor.feature
         try:
             track, sampler = extractor.track(source), extractor.sampler(source)
             segments, per = get_segmentation_settings(extractor.settings)
@@ -236,23 +274,23 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
             seconds = max(filter(None, (seconds, track.end_seconds)), default=None)
             is_estimate = is_estimate or not sampler.is_count_exact or feature == SHOTS or segments is not None
             if extractor.sound is None:
-                fps, plan.frames[feature] = track.describe().fps, count
+                fps, plan.frames[name] = track.describe().fps, count
             else:
-                plan.sound_seconds[feature] = count / extractor.sound.rate
+                plan.sound_seconds[name] = count / extractor.sound.rate
             if not count:
                 sampler.check_start(track.end_seconds)
             if counts:  # a video without speech has no sentences
-                check_min_length(feature, extractor.streams, sampler, max(counts))
+                check_min_length(name, extractor.streams, sampler, max(counts))
             size = partial(frame_size, ReadOptions.of(extractor.settings))
             steps_per_segment = [count_embeddings(extractor.streams, sampler, n) for n in counts]
             steps = sum(map(bool, steps_per_segment) if per else steps_per_segment)
             if feature in saved:
                 steps = len(saved[feature])
-            plan.shapes[feature] = {stream.key: (steps, *_step_shape(stream, size)) for stream in extractor.streams}
+            plan.shapes[name] = {stream.key: (steps, *_step_shape(stream, size)) for stream in extractor.streams}
         except NotApplicableError as error:
-            plan.not_applicable[feature] = failure_reason(error, location)
+            plan.not_applicable[name] = failure_reason(error, location)
         except MediaError as error:
-            plan.reasons[feature] = failure_reason(error, location)
+            plan.reasons[name] = failure_reason(error, location)
     if len(plan.not_applicable) == len(extractors):  # the file is of no use to this run
         reasons = {feature: reason + NotApplicableError.HINT for feature, reason in plan.not_applicable.items()}
         plan = replace(plan, reasons=reasons, not_applicable={})

@@ -44,9 +44,9 @@ from ..models.loading import (
     match_labels_by_stem,
     warn_without_classes,
 )
-from ..models.segmenting_features import add_segmenting_features
 from ..outputs.datasets.background_packing import create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
+from ..outputs.file_names import get_model_folder
 from ..outputs.provenance import Provenance, get_recorded_settings
 from ..outputs.readers.saved_videos import get_fingerprint
 from ..outputs.run_log import RunLog, RunMetadata
@@ -85,7 +85,8 @@ class Job:
     Attributes:
         videos: The videos without duplicates, or an iterator if the list is streamed.
         total: The number of videos in this run's shard, if known.
-        features: The feature names.
+        names: The names of the extractors.
+        features: Their features, without repeats.
         root: The output folder or URL, or None if no files are written.
         num_missing: After `outcomes`, the number of videos that have outputs of these features but are gone,
             or None if they were not counted.
@@ -93,13 +94,13 @@ class Job:
     """
 
     def __init__(self, request: Request, *, checks_paths: bool = False) -> None:
-        request = replace(request, features=add_segmenting_features(request.features, request.run.output_path))
-        request, self._folders = resolve_folders(request)
+        request, self._folders = resolve_folders(request.with_segmenting_features())
         self.num_missing: int | None = None
         self.num_pruned = 0
         self._request, self._run, self._checks_paths = request, request.run, checks_paths
-        self.features = list(request.features)
-        self._config = WorkerConfig(request.features, request.run)
+        self.names = list(request.features)
+        self.features = list(dict.fromkeys(map(request.get_feature, self.names)))
+        self._config = WorkerConfig(request.features, request.run, feature_by_name=request.feature_by_name)
         log.info("%s", _describe_run(request))
         devices = get_local_devices(self._run)  # fail early if a device is not available
         self._check_can_retry()
@@ -107,6 +108,7 @@ class Job:
         with probing_in_worker(self._config):
             extractors = request.build_extractors()
         raise_on_interrupt()  # nothing has been written up to this point
+        check_distinct_folders(request, extractors)
         self._recipe = get_recipe_to_write(request, extractors) if self._run.writes_files else None
         self._new_folders = _list_missing_folders(self._run.output_path)
         if self._run.writes_files and self._new_folders and self._new_folders[0].suffix.lower() in FILE_SUFFIXES:
@@ -194,9 +196,8 @@ class Job:
         run = self._run
         if self._run_log is not None and not run.retry_failed:
             videos = None if run.streams_list else list(self.videos)
-            self._run_log.register_run(
-                RunMetadata(list(self._checker.provenance.values()), run, videos, folders=self._folders)
-            )
+            provenances = list(self._checker.provenance.values())
+            self._run_log.register_run(RunMetadata(provenances, run, videos, folders=self._folders, names=self.names))
         # A streamed list has a single scheduler, which assigns the videos to its workers, so it needs no claims.
         storage = None if run.streams_list else self._checker.sink.storage
         claims = None if storage is None else storage.open_claims(run.claim_seconds)
@@ -249,12 +250,9 @@ class Job:
     def _save_settings(self) -> None:
         """Save the run's settings next to its outputs, unless it only retries the failures of other runs."""
         if self._run_log is not None and not self._run.retry_failed:
-            by_feature = {
-                extractor.feature: _with_absolute_paths(extractor.settings, self._request.features[extractor.feature])
-                for extractor in self._checker.extractors
-            }
+            by_name = dict(_get_config_section(self._request, extractor) for extractor in self._checker.extractors)
             try:
-                self._run_log.save_config(ConfigSnapshot(self._run, by_feature))
+                self._run_log.save_config(ConfigSnapshot(self._run, by_name, self.features))
             except WriteError as error:  # if nothing at all can be written, the outcomes report it
                 log.warning("%s; the settings of this run are not saved", error)
 
@@ -318,6 +316,21 @@ def collect_request_videos(request: Request, folders: Sequence[Location]) -> lis
     return videos
 
 
+def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) -> None:
+    """Raise SettingsError if two models would be saved in one folder, like the checkpoints `a/best` and `b/best`."""
+    if not request.run.writes_files:
+        return
+    first_names: dict[str, str] = {}
+    for extractor in extractors:
+        folder = get_model_folder(Provenance(extractor.feature, get_recorded_settings(extractor.settings), {}, {}))
+        first = first_names.setdefault(folder.casefold(), extractor.name)
+        if first != extractor.name:
+            raise SettingsError(
+                f"{first} and {extractor.name} would both be saved in {folder}: extract one of them in another run, "
+                "with another output_path (-o)"
+            )
+
+
 def _list_missing_folders(root: Location | None) -> list[Path]:
     """Return the output folder and its parents, innermost first, as far as they do not exist yet."""
     folders = (root, *root.parents) if isinstance(root, Path) else ()
@@ -344,6 +357,15 @@ def _is_missing_file(item: object) -> bool:
     return not (URL_PREFIX.match(path) or glob.has_magic(path) or os.path.exists(path))  # noqa: PTH110
 
 
+def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:
+    """Return an extractor's name and settings for a saved config."""
+    requested = request.features[extractor.name]
+    key, settings = request.get_stored_key(extractor.name), _with_absolute_paths(extractor.settings, requested)
+    if key != extractor.feature and key == get_model_name(requested):
+        key = str(get_model_name(settings))  # for a checkpoint folder, its absolute path
+    return key, settings
+
+
 def _with_absolute_paths(settings: FeatureSettings, requested: FeatureSettings) -> FeatureSettings:
     """Make settings reusable from any directory. An extractor's settings name a checkpoint folder without its path."""
     if (table := get_segmentation_settings(settings)[0]) and table not in SEGMENTING_FEATURES:
@@ -358,7 +380,7 @@ def _describe_run(request: Request) -> str:
     """Return the first log line of a run: its features and models, the output folder and the devices."""
     run = request.run
     models = {name: get_model_name(settings) for name, settings in request.features.items()}
-    features = " and ".join(f"{name} ({model})" if model else name for name, model in models.items())
+    features = " and ".join(f"{name} ({model})" if model and model != name else name for name, model in models.items())
     where = f" into {display_location(run.output_path)}" if run.writes_files and run.output_path is not None else ""
     devices = "" if run.devices is None else f" on {', '.join(sorted({str(name) for name in run.device_names}))}"
     return f"Extracting {escape_unprintable(features)}{escape_unprintable(where)}{devices}"

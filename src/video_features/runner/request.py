@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError
-from ..models.lookup import resolve_features
+from ..models.lookup import Selection, resolve_settings, select_all
 from ..models.registry import family, names
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
-from ..settings.parsing import drop_empty_values, get_setting_names, parse_settings
+from ..settings.config_files import split_setting_name
+from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 
 if TYPE_CHECKING:
@@ -30,9 +31,10 @@ class Request:
     """Everything that determines a run, parsed and validated.
 
     Attributes:
-        features: The settings of each feature.
+        features: The settings of each extractor, by its name: the feature or the model, as the user wrote it.
         videos: The inputs, in any form that `extract` accepts.
         list_file: The file that `videos` was read from, if any.
+        feature_by_name: The feature of each name that is a model, such as {"siglip": "hf_image"}.
     """
 
     features: dict[str, FeatureSettings]
@@ -40,6 +42,7 @@ class Request:
     videos: VideoInputs = ()
     recipe: Recipe | None = None
     list_file: str | None = None
+    feature_by_name: dict[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_settings(
@@ -49,8 +52,8 @@ class Request:
 
         Args:
             features: One or more features, or models that stand for them. By default, those of the recipe.
-            settings: `name: value` for the run or for all features; `feature.name: value` or `feature: {name: value}`
-                for one feature. Values may be strings, as on a command line.
+            settings: `setting: value` for the run or for all features; `name.setting: value` or
+                `name: {setting: value}` for one. Values may be strings, as on a command line.
 
         Raises:
             SettingsError: A name is unknown, a value is invalid, or no feature is given.
@@ -60,24 +63,54 @@ class Request:
         if features is None and recipe is None:
             raise SettingsError(f"no features: give their names, such as {names()[0]!r}, or a recipe")
         given = features if features is not None else recipe.features if recipe else ()
-        feature_names, settings = resolve_features(given, settings)
-        classes = {name: family(name).Settings for name in feature_names}
+        selections = select_all(given)
         if recipe is not None:
-            recipe_settings = recipe.settings_for(feature_names)
-            known = {name: get_setting_names(cls) for name, cls in classes.items()}
-            for name in recipe_settings:
-                check_setting_name(name, known, f"recipe {settings['recipe']}")
-            settings = merge_settings(recipe_settings, settings, names())
-        run, by_feature = _split_settings(classes, settings)
+            settings = _apply_recipe(recipe, selections, settings)
+        settings = resolve_settings(selections, settings)
+        _check_model_is_used(selections, settings)
+        classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
+        run, by_name = _split_settings(classes, settings)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
-        return cls(by_feature, run, videos, recipe)
+        feature_by_name = {name: feature for name, (feature, _) in selections.items() if name != feature}
+        request = cls(by_name, run, videos, recipe, feature_by_name=feature_by_name)
+        request._check_distinct_models()
+        return request
+
+    def get_feature(self, name: str) -> str:
+        return self.feature_by_name.get(name, name)
+
+    def get_stored_key(self, name: str) -> str:
+        """Return an extractor's key in a `Plan` and in a saved config: its feature, unless others have the same."""
+        features = [self.get_feature(other) for other in self.features]
+        return name if features.count(self.get_feature(name)) > 1 else self.get_feature(name)
+
+    def with_segmenting_features(self) -> Request:
+        """Add `shots` or `speech` if an extractor takes its segments from them."""
+        from ..models.segmenting_features import add_segmenting_features  # keeps --help fast
+
+        features = add_segmenting_features(self.features, self.run.output_path, self.feature_by_name)
+        return replace(self, features=features)
 
     def build_extractors(self) -> list[Extractor]:
-        """Build one extractor per feature, without weights. Probes the models whose metadata is not cached yet."""
+        """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""
         from ..models.loading import build_extractors  # keeps --help fast
 
-        return build_extractors(self.features, predict=self.run.show_pred, source_fps=self.run.source_fps)
+        run = self.run
+        return build_extractors(
+            self.features, predict=run.show_pred, source_fps=run.source_fps, feature_by_name=self.feature_by_name
+        )
+
+    def _check_distinct_models(self) -> None:
+        first_names: dict[tuple[str, str | None], str] = {}
+        for name, settings in self.features.items():
+            model = get_model_name(settings)
+            first = first_names.setdefault((self.get_feature(name), model), name)
+            if first != name:
+                raise SettingsError(
+                    f"{first} and {name} are the same model, {model}: remove one of them, or for other settings, "
+                    "extract it in another run with another output_path (-o)"
+                )
 
     def check_list_file(self) -> None:
         """Raise MediaError if the videos come from a list file and none of them exists."""
@@ -87,21 +120,44 @@ class Request:
             check_any_exists(self.videos, self.list_file)
 
 
-def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], features: Container[str]) -> dict[str, Any]:
+def _apply_recipe(recipe: Recipe, selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the recipe's settings, overridden by the given ones."""
+    features = {
+        name if name in recipe.features else selection.feature: selection.feature
+        for name, selection in selections.items()
+    }
+    recipe_settings = recipe.settings_for(list(features))
+    known = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
+    for key in recipe_settings:
+        check_setting_name(key, known, f"recipe {settings['recipe']}")
+    settings = resolve_settings(selections, settings, recipe_settings)
+    return merge_settings(recipe_settings, settings, [*names(), *selections])
+
+
+def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> None:
+    """Raise SettingsError for `siglip,dinov2 --model NAME`, which does not say whose model to replace."""
+    model = settings.get("model_name")
+    owners = {name: one for name, one in selections.items() if get_model_setting(family(one.feature).Settings)}
+    has_shared_feature = len({one.feature for one in owners.values()}) < len(owners)
+    if model is not None and has_shared_feature and all(one.model for one in owners.values()):
+        raise SettingsError(
+            f"model_name (--model) is ambiguous, because {' and '.join(owners)} each name a model: "
+            f"write {model} in place of one of them"
+        )
+
+
+def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: Collection[str]) -> dict[str, Any]:
     """Override the settings of a config file or recipe with those that the user has given.
 
-    `batch_size` also overrides `r21d.batch_size`, and `weights` overrides `weights.rgb`. `features` has all feature
-    names, to recognize such prefixes.
+    `batch_size` also overrides `r21d.batch_size`, and `weights` overrides `weights.rgb`. `prefixes` has the names of
+    all features, and of the run's extractors.
     """
 
-    def split(name: str) -> tuple[str, str]:
-        feature, dot, setting = name.partition(".")
-        return (feature, setting) if dot and feature in features else ("", name)
-
     def replaces(other: str, name: str) -> bool:
-        (given_feature, given_setting), (feature, setting) = split(other), split(name)
+        given_owner, given_setting = split_setting_name(other, prefixes)
+        owner, setting = split_setting_name(name, prefixes)
         is_same = f"{setting}.".startswith(f"{given_setting}.") or f"{given_setting}.".startswith(f"{setting}.")
-        return is_same and given_feature in ("", feature)
+        return is_same and given_owner in ("", owner)
 
     kept = {name: value for name, value in base.items() if not any(replaces(other, name) for other in given)}
     return {**kept, **given}
@@ -111,12 +167,12 @@ def check_setting_name(name: str, known: Mapping[str, Sequence[str]], where: str
     """Raise SettingsError unless `name` is a run setting, a feature setting, or `feature.setting`.
 
     Args:
-        known: The setting names of each feature.
+        known: The setting names of each extractor or feature.
         where: The name of the file, for the error message.
         also: Further valid names.
     """
-    feature, _, setting = name.partition(".")
-    owner, allowed = feature, known.get(feature, ())
+    owner, setting = split_setting_name(name, known)
+    allowed = known.get(owner, ())
     if not allowed:
         owner, setting = " and ".join(known), name
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
@@ -129,21 +185,20 @@ def check_setting_name(name: str, known: Mapping[str, Sequence[str]], where: str
 def _split_settings(
     classes: Mapping[str, type[Any]], settings: Mapping[str, Any]
 ) -> tuple[RunSettings, dict[str, FeatureSettings]]:
-    """Return the run's settings and each feature's, given each feature's settings class."""
+    """Return the run's settings and each extractor's, given each extractor's settings class."""
     run = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
     shared: dict[str, Any] = {}
     values: dict[str, dict[str, Any]] = {name: {} for name in classes}
     feature_setting_names = {field.name for cls in classes.values() for field in fields(cls)}
     for name, value in settings.items():
-        feature, dot, setting = name.partition(".")
         if name in run:
             continue
-        if name in values and isinstance(value, Mapping):
-            values[name].update(drop_empty_values(value))
-        elif dot and feature in values:
-            values[feature][setting] = value
-        elif dot and feature not in feature_setting_names:
-            raise SettingsError(unknown_name_message("feature of this run", feature, values))
+        owner, setting = split_setting_name(name, values)
+        prefix, dot, _ = name.partition(".")
+        if owner:
+            values[owner][setting] = value
+        elif dot and prefix not in feature_setting_names:
+            raise SettingsError(unknown_name_message("feature of this run", prefix, values))
         else:
             shared[name] = value
     for name, value in shared.items():
@@ -152,8 +207,8 @@ def _split_settings(
             log.info("%s (%s) applies only to %s", name, preferred_option(name), " and ".join(owners))
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values[feature].setdefault(name, value)
-    by_feature = {
+    by_name = {
         name: parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES)
         for name, cls in classes.items()
     }
-    return parse_settings(RunSettings, run, owner="the run"), by_feature
+    return parse_settings(RunSettings, run, owner="the run"), by_name

@@ -117,7 +117,7 @@ class Scheduler:
         return task, self._audit(task, self._checker.known_outcomes(task, with_moved=False))
 
     def _audit(self, task: Task, outcomes: dict[str, Outcome]) -> dict[str, Outcome]:
-        return {feature: self._legacy_audit.audit(task, outcome) for feature, outcome in outcomes.items()}
+        return {name: self._legacy_audit.audit(task, outcome) for name, outcome in outcomes.items()}
 
     def _start(self, task: Task, outcomes: dict[str, Outcome]) -> list[Outcome]:
         """Return a task's known `outcomes` if they cover all features. Otherwise submit or defer it, and return []."""
@@ -139,7 +139,7 @@ class Scheduler:
             task, reused = self._reuser.reuse(task, self._checker.provenance.keys() - outcomes.keys())
             outcomes |= self._audit(task, reused)
         if len(outcomes) == len(self._checker.extractors):
-            return [outcomes[feature] for feature in self._checker.provenance]
+            return [outcomes[name] for name in self._checker.provenance]
         if self._executor.keeps_order:
             self._in_progress[task.index] = None
         if self._run_log is not None and self._claims is None:
@@ -172,13 +172,16 @@ class Scheduler:
         else:
             del self._waiting[key]
 
-    def _failed_elsewhere(self, task: Task, features: Iterable[str]) -> dict[str, Outcome]:
-        """Return the failures that other processes have logged for these features since this run started."""
+    def _failed_elsewhere(self, task: Task, names: Iterable[str]) -> dict[str, Outcome]:
+        """Return the failures that other processes have logged for these extractors since this run started."""
         failures: dict[str, Outcome] = {}
-        for feature in features:
-            logged = self._last_logged(task, feature)
+        for name in names:
+            logged = self._last_logged(task, name)
             if logged and logged.is_new and logged.status == "failed" and logged.error != WriteError.__name__:
-                failures[feature] = Outcome(task.location, feature, "failed", logged.reason, error=logged.error)
+                feature = self._checker.provenance[name].feature
+                failures[name] = Outcome(
+                    task.location, feature, "failed", logged.reason, error=logged.error, extractor_name=name
+                )
         return failures
 
     def _take_deferred(self) -> Iterator[Task]:
@@ -203,8 +206,8 @@ class Scheduler:
         """Combine a worker's outcomes with what was settled before the task was submitted."""
         finished, outcomes = self._finished_at_start.pop(completed.task.index, {}), []
         for outcome in completed.outcomes:
-            if outcome.feature in finished and outcome.status == "skipped":
-                outcome = finished[outcome.feature]
+            if outcome.extractor_name in finished and outcome.status == "skipped":
+                outcome = finished[outcome.extractor_name]
             elif completed.was_retried and outcome.status == "skipped":  # written by a worker that then died
                 outcome = replace(outcome, status="done", reason="")
             if outcome.status == "done":
@@ -224,7 +227,7 @@ class Scheduler:
             self._reuser.remember(task, outcomes)
         try:
             self._pending_entries += [
-                outcome_to_log_entry(outcome, task.video, self._checker.provenance[outcome.feature].model_name)
+                outcome_to_log_entry(outcome, task.video, self._checker.provenance[outcome.extractor_name].model_name)
                 for outcome in outcomes
                 if not self._is_logged(task, outcome)
             ]
@@ -254,17 +257,18 @@ class Scheduler:
         """Return True if a previous run or another process has logged the same outcome."""
         if outcome.status == "skipped" and self._run_log is not None and not self._run_log.has_read:
             return True  # by the run that wrote the outputs
-        if outcome.status == "done" or (logged := self._last_logged(task, outcome.feature)) is None:
+        if outcome.status == "done" or (logged := self._last_logged(task, outcome.extractor_name)) is None:
             return False
         if outcome.status == "skipped":
             return logged.status in ("done", "skipped") and not self._legacy_audit.needs_audit(task, outcome)
         is_same = logged.status == outcome.status and logged.reason == outcome.reason
         return is_same and (logged.is_new or outcome.status == NOT_APPLICABLE)
 
-    def _last_logged(self, task: Task, feature: str) -> LoggedOutcome | None:
+    def _last_logged(self, task: Task, name: str) -> LoggedOutcome | None:
         if self._run_log is None or not self._run_log.has_read:
             return None
-        return self._run_log.get_latest_outcome(feature, self._checker.provenance[feature].model_name, task.video)
+        provenance = self._checker.provenance[name]
+        return self._run_log.get_latest_outcome(provenance.feature, provenance.model_name, task.video)
 
     def _flush(self) -> None:
         if self._run_log is not None and self._pending_entries:

@@ -27,7 +27,7 @@ from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.legacy_fingerprints import LegacyFingerprints
 from ..outputs.provenance import Provenance, WeightsMetadata
-from ..outputs.readers.expected_videos import ExpectedVideo, RunGroup, list_run_groups
+from ..outputs.readers.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.index import OutputIndex
 from ..outputs.run_log import LoggedOutcome, RunLog
 from ..outputs.sink_factory import create_sink
@@ -63,6 +63,7 @@ class Status:
         notes: Other findings, such as changed weights, or finished outputs whose videos are gone.
         not_applicable: The number of videos without the video or audio track that the feature needs.
         damaged: The location and cause of each damaged output. These videos count as `left`.
+        extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
     """
 
     feature: str
@@ -78,6 +79,7 @@ class Status:
     notes: list[str] = field(default_factory=list)
     not_applicable: int = 0
     damaged: list[str] = field(default_factory=list)
+    extractor_name: str = ""
 
     def as_json(self) -> dict[str, Any]:
         """Return the status as a JSON-serializable dict, including the alias `otherwise`."""
@@ -110,6 +112,9 @@ def status(output_path: str | PathLike[str], *, verify: bool = False) -> list[St
     groups = list_run_groups(RunLog(root))
     index = open_run_index(RunSettings(output_path=root), {group.provenance.feature for group in groups})
     counted = [_count_videos(group, index, verify=verify) for group in groups]
+    names = get_extractor_names(groups)
+    for group, (report, _) in zip(groups, counted, strict=True):
+        report.extractor_name = names.get(group.provenance.model_label, report.feature)
     with_outputs = {(report.feature, report.model) for report, num_missing in counted if report.done or num_missing}
     reports: list[Status] = []
     for report, num_missing in counted:

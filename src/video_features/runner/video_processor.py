@@ -43,20 +43,23 @@ class WorkerConfig:
     """A picklable description from which each worker builds its own `VideoProcessor`.
 
     Attributes:
-        by_feature: The settings of each feature.
+        by_feature: The settings of each extractor, by name.
         run: The settings of the run.
-        weights: Checkpoints that are already verified, by feature and stream key.
+        weights: Checkpoints that are already verified, by extractor name and stream key.
         has_several_videos: Whether a label file applies only to the video with the same stem.
+        feature_by_name: The feature of each name that is a model.
     """
 
     by_feature: dict[str, FeatureSettings]
     run: RunSettings
     weights: dict[tuple[str, str], LocalWeights] = field(default_factory=dict)
     has_several_videos: bool = False
+    feature_by_name: dict[str, str] = field(default_factory=dict)
 
     @property
     def features(self) -> list[str]:
-        return list(self.by_feature)
+        """The feature of each extractor."""
+        return [self.feature_by_name.get(name, name) for name in self.by_feature]
 
     @property
     def max_in_progress(self) -> int:
@@ -68,8 +71,11 @@ class WorkerConfig:
         return 1 + min(max(sizes), MAX_WAITING_VIDEOS)
 
     def build(self) -> list[Extractor]:
-        """Build one extractor per feature, without weights. Probes the models whose metadata is not cached yet."""
-        extractors = build_extractors(self.by_feature, predict=self.run.show_pred, source_fps=self.run.source_fps)
+        """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""
+        run = self.run
+        extractors = build_extractors(
+            self.by_feature, predict=run.show_pred, source_fps=run.source_fps, feature_by_name=self.feature_by_name
+        )
         if self.has_several_videos:
             match_labels_by_stem(extractors)
         return extractors
@@ -127,7 +133,7 @@ class VideoProcessor:
         """
         video = VideoInProgress(task, self.checker)
         video.outcomes = self.checker.known_outcomes(task)
-        extractors = [extractor for extractor in self.checker.extractors if extractor.feature not in video.outcomes]
+        extractors = [extractor for extractor in self.checker.extractors if extractor.name not in video.outcomes]
         try:
             if extractors:
                 with task.open(self.checker.source_fps) as source:
@@ -199,12 +205,15 @@ class VideoProcessor:
             if feature not in passes:
                 continue
             self.batches.flush_all()
-            if (outcome := video.outcome(feature)).status not in ("done", "skipped"):
+            segmenter = passes[feature][0].segmenter
+            assert segmenter is not None
+            outcome = video.outcome(segmenter.name)
+            if outcome.status not in ("done", "skipped"):
                 video.fail(passes[feature], MediaError(f"{outcome.reason} (for segments={segments})"))
                 continue
             if feature == SHOTS and following and outcome.features is not None:
                 follower.finish(outcome.features, partial(report, ""))
-            remaining = [extractor for extractor in passes[feature] if extractor.feature not in video.pipelines]
+            remaining = [extractor for extractor in passes[feature] if extractor.name not in video.pipelines]
             if pipelines := self._create_pipelines(video, source, remaining, outcome.features):
                 feed_pipelines(source, pipelines, partial(report, feature))
 
@@ -217,13 +226,13 @@ class VideoProcessor:
     ) -> None:
         """Hash the file if most of it was just read, while it is still in the page cache."""
         for extractor, end in readable:
-            if extractor.feature not in video.pipelines:
+            if extractor.name not in video.pipelines:
                 continue
             segments: Sequence[Segment] = [source.segment] if source.segment else []
             if extractor.table is not None:
                 segments = extractor.table.get_segments(source)
             seconds = sum(float((one.end or end or 0) - one.start) for one in segments) if segments else None
-            settings = self.checker.provenance[extractor.feature].settings
+            settings = self.checker.provenance[extractor.name].settings
             if reads_most_of_file(settings, source.identity.size_bytes, seconds, end):
                 video.task.fingerprint.compute_sha256(on_block)
 
@@ -236,12 +245,12 @@ class VideoProcessor:
     ) -> list[FeaturePipeline]:
         pipelines = []
         for extractor in extractors:
-            feature = extractor.feature
-            staging = self.checker.sink.stage(video.task.name, self.checker.provenance[feature], extractor.extras)
-            video.staging[feature] = staging
+            name = extractor.name
+            staging = self.checker.sink.stage(video.task.name, self.checker.provenance[name], extractor.extras)
+            video.staging[name] = staging
             try:
-                video.pipelines[feature] = extractor.create_pipeline(source, staging, self.batches, shots)
-                pipelines.append(video.pipelines[feature])
+                video.pipelines[name] = extractor.create_pipeline(source, staging, self.batches, shots)
+                pipelines.append(video.pipelines[name])
             except MediaError as error:  # the segment table does not list this video
                 video.fail([extractor], error)
         return pipelines
@@ -251,7 +260,7 @@ class VideoInProgress:
     """A decoded video whose features are written once all of its embeddings have been computed.
 
     Attributes:
-        outcomes: The outcomes so far, by feature.
+        outcomes: The outcomes so far, by extractor name.
         get_warnings: Returns the decoder's warnings, which accumulate until all frames are converted.
         has_device_failed: Whether the device failed, after which this process cannot use it again.
     """
@@ -275,37 +284,39 @@ class VideoInProgress:
     def finish(self) -> list[Outcome]:
         """Wait for the remaining embeddings, write the features, and return one outcome per feature, in order."""
         try:
-            for feature in self.pipelines:
-                self.outcome(feature)
+            for name in self.pipelines:
+                self.outcome(name)
         finally:
             self.cancel()
-        return [self.outcomes[extractor.feature] for extractor in self._checker.extractors]
+        return [self.outcomes[extractor.name] for extractor in self._checker.extractors]
 
-    def outcome(self, feature: str) -> Outcome:
-        """Return a feature's outcome. If it has none yet, wait for its embeddings and write them."""
-        if feature not in self.outcomes:
-            outcome = self._write(feature)
+    def outcome(self, name: str) -> Outcome:
+        """Return an extractor's outcome. If it has none yet, wait for its embeddings and write them."""
+        if name not in self.outcomes:
+            outcome = self._write(name)
             elapsed = time.monotonic() - self._started_at
-            self.outcomes[feature] = replace(
+            self.outcomes[name] = replace(
                 outcome, elapsed_seconds=elapsed, video_seconds=self.read_seconds, warnings=self.get_warnings()
             )
-        return self.outcomes[feature]
+        return self.outcomes[name]
 
     def fail(self, extractors: Sequence[Extractor], error: BaseException) -> None:
         for extractor in extractors:
-            if (pipeline := self.pipelines.pop(extractor.feature, None)) is not None:
+            if (pipeline := self.pipelines.pop(extractor.name, None)) is not None:
                 pipeline.cancel()
-            self.outcomes[extractor.feature] = self.task.failed_outcome(extractor.feature, error)
+            self.outcomes[extractor.name] = self.task.failed_outcome(extractor.feature, error, extractor.name)
 
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""
         values = {stream.key: stream.make_empty_values() for stream in extractor.streams}
-        feature, shapes = extractor.feature, {key: list(array.shape) for key, array in values.items()}
-        metadata = {**self._checker.provenance[feature].as_json(), "shapes": shapes}
+        name, shapes = extractor.name, {key: list(array.shape) for key, array in values.items()}
+        metadata = {**self._checker.provenance[name].as_json(), "shapes": shapes}
         texts: list[str] | None = [] if extractor.has_texts else None
         features = Features(values, np.zeros(0), np.zeros(0), fps=np.nan, record=metadata, texts=texts)
         reason = failure_reason(error, self.task.video.shown)
-        self.outcomes[feature] = Outcome(self.task.location, feature, NOT_APPLICABLE, reason, features)
+        self.outcomes[name] = Outcome(
+            self.task.location, extractor.feature, NOT_APPLICABLE, reason, features, extractor_name=name
+        )
 
     def cancel(self) -> None:
         """Cancel pending computations, and remove partially written files."""
@@ -315,17 +326,20 @@ class VideoInProgress:
             staging.close()
         self.pipelines, self.staging = {}, {}
 
-    def _write(self, feature: str) -> Outcome:
-        result = self.pipelines[feature].finish()
+    def _write(self, name: str) -> Outcome:
+        feature = self._checker.provenance[name].feature
+        result = self.pipelines[name].finish()
         if isinstance(result, Features):
             try:
                 with timed("writing"):
-                    saved = self._checker.sink.write(self.task.name, self._with_identity(result), self.staging[feature])
-                return Outcome(self.task.location, feature, "done", "", saved.features, saved.files)
+                    saved = self._checker.sink.write(self.task.name, self._with_identity(result), self.staging[name])
+                return Outcome(
+                    self.task.location, feature, "done", "", saved.features, saved.files, extractor_name=name
+                )
             except OutputError as error:
                 result = error
         self.has_device_failed |= is_device_failure(result)
-        return self.task.failed_outcome(feature, result)
+        return self.task.failed_outcome(feature, result, name)
 
     def _with_identity(self, features: Features) -> Features:
         """Add what identifies the video after a move to the metadata."""

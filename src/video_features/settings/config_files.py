@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import textwrap
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -87,11 +87,22 @@ def _flatten(document: dict[Any, Any], where: str) -> Iterator[tuple[str, Any]]:
             yield str(key), value
 
 
-def normalize_setting_name(name: str, features: Container[str]) -> str:
-    """Replace hyphens with underscores, except in the feature of a name such as `my-feature.batch-size`."""
-    feature, dot, setting = name.partition(".")
-    is_feature = bool(dot) and feature in features
-    return f"{feature}.{setting.replace('-', '_')}" if is_feature else name.replace("-", "_")
+def split_setting_name(key: str, names: Iterable[str]) -> tuple[str, str]:
+    """Split `clip.batch_size` into the extractor that it addresses, or "" if it is none of `names`, and the setting.
+
+    Names may contain dots, so the longest one counts: `resnet18.a1_in1k.layer` does not address `resnet18`.
+    """
+    name = max((name for name in names if key.startswith(f"{name}.")), key=len, default="")
+    return name, key.removeprefix(f"{name}.") if name else key
+
+
+def normalize_setting_name(key: str, names: Collection[str]) -> str:
+    """Replace hyphens with underscores, except in the name of an extractor, as in `my-feature.batch-size`."""
+    if key in names:
+        return key
+    name, setting = split_setting_name(key, names)
+    setting = setting.replace("-", "_")
+    return f"{name}.{setting}" if name else setting
 
 
 def render_config_template(
@@ -100,9 +111,9 @@ def render_config_template(
     """Return a config file that lists every setting with its help text, commented out unless it is required.
 
     Args:
-        classes: {feature: settings class}.
+        classes: The settings class of each extractor, by name.
         defaults: Overrides for the defaults of `RunSettings`.
-        values: Settings to fill in, keyed by `feature.name`.
+        values: Settings to fill in, keyed by `name.setting`.
     """
     several = len(classes) > 1
     names = list(classes)
@@ -153,24 +164,28 @@ class ConfigSnapshot:
     It holds every setting that affects the features, other feature settings that differ from their defaults, and
     `SAVED_RUN_SETTINGS`. Paths are absolute, and URLs are redacted.
 
+    Args:
+        by_name: The settings of each extractor, by a name that selects it from any directory.
+        features: The features that the file is named after. By default, these names.
+
     Attributes:
         name: The file name. Equal settings produce the same name and content.
     """
 
-    def __init__(self, run: RunSettings, by_feature: Mapping[str, Any]) -> None:
-        self._settings: dict[str, Any] = {FEATURE_KEY: list(by_feature)}
+    def __init__(self, run: RunSettings, by_name: Mapping[str, Any], features: Sequence[str] = ()) -> None:
+        self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
         for name in SAVED_RUN_SETTINGS:
             if (value := getattr(run, name)) not in (None, False):
                 is_file = name == "recipe" and str(value).lower().endswith(YAML_SUFFIXES)
                 self._settings[name] = _to_yaml_value(Path(value).expanduser() if is_file else value)
-        for feature, settings in by_feature.items():
-            self._settings[feature] = {
+        for name, settings in by_name.items():
+            self._settings[name] = {
                 field.name: _to_yaml_value(value)
                 for field in dataclasses.fields(settings)
                 if _is_saved(field, value := getattr(settings, field.name))
             }
-        name = short_hash(json.dumps(self._settings, sort_keys=True), 8)
-        self.name = f"{'-'.join(by_feature)[:100]}-{name}.yaml"
+        digest = short_hash(json.dumps(self._settings, sort_keys=True), 8)
+        self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 
     def as_text(self) -> str:
         import yaml

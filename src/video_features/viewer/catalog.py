@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator
+from contextlib import suppress
 from functools import cached_property
 from os import PathLike
 
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogItems, CatalogVideo, format_title
 from ..errors import OutputError, SettingsError
 from ..outputs.readers.catalog import list_outputs
+from ..outputs.readers.expected_videos import RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.output_folder import ListingCache
 from ..outputs.readers.saved_videos import SavedVideo
+from ..outputs.run_log import RunLog
+from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
 from ..storage.locations import Location, canonical_location, display_location, parse_location
 
@@ -40,7 +44,7 @@ class Catalog:
         if self.is_complete and not (previous and previous.is_complete):
             self.index.warn_about_missing()
         if self.is_complete:
-            self._add_failed_and_pending(self.index)
+            self._add_run_log(self.index)
         if not self._by_key:
             raise OutputError(
                 f"{display_location(self.root)}: no saved features; pass the output folder of `video-features extract`"
@@ -111,10 +115,18 @@ class Catalog:
             self._by_location[location] = self._by_key[location] = CatalogVideo(location, location)
         return self._by_location[location]
 
-    def _add_failed_and_pending(self, index: OutputIndex) -> None:
-        for unfinished in iter_unfinished(index):
+    def _add_run_log(self, index: OutputIndex) -> None:
+        """Add the names that the models were given, and the failed and pending outputs."""
+        groups: list[RunGroup] = []
+        with suppress(OutputError):  # no run is logged
+            groups = list_run_groups(RunLog(index.root))
+        names = get_extractor_names(groups)
+        for saved in self.features.values():
+            saved.extractor_name = names.get(saved.model, "")
+        for unfinished in iter_unfinished(index, groups):
             video = self._get_or_add_video(canonical_location(unfinished.video.path))
-            label = unfinished.provenance.model_label
+            provenance = unfinished.provenance
+            label = format_model_title(names.get(provenance.model_label, provenance.feature), provenance.model_name)
             if unfinished.failure is not None:
                 video.failures[label] = unfinished.failure
             else:

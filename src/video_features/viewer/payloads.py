@@ -173,7 +173,7 @@ def video_summary(video: CatalogVideo) -> JsonObject:
         "seconds": round(video.seconds, 3),
         "has_pictures": video.path is not None or is_remote(video.location),
         "is_missing": video.is_missing,
-        "titles": sorted({escape_unprintable(saved.model) for saved in video.features}),
+        "titles": sorted({escape_unprintable(saved.model_title) for saved in video.features}),
         "failures": video.failures,
         "unfinished": video.unfinished,
     }
@@ -203,7 +203,7 @@ def _searchable_payload(features: Sequence[CatalogFeatures]) -> Iterator[JsonObj
     """Number repeated titles: a model can appear twice, with different weights or layers."""
     seen = Counter[str]()
     for saved in features:
-        seen[title := escape_unprintable(saved.model)] += 1
+        seen[title := escape_unprintable(saved.model_title)] += 1
         yield {"id": saved.id, "title": title if seen[title] == 1 else f"{title} ({seen[title]})"}
 
 

@@ -204,6 +204,16 @@ def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], clu
 
 
 @pytest.mark.processes
+def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
+    frames = [np.full((16, 16, 3), (200, 120, 40), np.uint8)] * 5
+    video = write_video(tmp_path / "a.avi", frames, codec="rawvideo", pix_fmt="bgr24")
+    settings: dict[str, Any] = {"engine": "ray", "address": cluster.address, "workers": 1, "runtime": "torch"}
+    outcomes = extract(video, "red_1,Org/blue-1.5", output_path=tmp_path / "out", **settings)
+    means = {one.extractor_name: one.features.embeddings.mean() for one in outcomes if one.features}
+    assert means == {"red_1": 200, "Org/blue-1.5": 40}
+
+
+@pytest.mark.processes
 def test_with_isolate_a_crash_does_not_kill_the_actor(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     white = [np.full((16, 16, 3), 255, np.uint8)] * 5
     killer = write_video(tmp_path / "killer.avi", white, codec="rawvideo", pix_fmt="bgr24")

@@ -15,6 +15,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.saved_videos import SavedVideo, drop_copies
 from ...results import Features
 from ...results.lanes import LaneBuilder
+from ...results.selectors import format_model_title
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
 from ...storage.atomic_write import short_hash
 from ...storage.locations import is_remote
@@ -62,6 +63,7 @@ class CatalogFeatures:
     is_searchable: bool
     is_chosen: bool
     id: int = 0  # in the viewer
+    extractor_name: str = ""  # in the viewer, the name that `extract` was given, unless it is the feature
 
     @property
     def model(self) -> str:
@@ -69,8 +71,13 @@ class CatalogFeatures:
         return self.metadata.provenance.model_label if self.metadata else self.output.feature
 
     @property
+    def model_title(self) -> str:
+        """Like `model`, but with the name that `extract` was given in place of the feature."""
+        return format_model_title(self.extractor_name, self.output.model_name) if self.extractor_name else self.model
+
+    @property
     def title(self) -> str:
-        return format_title(self.model, self.metadata.source.segment if self.metadata else None)
+        return format_title(self.model_title, self.metadata.source.segment if self.metadata else None)
 
     @property
     def num_steps(self) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -92,3 +92,14 @@ def list_run_groups(run_log: RunLog) -> list[RunGroup]:
             key = json.dumps([provenance.feature, provenance.get_compared_settings(), settings], sort_keys=True)
             groups.setdefault(key, RunGroup(provenance, run_log)).runs.append(run)
     return list(groups.values())
+
+
+def get_extractor_names(groups: Iterable[RunGroup]) -> dict[str, str]:
+    """Return the latest name other than its feature that a run was given for each model, by `model_label`."""
+    names: dict[str, str] = {}
+    for group in groups:
+        for run in group.runs:
+            for name, provenance in zip(run.names, run.features, strict=False):
+                if name != provenance.feature:
+                    names.setdefault(provenance.model_label, name)
+    return names

@@ -75,7 +75,8 @@ def load_features(
         filters = "".join(f" of {display_location(name)!r}" for name in (feature, video) if name is not None)
         hint = _suggest_arguments(location, video, feature)
         raise OutputError(f"{path_text}: no finished outputs{filters} were found in this folder or below it{hint}")
-    return _load_as(outputs[0], to)
+    features = _load_as(outputs[0], to)
+    return features.with_name(features.name, feature)
 
 
 def _find_outputs(location: Location, video: str | None, feature: str | None) -> list[SavedOutput]:

@@ -167,7 +167,8 @@ def _send(connection: Connection, message: WorkerMessage) -> None:
 
 def _as_failed(outcome: Outcome, reason: str) -> Outcome:
     reason = f"{escape_unprintable(outcome.location)}: {reason}"
-    return Outcome(outcome.location, outcome.feature, "failed", reason, error=VideoFeaturesError.__name__)
+    error, name = VideoFeaturesError.__name__, outcome.extractor_name
+    return Outcome(outcome.location, outcome.feature, "failed", reason, error=error, extractor_name=name)
 
 
 class LogForwarder(logging.Handler):

@@ -82,7 +82,8 @@ class WorkerPool(ABC):
         self._completed.append(Completed(task, outcomes, was_retried=self._deaths.pop(task.index, None) is not None))
 
     def _fail(self, task: Task, error: Exception) -> None:
-        self._complete(task, [task.failed_outcome(feature, error) for feature in self._config.features])
+        features = zip(self._config.by_feature, self._config.features, strict=True)
+        self._complete(task, [task.failed_outcome(feature, error, name) for name, feature in features])
 
     def _select_retries(self, tasks: Iterable[Task], suspects: Collection[Task], cause: str) -> list[Task]:
         """Return the tasks of a dead worker that should be retried, and fail the suspects that have no tries left."""

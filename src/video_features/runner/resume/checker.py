@@ -39,25 +39,25 @@ class ResumeChecker:
         self.extractors = extractors
         self.sink = sink
         self.source_fps = source_fps
-        self.provenance = {extractor.feature: extractor.provenance() for extractor in extractors}
+        self.provenance = {extractor.name: extractor.provenance() for extractor in extractors}
         self.fingerprints = LegacyFingerprints(sink.storage)
         self._overwrite = overwrite
         self._on_damage = on_damage
 
     def known_outcomes(self, task: Task, *, with_moved: bool = True) -> dict[str, Outcome]:
-        """Return the outcomes, by feature, that are settled without extraction: `skipped` and `failed` ones.
+        """Return the outcomes, by extractor name, that are settled without extraction: `skipped` and `failed` ones.
 
         Args:
             with_moved: Include the outputs whose metadata still has the video's old path or modification time.
         """
         if task.error is not None:
-            return {feature: task.failed_outcome(feature, task.error) for feature in self.provenance}
+            return {one.name: task.failed_outcome(one.feature, task.error, one.name) for one in self.extractors}
         outcomes = {}
         for extractor in self.extractors:
             check = self.check(task, extractor)
-            outcome = self.to_outcome(task, extractor.feature, check)
+            outcome = self.to_outcome(task, extractor, check)
             if outcome is not None and (with_moved or check.state is not OutputState.MOVED):
-                outcomes[extractor.feature] = outcome
+                outcomes[extractor.name] = outcome
         return outcomes
 
     def is_finished(self, task: Task) -> bool:
@@ -78,7 +78,7 @@ class ResumeChecker:
         check = check_output(
             self.sink,
             task.name,
-            self.provenance[extractor.feature],
+            self.provenance[extractor.name],
             task.source_metadata(self.source_fps),
             extractor.extras,
             overwrite=self._overwrite,
@@ -90,12 +90,15 @@ class ResumeChecker:
             self._on_damage(check.damage)
         return check
 
-    def to_outcome(self, task: Task, feature: str, check: OutputCheck) -> Outcome | None:
+    def to_outcome(self, task: Task, extractor: Extractor, check: OutputCheck) -> Outcome | None:
         """Return None if the feature has to be extracted."""
         if check.error is not None:
-            outcome = task.failed_outcome(feature, check.error)
+            outcome = task.failed_outcome(extractor.feature, check.error, extractor.name)
             return replace(outcome, change="changed") if check.match is SourceMatch.CHANGED else outcome
         if check.saved is None:
             return None
         reason = SKIPPED_WITHOUT_METADATA if check.lacks_metadata else "already extracted"
-        return Outcome(task.location, feature, "skipped", reason, check.saved.features, check.saved.files)
+        features, files = check.saved.features, check.saved.files
+        return Outcome(
+            task.location, extractor.feature, "skipped", reason, features, files, extractor_name=extractor.name
+        )

@@ -24,7 +24,7 @@ class LegacyOutputAudit:
 
     def __init__(self, checker: ResumeChecker, run_log: RunLog | None) -> None:
         self._checker = checker
-        self._extractors = {extractor.feature: extractor for extractor in checker.extractors}
+        self._extractors = {extractor.name: extractor for extractor in checker.extractors}
         self._run_log = run_log
         self._has_warned = False
 
@@ -33,7 +33,7 @@ class LegacyOutputAudit:
         if not self.needs_audit(task, outcome):
             return outcome
         assert outcome.features is not None
-        probe = VideoProbe(task, self._extractors[outcome.feature], self._checker.source_fps)
+        probe = VideoProbe(task, self._extractors[outcome.extractor_name], self._checker.source_fps)
         defect = find_legacy_defect(probe, outcome.features)
         if defect is None:
             return outcome
@@ -49,8 +49,8 @@ class LegacyOutputAudit:
             return False
         if outcome.features is None:
             return False
-        metadata, model = outcome.features.record, self._checker.provenance[outcome.feature].model_name
-        lacks_corrections = bool(list_missing_corrections(self._extractors[outcome.feature], metadata))
+        metadata, model = outcome.features.record, self._checker.provenance[outcome.extractor_name].model_name
+        lacks_corrections = bool(list_missing_corrections(self._extractors[outcome.extractor_name], metadata))
         may_have_defect = may_have_decoding_defect(task, metadata)
         if not lacks_corrections and not may_have_defect:
             return False

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from ...errors import OutputError
 from ...inputs.videos import Task, iter_tasks
 from ...media.video_spec import Video
 from ...outputs.base import Sink
 from ...outputs.provenance import Provenance
-from ...outputs.readers.expected_videos import ExpectedVideo, RunGroup, list_run_groups
+from ...outputs.readers.expected_videos import ExpectedVideo, RunGroup
 from ...outputs.readers.index import OutputIndex
-from ...outputs.run_log import RunLog
 from ...outputs.sink_factory import create_sink
 from ...results import NOT_APPLICABLE
 from ...settings import RunSettings
@@ -33,11 +30,8 @@ class UnfinishedOutput:
     holder: ClaimHolder | None = None
 
 
-def iter_unfinished(index: OutputIndex) -> Iterator[UnfinishedOutput]:
-    """Yield the outputs that have failed or are pending. No output is opened."""
-    groups: list[RunGroup] = []
-    with suppress(OutputError):  # no run is logged
-        groups = list_run_groups(RunLog(index.root))
+def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[UnfinishedOutput]:
+    """Yield the outputs of these runs that have failed or are pending. No output is opened."""
     for group in groups:
         pending = []
         for expected in group.iter_videos(index):

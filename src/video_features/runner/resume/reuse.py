@@ -59,7 +59,7 @@ class OutputReuser:
         self._checker = checker
         self._known = known
         self._run = run
-        self._replaced: dict[tuple[str, str], Features] = {}  # by output name and feature
+        self._replaced: dict[tuple[str, str], Features] = {}  # by output name and extractor name
         self._replaced_bytes = 0
         self.has_local_videos = False
         self._unsaved_fingerprints = 0
@@ -69,14 +69,14 @@ class OutputReuser:
         """Sees what workers have just written. It verifies, so that a copy's checksum never vouches for damage."""
         return create_sink(replace(self._run, verify=True))
 
-    def reuse(self, task: Task, features: Collection[str]) -> tuple[Task, dict[str, Outcome]]:
-        """Update or copy outputs for these features. The caller must hold the task's claim.
+    def reuse(self, task: Task, names: Collection[str]) -> tuple[Task, dict[str, Outcome]]:
+        """Update or copy outputs for the extractors with these names. The caller must hold the task's claim.
 
         Returns:
             The task with its `change` and `former_paths`, and the outcomes of the features that need no model now.
         """
-        extractors = [extractor for extractor in self._checker.extractors if extractor.feature in features]
-        checks = {extractor.feature: self._checker.check(task, extractor) for extractor in extractors}
+        extractors = [extractor for extractor in self._checker.extractors if extractor.name in names]
+        checks = {extractor.name: self._checker.check(task, extractor) for extractor in extractors}
         matches = {check.match for check in checks.values()}
         if SourceMatch.MOVED in matches:
             self._known.note_move(task)
@@ -86,25 +86,25 @@ class OutputReuser:
         outcomes = {}
         for extractor in extractors:
             try:
-                outcome = self._reuse_feature(task, extractor, checks[extractor.feature])
+                outcome = self._reuse_feature(task, extractor, checks[extractor.name])
             except WriteError as error:
-                outcome = task.failed_outcome(extractor.feature, error)
+                outcome = task.failed_outcome(extractor.feature, error, extractor.name)
             if outcome is not None:
-                outcomes[extractor.feature] = outcome
+                outcomes[extractor.name] = outcome
         return task, outcomes
 
     def _reuse_feature(self, task: Task, extractor: Extractor, check: OutputCheck) -> Outcome | None:
         if check.state is OutputState.MOVED:
             return self._update_source(task, extractor, check)
         if check.state in (OutputState.DONE, OutputState.CONFLICTING):  # another process was faster
-            return self._checker.to_outcome(task, extractor.feature, check)
+            return self._checker.to_outcome(task, extractor, check)
         if task.fingerprint.sample_digest is None:
             return None
         if extractor.table is not None:  # a table gives each path its own segments
             return None
         if check.match in (SourceMatch.CHANGED, SourceMatch.OTHER_VIDEO):
             self._keep_replaced(task, extractor)
-        for name in self._known.list_names(task, self._checker.provenance[extractor.feature].model_label):
+        for name in self._known.list_names(task, self._checker.provenance[extractor.name].model_label):
             try:
                 if (features := self._load_original(name, task, extractor)) is not None:
                     return self._write_copy(name, features, task, extractor)
@@ -124,7 +124,7 @@ class OutputReuser:
                 stored = self._reading_sink.find(name, provenance, extractor.extras)
                 if stored and (conflict := describe_settings_conflict(stored.metadata, provenance, source)):
                     check = OutputCheck(OutputState.CONFLICTING, error=OutputError(conflict))
-                    return self._checker.to_outcome(task, extractor.feature, check)
+                    return self._checker.to_outcome(task, extractor, check)
         return None
 
     def _update_source(self, task: Task, extractor: Extractor, check: OutputCheck) -> Outcome | None:
@@ -137,7 +137,7 @@ class OutputReuser:
         except DamagedError as error:
             log.warning("%s", error)
             return None
-        outcome = self._checker.to_outcome(task, extractor.feature, self._checker.check(task, extractor))
+        outcome = self._checker.to_outcome(task, extractor, self._checker.check(task, extractor))
         if outcome is None or outcome.status != "skipped":
             return outcome
         if check.match is SourceMatch.TOUCHED:
@@ -159,7 +159,7 @@ class OutputReuser:
 
     def _load_original(self, name: str, task: Task, extractor: Extractor) -> Features | None:
         """Return the features under another name, if they are what the run would compute for a task."""
-        features = self._replaced.get((name, extractor.feature))
+        features = self._replaced.get((name, extractor.name))
         if features is None or not self._has_content(features, task):
             saved = self._open(name, task, extractor)
             features = None if saved is None else saved.features
@@ -171,7 +171,7 @@ class OutputReuser:
 
     def _open(self, name: str, task: Task, extractor: Extractor) -> SinkResult | None:
         """Open the output under a name if it has the run's settings and no known defect, whatever its video."""
-        provenance, source_fps = self._checker.provenance[extractor.feature], self._checker.source_fps
+        provenance, source_fps = self._checker.provenance[extractor.name], self._checker.source_fps
         if (stored := self._reading_sink.find(name, provenance, extractor.extras)) is None:
             return None
         source = replace(stored.metadata.source, segment=task.video.segment, fps=task.source_metadata(source_fps).fps)
@@ -189,7 +189,7 @@ class OutputReuser:
             size = sum(4 * math.prod(shape) for shape in saved.features.shapes.values())
             if self._replaced_bytes + size <= MAX_REPLACED_BYTES:
                 values = {key: np.array(array) for key, array in saved.features.values.items()}  # not memory-mapped
-                self._replaced[task.name, extractor.feature] = copy_features(saved.features, values=values)
+                self._replaced[task.name, extractor.name] = copy_features(saved.features, values=values)
                 self._replaced_bytes += size
 
     def _write_copy(self, original_name: str, features: Features, task: Task, extractor: Extractor) -> Outcome:
@@ -212,6 +212,7 @@ class OutputReuser:
             stored,
             saved.files,
             change=task.change,
+            extractor_name=extractor.name,
         )
 
     def remember(self, task: Task, outcomes: Iterable[Outcome]) -> None:
@@ -228,7 +229,7 @@ class OutputReuser:
             source = self._checker.fingerprints.complete(SourceMetadata.from_json(record["source"]))
             if source.sample_digest is None:
                 source = self._add_fingerprint(task, OutputMetadata.from_json(record))
-            self._known.add(task.name, self._checker.provenance[outcome.feature].model_label, source)
+            self._known.add(task.name, self._checker.provenance[outcome.extractor_name].model_label, source)
 
     def _add_fingerprint(self, task: Task, metadata: OutputMetadata) -> SourceMetadata:
         fingerprints = self._checker.fingerprints

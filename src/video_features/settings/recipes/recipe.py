@@ -20,7 +20,7 @@ from typing import Any
 from ..._utils.plugins import warn_shadowed_builtin
 from ...errors import SettingsError, one_line_message, short_repr
 from ..choices import unknown_name_message
-from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config
+from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config, split_setting_name
 from .benchmark_spec import BenchmarkFile
 
 log = logging.getLogger(__name__)
@@ -60,7 +60,8 @@ class Recipe:
             if name not in self.features:
                 raise SettingsError(unknown_name_message(f"feature of the recipe {self.name}", name, self.features))
         others = set(self.features) - set(features)
-        return {name: value for name, value in self.settings.items() if name.partition(".")[0] not in others}
+        items = self.settings.items()
+        return {key: value for key, value in items if split_setting_name(key, self.features)[0] not in others}
 
     def check(self, outputs: Mapping[str, Mapping[str, int]]) -> None:
         """Raise SettingsError if overrides such as `streams=rgb` remove an output that one of the files needs.
