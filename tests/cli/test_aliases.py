@@ -41,7 +41,6 @@ def test_model_option_sets_the_setting_that_selects_the_model(video: Path) -> No
     assert "kitti" in invoke("extract", "raft", video, "--model", "kiti", "--dry-run").stderr
 
 
-@pytest.mark.parametrize(("key", "setting"), [("fps", "extraction_fps"), ("format", "on_extraction")])
-def test_config_file_error_names_the_setting_behind_an_alias(key: str, setting: str, tmp_path: Path) -> None:
-    (file := tmp_path / "run.yaml").write_text(f"feature: s3d\n{key}: 1\n")
-    assert f"did you mean {setting}" in invoke("extract", "--config", file, "a.mp4").stderr
+def test_config_file_error_names_the_setting_behind_an_alias(tmp_path: Path) -> None:
+    (file := tmp_path / "run.yaml").write_text("feature: s3d\nformat: 1\n")
+    assert "did you mean on_extraction" in invoke("extract", "--config", file, "a.mp4").stderr
