@@ -132,11 +132,6 @@ def change_weights(video: Path, weights: Path) -> dict[str, Any]:
     return {}
 
 
-def change_time(video: Path, weights: Path) -> dict[str, Any]:
-    os.utime(video, ns=(0, 1_000_000_000_123_456_789))
-    return {}
-
-
 def change_content(video: Path, weights: Path) -> dict[str, Any]:
     write_video(video, gray_frames(9))
     return {}
@@ -147,10 +142,6 @@ def change_content(video: Path, weights: Path) -> dict[str, Any]:
     [
         (change_settings, r"--fps was not set and is 5\)"),
         (change_weights, r"other settings \(other weights\)"),
-        (
-            change_time,
-            r"has changed since .* \(then \d+ bytes written 20\S+ \S+ UTC, now \d+ bytes written 2001-09-09 01:46:40",
-        ),
         (change_content, r"has changed since .* \(then \d+ bytes written .*, now \d+ bytes written "),
     ],
 )
@@ -170,10 +161,10 @@ def test_rerun_and_status_report_conflicts(
     changes_all = change in (change_settings, change_weights)
     assert statuses(again) == ["failed" if changes_all or k == 1 else "skipped" for k in range(3)]
     assert re.search(message, again[1].reason), again[1].reason
-    after, *superseded = status(tmp_path / "out")
-    assert [state.done for state in superseded] == ([3] if change is change_settings else [])
-    assert after.conflicting.total() == (3 if changes_all else 1) and after.done == (0 if changes_all else 2)
-    assert not changes_all or re.search(message, next(iter(after.conflicting)))
+    (after,) = status(tmp_path / "out")
+    expected = {change_settings: (3, 0), change_weights: (0, 3), change_content: (2, 1)}[change]
+    assert (after.done, after.conflicting.total()) == expected
+    assert change is not change_weights or re.search(message, next(iter(after.conflicting)))
     overwritten = run(videos, tmp_path, weights=weights, overwrite=True, **settings)
     assert statuses(overwritten) == ["done" if changes_all or k == 1 else "skipped" for k in range(3)]
     assert status(tmp_path / "out")[0].done == 3

@@ -102,6 +102,7 @@ class Archive:
         self.videos, self.outputs = folder / "project/videos", folder / "project/index"
         self.files: dict[str, int] = {}  # {relative path: content}
         self.lost = Counter[int]()  # by content: the files that were deleted or replaced
+        self.retimed = set[int]()  # the contents that have had several modification times
         self.embedded = embedded
         self.history: list[str] = []
         self._counter = self._contents = 0
@@ -137,9 +138,12 @@ class Archive:
         if target := self._choose_free_path():
             self.random.choice([shutil.copy, shutil.copy2])(self.videos / path, self.videos / target)
             self.files[target] = self.files[path]
+            self.retimed.add(self.files[path])
 
     def touch(self) -> None:
-        self._set_time(self._choose_file())
+        path = self._choose_file()
+        self._set_time(path)
+        self.retimed.add(self.files[path])
 
     def delete(self) -> None:
         if len(self.files) > 1:
@@ -206,7 +210,8 @@ class Archive:
         index = open_index(self.outputs)
         missing = [video for video in index.videos if video.is_missing]
         contents = Counter(to_content(index.load(video).embeddings[0]) for video in missing)
-        assert not contents - self.lost, "a video that only moved is listed as missing too"
+        for content in contents - self.lost:  # a renamed file with a new time may be two files, once it is gone
+            assert self.lost[content] and content in self.retimed, "a video that only moved is listed as missing too"
         if prune:
             assert not [video for video in missing if Path(video.path).is_relative_to(self.videos)]
 

@@ -363,9 +363,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
         group.sort(key=lambda source: (source.is_gone, -len(source.known_paths)))
         current, by_segment = group[0], dict[Segment | None, SavedSource]()
         for source in group:
-            # If all are gone, a new modification time suggests two downloads of one video, rather than a rename.
-            is_renamed = not current.is_gone or source.metadata.modified_ns == current.metadata.modified_ns
-            if source.is_gone and not is_renamed:
+            if current.is_gone and _may_be_two_files(source.metadata, current.metadata):
                 continue
             successor = by_segment.setdefault(source.metadata.segment, source)
             if source.is_gone and successor is not source:
@@ -373,6 +371,11 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
             elif source.is_gone:  # a time range that was not extracted again follows its file
                 source.path, source.is_missing, source.is_gone = current.path, current.is_missing, current.is_gone
     return successors
+
+
+def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
+    """Another name and another time suggest two IDs of one video, each deleted after extraction, not a rename."""
+    return first.modified_ns != second.modified_ns and split_path(first.path)[-1] != split_path(second.path)[-1]
 
 
 def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
