@@ -99,7 +99,7 @@ FAULTS = [
     ),
     Fault(
         "the crop is off center",
-        "extraction/preprocessing/crops.py",
+        "extraction/preprocessing/array_ops.py",
         "return crop_region(picture, middle, size)",
         "return crop_region(picture, (0, 0), size)",
         "extraction/preprocessing/test_crops.py",
@@ -120,14 +120,14 @@ FAULTS = [
     ),
     Fault(
         "the device swaps blue and red",
-        "extraction/preprocessing/color_conversion.py",
+        "extraction/preprocessing/device_transform.py",
         'for name in "yuv"',
         'for name in "yvu"',
         "media/test_yuv_planes.py",
     ),
     Fault(
         "the device resizes to one pixel less",
-        "extraction/preprocessing/filter_taps.py",
+        "extraction/preprocessing/resizing.py",
         "used = weights.any(axis=1)",
         "used = weights.any(axis=1) & (np.arange(taps) != taps // 2 + 1)",
         "extraction/preprocessing/test_device_transform.py",
@@ -298,7 +298,7 @@ FAULTS = [
     ),
     Fault(
         "NaN embeddings are saved",
-        "extraction/finite_check.py",
+        "extraction/pipeline.py",
         "if np.isfinite(stored).all() and np.isfinite(scores).all():",
         "if True:",
         "extraction/test_finite_check.py",

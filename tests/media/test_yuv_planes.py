@@ -15,7 +15,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from test_video import MATRICES, with_matrix
 
-from video_features.extraction.preprocessing.color_conversion import yuv_to_rgb
+from video_features.extraction.preprocessing.device_transform import yuv_to_rgb
 from video_features.media import Frame, ReadOptions, iter_samples, open_source
 
 LIMITED, FULL = 1, 2

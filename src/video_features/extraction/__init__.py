@@ -7,8 +7,7 @@ from ..media import RGB
 from ..media.timeline.windows import AudioWindow, Window
 from .extractor import Extractor
 from .model_card import ModelCard, Paper
-from .preprocessing.array_ops import as_clip, channels_first
-from .preprocessing.crops import take_crops
+from .preprocessing.array_ops import as_clip, channels_first, take_crops
 from .preprocessing.functional import Resize, from_pil, resize_bilinear, resized_crops, unit_range
 from .preprocessing.image_transform import ImageTransform
 from .stream import Stream, identity, normalize_embeddings

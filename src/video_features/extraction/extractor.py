@@ -39,14 +39,13 @@ from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command
 from .batching import Batcher
 from .pipeline import FeaturePipeline, feed_pipelines
-from .range_warnings import warn_if_beyond_end
 from .sampling.adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
 from .sampling.audio_sampler import AudioSampler
 from .sampling.audiovisual_sampler import AudioVisualSampler
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.keyframe_sampler import KeyframeSampler
-from .segmentation import Segmentation, to_segment
+from .segmentation import Segmentation, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
 from .stream import Stream, flatten_streams
 

@@ -11,10 +11,11 @@ import ctypes
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -26,7 +27,6 @@ from ..results import Features, LazyArrays, Prediction
 from ..runtimes.timing import add_timing
 from ..settings import FeatureSettings
 from .batching import Batcher
-from .finite_check import FiniteCheck
 from .sampling.audiovisual_sampler import share_resamplers
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
@@ -34,11 +34,12 @@ from .sampling.keyframe_sampler import build_keyframe_filter
 from .segment_processor import KeyedEmbeddings, SegmentProcessor
 from .segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
 from .stream import Stream, check_min_length, count_embeddings, flatten_streams
-from .time_steps import EmbeddingSpan, StepJoiner
+from .time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
 
 REPORT_EVERY_SECONDS = 0.1
 RELEASE_EVERY_SECONDS = 10.0  # each release takes milliseconds
 HEADER_TOLERANCE_SECONDS = 1  # a video may end this much later than its header declares
+MAX_REPORTED_EMBEDDINGS = 5
 
 
 class FeaturePipeline:
@@ -238,6 +239,55 @@ class FeaturePipeline:
         if count:
             return buffer.finish(count)
         return stream.make_empty_values().astype(np.int8 if isinstance(buffer, QuantizingBuffer) else stream.dtype)
+
+
+class FiniteCheck:
+    """Fails a video whose embeddings or predictions are not finite in the stored dtype, as 70,000 is in float16."""
+
+    def __init__(self, stream: Stream, settings: Mapping[str, Any]) -> None:
+        self._stream = stream
+        self._settings = settings  # for the hint in the error
+        self._bad: list[tuple[int, float]] = []  # (index, start in seconds)
+        self._is_overflow = True  # all bad values so far were finite before the cast
+
+    def is_finite(self, index: int, embedding: TimedEmbedding) -> bool:
+        """Check one embedding and its predictions. Raises MediaError at the `MAX_REPORTED_EMBEDDINGS`th bad one."""
+        value = embedding.value
+        extremes = np.array([value.min(), value.max()]) if value.size else np.zeros(2)  # propagates NaN without a copy
+        with np.errstate(over="ignore"):
+            stored = extremes.astype(self._stream.dtype)
+        scores = [number for score in embedding.span.classes for number in (score.logit, score.probability)]
+        if np.isfinite(stored).all() and np.isfinite(scores).all():
+            return True
+        self._bad.append((index, float(embedding.span.seconds)))
+        self._is_overflow &= bool(np.isfinite(extremes).all() and np.isfinite(scores).all())
+        if len(self._bad) == MAX_REPORTED_EMBEDDINGS:
+            raise self._error(" and perhaps more")
+        return False
+
+    def finish(self) -> None:
+        """Raise MediaError if any embedding was not finite."""
+        if self._bad:
+            raise self._error()
+
+    def _error(self, more: str = "") -> MediaError:
+        steps = ", ".join(str(index) for index, _ in self._bad)
+        seconds = ", ".join(f"{start:.2f}" for _, start in self._bad)
+        return MediaError(
+            f"NaN or infinity in the output of {self._stream.key}, time step{'s' * (len(self._bad) > 1)} {steps}{more} "
+            f"(counted from 0), at {seconds} s; {self._hint()}"
+        )
+
+    def _hint(self) -> str:
+        dtype = np.dtype(self._stream.dtype)
+        if self._is_overflow:
+            name = "flow_dtype" if "flow_dtype" in self._settings else "dtype"
+            return f"the values are too large for {dtype}: use {name}=float32 (--{name.replace('_', '-')} float32)"
+        precision = self._settings.get("precision", "fp32")
+        if precision != "fp32":  # bf16 has the range of fp32, so it cannot overflow
+            cause = "be too large for" if precision == "fp16" else "come from the rounding of"
+            return f"they may {cause} precision={precision}: use precision=fp32 (--precision fp32)"
+        return f"{self._stream.model} cannot compute this video with these weights: check them, or omit the video"
 
 
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:

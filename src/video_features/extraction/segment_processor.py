@@ -1,24 +1,40 @@
-"""Turns the samples of one continuous time range, a whole source or one segment, into embeddings."""
+"""Turns the samples of one continuous time range, a whole source or one segment, into embeddings.
+
+Its items move through the models of each stream as chunks, windows and batches:
+
+    frames     0 1 2 3 | 4 5 6 7 | 8 9        each chunk is preprocessed by one task
+    flow       0 1 2 3 | 4 5 6 7 | 8          windows of 2 frames, step 1: one flow field per pair
+    I3D        0 … 3     4 … 7                windows of 4 flow fields, step 4; field 8 is never computed
+"""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import replace
+from itertools import islice, pairwise
+from typing import Any, TypeVar
 
+from .._utils.signals import raise_if_stopped, wait_for_result
 from ..media import AudioChunk, Frame
+from ..media.timeline.windows import Window
 from ..runtimes.memory_budget import get_memory_budget
+from ..runtimes.thread_pools import get_thread_pools
+from ..runtimes.timing import timed
 from .algorithm_stream import AlgorithmStream, Chain
-from .batching import Batcher
-from .preprocessing_chunk import InputItem, estimate_frame_bytes
+from .batching import Batch, Batcher, InputItem, ItemRef, PendingWindow, PreprocessingChunk, estimate_frame_bytes
+from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .stream import Stream
-from .stream_chain import StreamChain
-from .time_steps import OverlapJoiner, TimedEmbedding
+from .time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
 
 CHUNKS_PER_MEMORY_LIMIT = 16  # at least this many chunks of frames fit within the memory limit
 
 KeyedEmbeddings = Iterator[tuple[str, TimedEmbedding]]  # (stream key, embedding)
+T = TypeVar("T")
 
 
 class SegmentProcessor:
@@ -120,3 +136,257 @@ class SegmentProcessor:
                 self._padded[key] = embedding
             else:
                 yield key, embedding
+
+
+class StreamChain:
+    """Runs a stream and its dependencies on one video, with one stage per model. Used like `SegmentProcessor`."""
+
+    def __init__(self, stream: Stream, batch_size: int | None, batcher: Batcher) -> None:
+        links = stream.chain()
+        # A window of one item does not constrain the stage before it, which can then run in full batches.
+        next_windows = [*(None if link.window == Window() else link.window for link in links[1:]), None]
+        self._stages = [_Stage(*pair, batch_size, batcher) for pair in zip(links, next_windows, strict=True)]
+        self._stream = stream
+        self._last: list[InputItem] = []  # the latest item, to repeat as the margin
+        if stream.window.tail == "cycle":
+            self._stages[0].num_retained = stream.frames_per_row
+
+    def push(self, items: Sequence[InputItem]) -> Sequence[TimedEmbedding]:
+        """Add frames or excerpts, and return the embeddings that are ready."""
+        raise_if_stopped()  # checked here, because a single decoded frame may be pushed many thousand times
+        if self._stream.margin and items:
+            before = [] if self._last else [items[0]] * self._stream.margin
+            items, self._last = [*before, *items], [items[-1]]
+        for stage in self._stages:
+            stage.push(items)
+            items = list(stage.pop_ready())
+        return items  # type: ignore[return-value]
+
+    def end(self, items: Sequence[InputItem]) -> Iterator[TimedEmbedding]:
+        """Add the last items, and yield the embeddings that are ready."""
+        first, last, stream = self._stages[0], self._stages[-1], self._stream
+        before = first.planner.num_offered
+        completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
+        if completes_window or stream.window.tail != "drop" or stream.window.spare:
+            yield from self.push(items)
+        if self._last:
+            yield from self.push(self._last * stream.margin)
+        if count := stream.cycled(first.planner.num_offered):
+            first.repeat(count, stream.frames_per_row - count)
+        for stage, next_stage in pairwise(self._stages):
+            stage.end()
+            stage.flush()
+            next_stage.push(list(stage.drain()))
+        yield from last.pop_ready()
+        last.end()
+
+    def _count_windows(self, items: int) -> int:
+        for stream in self._stream.chain():
+            items = stream.window.rows(items)
+        return items
+
+    @property
+    def is_ready(self) -> bool:
+        return self._stages[-1].is_ready
+
+    def drain(self) -> Iterator[TimedEmbedding]:
+        return self._stages[-1].drain()
+
+    def cancel(self) -> None:
+        for stage in self._stages:
+            stage.cancel()
+
+
+class _Stage:
+    """One model of a chain. Yields embeddings in order, and holds at most one window of items and a few batches."""
+
+    def __init__(self, stream: Stream, next_window: Window | None, batch_size: int | None, batcher: Batcher) -> None:
+        window = stream.window
+        if stream.over is not None:  # the previous stage has skipped the items between windows
+            window = replace(window, step=min(window.step, window.size))
+        self.planner = WindowPlanner(window, next_window)
+        self.num_retained = 0  # how many of the latest items to keep for `repeat`
+        self._stream = stream
+        self._next_window = next_window
+        self._batcher = batcher
+        self._batch_size = stream.batch_size(batch_size)
+        self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
+        self._first_chunk: Future[Sequence[Any]] | None = None
+        self._is_memory_checked = False
+        self._pending_chunks: deque[Future[Sequence[Any]]] = deque()
+        self._running: deque[tuple[Batch, int]] = deque()  # the batch and index of each window in flight
+
+    def push(self, items: Sequence[InputItem]) -> None:
+        """Add the next items. Blocks while too many chunks are being preprocessed."""
+        needed = self.planner.select_needed(items)
+        size = self._stream.state.chunk_size
+        for start in range(0, len(needed), size):
+            self._push(needed[start : start + size])
+
+    def _push(self, items: Sequence[InputItem]) -> None:
+        while self._pending_chunks and self._pending_chunks[0].done():
+            self._pending_chunks.popleft()
+        if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
+            with timed("waiting for preprocessing"), suppress(Exception):  # the chunk's windows report the error
+                wait_for_result(self._pending_chunks.popleft())
+        chunk = PreprocessingChunk(self._stream, items)
+        self._pending_chunks.append(chunk.preprocessed)
+        self._first_chunk = self._first_chunk or chunk.preprocessed
+        self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
+        self._check_memory()
+
+    def repeat(self, count: int, missing: int) -> None:
+        """Fill the last window with `missing` more items, by cycling through the last `count` ones."""
+        tail = list(self._items)[-count:]
+        # No time passes. The last item carries all the padding, because flow uses each of the others twice.
+        spans = [replace(tail[-1].span, padding=padding) for padding in [*[0] * (missing - 1), missing]]
+        self._add([tail[index % count]._replace(span=span) for index, span in enumerate(spans)])
+
+    def end(self) -> None:
+        if remaining := self.planner.end():
+            self._check_memory(wait=True)
+            self._submit(remaining)
+        # Frame-sized outputs cannot share a batch with other videos, whose frames may have another size.
+        if not self._batcher.across_videos or self._stream.rows_are_pictures:
+            self.flush()
+
+    def flush(self) -> None:
+        self._batcher.flush(self._stream)
+
+    def pop_ready(self) -> Iterator[TimedEmbedding]:
+        """Yield the finished embeddings in order, or raise a window's error. Blocks if too many are in flight."""
+        excess = self._count_excess()
+        if excess > 0:
+            with timed("waiting for the model"):
+                wait_for_result(self._running[excess - 1][0].results)  # the earlier passes have started, too
+        while self._running and (excess > 0 or self._running[0][0].results.done()):
+            batch, index = self._running.popleft()
+            result = batch.results.result()[index]
+            if not isinstance(result, TimedEmbedding):
+                raise result or AssertionError("a canceled window has no result")
+            excess -= 1
+            yield result
+
+    @property
+    def is_ready(self) -> bool:
+        return all(batch.results.done() for batch, _ in self._running)
+
+    def drain(self) -> Iterator[TimedEmbedding]:
+        while self._running:
+            with timed("waiting for the model"):
+                wait_for_result(self._running[0][0].results)
+            yield from self.pop_ready()
+
+    def cancel(self) -> None:
+        for batch, index in self._running:
+            batch.windows[index] = None
+        self._running.clear()
+
+    def _add(self, items: Sequence[ItemRef]) -> None:
+        self._items += items
+        if complete := self.planner.add(len(items)):
+            self._submit(complete)
+            if self._next_window is not None:
+                self.flush()
+        needed = max(self.planner.num_items - self.planner.oldest_needed, self.num_retained)
+        while len(self._items) > needed:
+            self._items.popleft()
+
+    def _submit(self, windows: Sequence[range]) -> None:
+        assert self._first_chunk is not None
+        first, size = self.planner.num_items - len(self._items), self._stream.window.size  # the oldest item's index
+        pending = []
+        for window in windows:
+            items = list(islice(self._items, window.start - first, window.stop - first))
+            padded = items if len(items) == size else self._stream.pad(items, size)
+            pending.append(PendingWindow(padded, size - len(items), self._first_chunk))
+        self._running += self._batcher.add(self._stream, self._batch_size, pending)
+
+    def _count_excess(self) -> int:
+        """Return by how many windows the work in flight exceeds its limit.
+
+        The limit covers the running passes, the next one, and the chunks in preprocessing. With less, the decoding
+        thread would wait although an inference thread is idle.
+        """
+        if get_memory_budget().is_exceeded:
+            self.flush()  # an incomplete batch must not wait for more windows
+            return len(self._running)
+        pools, new_items = get_thread_pools(), min(self._stream.window.step, self._stream.window.size)
+        in_chunks = pools.num_preprocessing_threads * self._stream.state.chunk_size // new_items
+        limit = (pools.num_inference_threads + 1) * self._batch_size + in_chunks
+        if self._next_window is not None:  # flow starts a clip at a time, and must stay busy until the next is read
+            limit += min(self._next_window.step, self._next_window.size)
+        return len(self._running) - limit
+
+    def _check_memory(self, *, wait: bool = False) -> None:
+        """Once the first item is preprocessed, shrink the batch to fit in memory, or raise SettingsError."""
+        if self._is_memory_checked or self._first_chunk is None or not (wait or self._first_chunk.done()):
+            return
+        self._is_memory_checked = True
+        try:
+            first = self._first_chunk.result()[0]
+        except Exception:  # the chunk's windows report the error
+            return
+        window, next_window = self._stream.window, self._next_window or Window()
+        self._stream.check_memory((next_window.size - 1) * window.step + window.size, first.nbytes)
+        if (max_batch_size := self._stream.rows_that_fit(window.size * first.nbytes)) < self._batch_size:
+            self._batch_size = max_batch_size
+            self.flush()  # the windows that were waiting for a batch of the old size
+
+
+def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> ItemRef:
+    return ItemRef(_get_span(item), chunk, position, item if isinstance(item, AdaptiveExcerpt) else None)
+
+
+def _get_span(item: InputItem) -> EmbeddingSpan:
+    if isinstance(item, TimedEmbedding):
+        return item.span
+    return EmbeddingSpan(item.seconds, item.end_seconds, getattr(item, "padding", 0))
+
+
+class WindowPlanner:
+    """Counts the items of a video, and returns each window as a range of item indices.
+
+    Items in the gaps between windows (step > size) are dropped by `select_needed`, and get no index.
+
+    `next_window` is the window of the next model in a chain, which consumes these windows' outputs. Windows are then
+    held back until they complete one of its windows, and those in its gaps are never computed.
+    """
+
+    def __init__(self, window: Window, next_window: Window | None = None) -> None:
+        self._requested = window
+        self._window = replace(window, step=min(window.step, window.size))
+        self._next_window = next_window
+        self._num_windows = 0
+        self._held_back: list[range] = []
+        self.num_offered = 0  # includes the items in gaps
+        self.num_items = 0
+
+    def select_needed(self, items: Sequence[T]) -> list[T]:
+        """Return those of the next items that lie in a window."""
+        first, self.num_offered = self.num_offered, self.num_offered + len(items)
+        return [item for index, item in enumerate(items, first) if self._requested.holds(index)]
+
+    def add(self, count: int) -> list[range]:
+        """Count more items, and return the windows to compute now."""
+        self.num_items += count
+        complete: list[range] = []
+        while (start := self._num_windows * self._window.step) + self._window.size <= self.num_items:
+            if self._next_window is None or self._next_window.holds(self._num_windows):
+                self._held_back.append(range(start, start + self._window.size))
+            if self._next_window is None or self._next_window.completes(self._num_windows):
+                complete, self._held_back = complete + self._held_back, []
+            self._num_windows += 1
+        return complete
+
+    def end(self) -> list[range]:
+        """Return the remaining windows. One that needs padding is shorter than the others."""
+        if self._next_window is not None:
+            return self._held_back if self._next_window.tail == "pad" else []
+        is_padded = self._window.rows(self.num_items) > self._num_windows
+        return [range(self._num_windows * self._window.step, self.num_items)] if is_padded else []
+
+    @property
+    def oldest_needed(self) -> int:
+        """The index of the first item that a window may still need."""
+        return self._held_back[0].start if self._held_back else self._num_windows * self._window.step

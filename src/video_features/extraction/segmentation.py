@@ -17,7 +17,7 @@ from itertools import accumulate
 import numpy as np
 
 from ..errors import MediaError
-from ..media import AudioChunk, Frame, FramePredicate
+from ..media import AudioChunk, Frame, FramePredicate, MediaSource, Track
 from ..media.timeline.frame_ranges import ROUNDING_SECONDS
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import MAX_SECONDS, Segment, format_seconds
@@ -54,6 +54,26 @@ def to_segment(start: float, end: float | None) -> Segment | None:
     if end is None:
         return Segment(as_fraction(max(0, start)))
     return Segment(as_fraction(max(0, start)), as_fraction(end)) if max(0, start) < end else None
+
+
+def warn_if_beyond_end(source: MediaSource, track: Track, segments: Sequence[Segment]) -> None:
+    """Warn once if segments end after more than twice the duration, and so are probably not in seconds."""
+    if not (duration := track.end_seconds):
+        return
+    far = [segment for segment in segments if (segment.end or segment.start) > 2 * duration + 1]
+    if not far or (2 * len(far) < len(segments) and all(segment.start >= duration for segment in far)):
+        return  # a few stray segments yield no embeddings, and get their own warning
+    last = max(segment.end or segment.start for segment in far)
+    rates = {"frames": getattr(track, "fps", None), "ms": 1000}
+    units = [unit for unit, rate in rates.items() if rate and last / rate <= duration + 1]
+    if units:
+        columns = ", or ".join(f"start_{unit} and end_{unit}" for unit in units)
+        cause = f"if the times are in {' or '.join(units)}, name the columns {columns}"
+    else:
+        cause = "check that the times are in seconds and count from the start of this file"
+    source.warnings.add(
+        f"a time range reaches {format_seconds(last)}, far beyond the end at {format_seconds(duration)}; {cause}"
+    )
 
 
 def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,7 +13,8 @@ from typing import Any
 import numpy as np
 
 from ..runtimes.base import Array
-from .text_cache import load_or_compute
+from ..runtimes.cache_limit import TEXT_CACHE_FOLDER, cache_entry_path, evict_cache_entries, mark_used
+from ..storage.disk_cache import read_cache_entry, write_cache_entry
 
 log = logging.getLogger(__name__)
 
@@ -76,3 +78,15 @@ class ZeroShotPrompts:
         if head.warning:
             log.warning(head.warning)
         return head
+
+
+def load_or_compute(key: Any, compute: Callable[[], Any]) -> Any:
+    """Return a JSON value from the text encoders' disk cache, computing it if it is missing or damaged."""
+    name = json.dumps(key)
+    path = cache_entry_path(TEXT_CACHE_FOLDER, name)
+    if (text := read_cache_entry(path, name)) is not None:
+        mark_used(path)
+    else:
+        write_cache_entry(path, name, text := json.dumps(compute()))
+        evict_cache_entries(keep=path)
+    return json.loads(text)

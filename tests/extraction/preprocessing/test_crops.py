@@ -19,7 +19,7 @@ from support import synthetic_weights
 from support.media_files import write_video
 from video_features import SettingsError, load, plan
 from video_features.extraction import WithHead, take_crops
-from video_features.extraction.preprocessing.crops import center_offset
+from video_features.extraction.preprocessing.array_ops import center_offset
 from video_features.models import i3d
 
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)

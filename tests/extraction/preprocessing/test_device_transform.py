@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from video_features import load
 from video_features.cli.demo import packaged_video
 from video_features.extraction import ImageTransform, Stream, Window, WithHead, as_clip
-from video_features.extraction.preprocessing import color_conversion, device_transform, resizing
+from video_features.extraction.preprocessing import device_transform, resizing
 from video_features.extraction.preprocessing.device_transform import DeviceTransform, can_transform_on_device
 from video_features.media import Frame, iter_frames, open_source
 from video_features.models import i3d, i3d_resnet50, r21d, raft, s3d, slowfast, synchformer, videomae_v2
@@ -109,7 +109,7 @@ def test_preprocessing_batch_is_split_when_out_of_memory(monkeypatch: pytest.Mon
             raise torch.OutOfMemoryError("CUDA out of memory")
         return to_rgb(planes, device)
 
-    to_rgb = color_conversion.yuv_to_rgb
+    to_rgb = device_transform.yuv_to_rgb
     monkeypatch.setattr(device_transform, "yuv_to_rgb", refuse)
     with open_source(packaged_video("carphone_pristine")) as source:
         assert_equal(TRANSFORMS["synchformer"], list(islice(iter_frames(source), 3)))
@@ -156,8 +156,8 @@ def test_different_pil_axis_order_is_detected(monkeypatch: pytest.MonkeyPatch) -
 def test_different_ffmpeg_color_conversion_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     with open_source(packaged_video("carphone_pristine")) as source:
         frames = list(islice(iter_frames(source), 2))
-    monkeypatch.setattr(color_conversion, "YUV_COEFFICIENTS", {"bt601": (104597, -25675, -53279, 132210)})
-    color_conversion.matches_ffmpeg_colors.cache_clear()
-    assert not color_conversion.matches_ffmpeg_colors(CPU)
+    monkeypatch.setattr(device_transform, "YUV_COEFFICIENTS", {"bt601": (104597, -25675, -53279, 132210)})
+    device_transform.matches_ffmpeg_colors.cache_clear()
+    assert not device_transform.matches_ffmpeg_colors(CPU)
     assert_equal(TRANSFORMS["synchformer"], frames)
-    color_conversion.matches_ffmpeg_colors.cache_clear()
+    device_transform.matches_ffmpeg_colors.cache_clear()

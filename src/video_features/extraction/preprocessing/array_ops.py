@@ -1,14 +1,16 @@
-"""Small operations on frames and windows that work on both NumPy arrays and PyTorch tensors."""
+"""Crops, padding and stacking of frames and windows, for both NumPy arrays and PyTorch tensors."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from ...media import RGB
+
+Size = tuple[int, int]
 
 
 def get_array_module(array: Any) -> Any:
@@ -44,3 +46,36 @@ def repeat_last(items: Sequence[Any], size: int) -> list[Any]:
 def as_clip(window: Sequence[Any]) -> Any:
     """A `Stream.collate` that stacks frames (C, H, W), arrays or tensors, into a clip (C, T, H, W)."""
     return get_array_module(window[0]).stack(window, axis=1)
+
+
+def take_crops(picture: Any, size: Size, count: int, centre: Callable[[Size, Size], Size]) -> Any:
+    """Take one crop of an image, (…, H, W) → (…, h, w), or several, (count, …, h, w). May return a view.
+
+    Args:
+        picture: An array or a tensor.
+        size: The (height, width) of a crop, at most that of the image.
+        count: See the `crops` setting. The order is torchvision's. For 5: the corners from top left to bottom right,
+            then the center. For 3: left to right, or top to bottom. Crops of the mirrored image come last.
+        centre: Maps (H, W) and (h, w) to the top left corner of the center crop.
+    """
+    height, width = picture.shape[-2:]
+    middle = centre((height, width), size)
+    if count == 1:
+        return crop_region(picture, middle, size)
+    library, is_mirrored = get_array_module(picture), count % 2 == 0
+    views = (picture, library.flip(picture, (-1,))) if is_mirrored else (picture,)
+    bottom, right = height - size[0], width - size[1]
+    ends = [(0, middle[1]), (bottom, middle[1])] if bottom > right else [(middle[0], 0), (middle[0], right)]
+    corners = [(0, 0), (0, right), (bottom, 0), (bottom, right)]
+    starts = {1: [middle], 3: [ends[0], middle, ends[1]], 5: [*corners, middle]}[count // len(views)]
+    return library.stack([crop_region(view, start, size) for view in views for start in starts])
+
+
+def crop_region(image: Any, start: Size, size: Size) -> Any:
+    """(…, H, W) → (…, *size), with the top left corner at `start`."""
+    return image[..., start[0] : start[0] + size[0], start[1] : start[1] + size[1]]
+
+
+def center_offset(size: Size, crop: Size) -> Size:
+    """Return the top left corner of a center crop. Halves round to even, as in torchvision's `center_crop`."""
+    return round((size[0] - crop[0]) / 2), round((size[1] - crop[1]) / 2)

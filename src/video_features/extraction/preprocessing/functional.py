@@ -12,8 +12,7 @@ import numpy.typing as npt
 import PIL.Image
 
 from ...media import RGB
-from .array_ops import channels_first
-from .crops import Size, center_offset, take_crops
+from .array_ops import Size, center_offset, channels_first, take_crops
 from .image_transform import ImageTransform
 from .resizing import resize_region
 

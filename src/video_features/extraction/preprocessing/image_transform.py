@@ -11,8 +11,7 @@ import numpy.typing as npt
 from ...errors import MediaError, SettingsError
 from ...media import RGB
 from ...settings import CropSettings, ResizeSettings, SizeSettings, check_covers
-from .array_ops import channels_first, get_array_module, to_same_device
-from .crops import Size, center_offset, crop_region, take_crops
+from .array_ops import Size, center_offset, channels_first, crop_region, get_array_module, take_crops, to_same_device
 from .resizing import ResizeBackend, resize_region
 
 UINT8_LEVELS = 256

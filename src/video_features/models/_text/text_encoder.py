@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...errors import short_repr
-from ...extraction.text_cache import load_or_compute
-from ...extraction.zero_shot import Calibration, ZeroShotHead
+from ...extraction.zero_shot import Calibration, ZeroShotHead, load_or_compute
 from ...outputs.provenance import get_library_versions
 from ...runtimes.base import Array, ModelSpec, Placement, building_models, import_torch
 from ...runtimes.devices import CPU

@@ -28,11 +28,11 @@ from .._kinetics import get_kinetics_400_labels
 from .._library_transforms import build_image_transform
 from .._patches import PatchSettings
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
-from .licenses import get_repository_license
 from .open_clip_catalog import (
     OPENAI_ARCHITECTURES,
     build_open_clip_transform,
     check_text_library,
+    get_repository_license,
     get_weights_location,
     inspect_open_clip_model,
     inspect_openai_checkpoint,

@@ -1,9 +1,10 @@
-"""Queries open_clip's catalog without building models: names, weight locations, dimensions and preprocessing."""
+"""Queries open_clip's catalog without building models: names, weights, licenses, dimensions and preprocessing."""
 
 from __future__ import annotations
 
 import importlib.util
 import sys
+from fnmatch import fnmatchcase
 from functools import cache
 from typing import Any
 
@@ -23,6 +24,27 @@ OPENAI_ARCHITECTURES = {
     "ViT-B/16": "ViT-B-16",
     "ViT-L/14": "ViT-L-14",
     "ViT-L/14@336px": "ViT-L-14-336",
+}
+
+# open_clip declares no licenses.
+# {Hub repository pattern: license}, from the repositories' model cards unless a comment names another source.
+LICENSES = {
+    "timm/*.openai": "mit",  # LICENSE of https://github.com/openai/CLIP; the cards of the copies differ
+    "timm/*.metaclip*": "cc-by-nc-4.0",
+    "timm/eva*": "mit",
+    "timm/*.yfcc15m": "mit",
+    "timm/*.cc12m": "mit",
+    "timm/*.laion*": "mit",  # also LICENSE of https://github.com/mlfoundations/open_clip, which released them
+    "timm/ViT-*-SigLIP*": "apache-2.0",
+    "timm/PE-Core-*": "apache-2.0",
+    "timm/MobileCLIP2-*": "apple-amlr",
+    "apple/MobileCLIP-*": "apple-amlr",
+    "apple/DFN*": "apple-amlr",
+    "laion/CLIP-*": "mit",
+    "laion/*CoCa-*": "mit",
+    "UCSC-VLAA/ViT-*-CLIPA-*": "apache-2.0",
+    "jienengchen/ViTamin-*": "mit",
+    "visheratin/nllb-*": "cc-by-nc-4.0",
 }
 
 
@@ -129,3 +151,7 @@ def check_text_library(name: str, info: dict[str, Any], *, predict: bool) -> Non
     needed = info["text_model"] or (predict and info["text_tokenizer"])
     if needed and importlib.util.find_spec("transformers") is None:
         raise SettingsError(f'clip {name} needs an extra: pip install "video_features[transformers]"')
+
+
+def get_repository_license(repository: str) -> str:
+    return next((name for pattern, name in LICENSES.items() if fnmatchcase(repository, pattern)), "unknown")

@@ -13,7 +13,7 @@ import numpy as np
 
 from ..._utils.signals import raise_if_stopped, wait_for_result
 from ...extraction import Stream
-from ...extraction.preprocessing_chunk import PreprocessingChunk
+from ...extraction.batching import PreprocessingChunk
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import Frame
 from ...results.quality_measures import MEASURE_UNITS

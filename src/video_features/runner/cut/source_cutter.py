@@ -10,7 +10,7 @@ from fractions import Fraction
 from pathlib import Path
 
 from ...errors import MediaError, NotApplicableError
-from ...extraction.range_warnings import warn_if_beyond_end
+from ...extraction.segmentation import warn_if_beyond_end
 from ...media import FrameTrack, MediaSource, open_source
 from ...media.audio.audio_track import AudioFileTrack
 from ...media.container import MATROSKA
