@@ -121,14 +121,18 @@ def measure_mode(mode: str, extractor: Extractor, exact: Features, case: Case, f
 
     `run_seconds` is the approximate duration of the run, or 0 for a single extraction without warm-up.
     """
-    video, end, device = case.source(folder), case.end_seconds, extractor.streams[0].run.device.type
+    video, end, device = (
+        case.source(folder),
+        case.end_seconds,
+        extractor.get_runner(extractor.streams[0]).model.device.type,
+    )
     compared = None
     if device == "cuda":
         torch.cuda.empty_cache()
         torch.cuda.reset_peak_memory_stats()
     if run_seconds:
         compared = extractor.extract(video, end_seconds=end)
-        kind = "video" if extractor.sound is None else "audio"
+        kind = "video" if extractor.audio is None else "audio"
         video = loop_stream(packaged_video(BUNNY), folder / "run.mp4", TIMES_FOR_RUNS[kind], kind)
         longest = MOST_FLOW_SECONDS if case.feature in FLOW_FEATURES else TIMES_FOR_RUNS[kind] * BUNNY_SECONDS
         for share in GROWTH:

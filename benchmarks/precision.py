@@ -58,7 +58,8 @@ def extract_with_batches(case: Case, folder: Path, precision: str) -> tuple[npt.
     batches: list[Call] = []
     with watch_batches(extractor, batches.append):
         features = extractor.extract(case.source(folder), end_seconds=case.end_seconds)
-    if not all(stream.run.runtime.name.startswith("openvino") for stream in extractor.all_streams()):
+    runners = map(extractor.get_runner, extractor.all_streams())
+    if not all(runner.model.runtime.name.startswith("openvino") for runner in runners):
         raise SystemExit(f"{case.name}: the model fell back to PyTorch; leave this case out")
     return np.array(features.values[extractor.streams[0].key]), batches
 

@@ -40,14 +40,14 @@ class _WatchedRunner:
 @contextmanager
 def watch_batches(extractor: Extractor, report: Callable[[Call], object]) -> Iterator[None]:
     """Inside the block, report each batch of the extractor's models. `report` is called from several threads."""
-    runners = [(stream, stream.run) for stream in extractor.all_streams()]
-    for stream, runner in runners:
-        stream.state.runner = _WatchedRunner(runner, report)  # type: ignore[assignment]
+    runners = [(runner, runner.model) for runner in map(extractor.get_runner, extractor.all_streams())]
+    for runner, model in runners:
+        runner.model = _WatchedRunner(model, report)  # type: ignore[assignment]
     try:
         yield
     finally:
-        for stream, runner in runners:
-            stream.state.runner = runner
+        for runner, model in runners:
+            runner.model = model
 
 
 class Workload:

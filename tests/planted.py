@@ -228,8 +228,8 @@ FAULTS = [
     Fault(
         "i3d drops the first frame instead of the last",
         "models/i3d/__init__.py",
-        "as_clip(frames[: settings.stack_size])",
-        "as_clip(frames[-settings.stack_size :])",
+        "as_clip(frames[: self.settings.stack_size])",
+        "as_clip(frames[-self.settings.stack_size :])",
         "models/test_pipelines.py -k test_i3d",
     ),
     Fault(

@@ -74,7 +74,7 @@ class FamilyInfo:
     def model_setting(self) -> str:
         """The setting that selects a model; empty if the family uses all of its models."""
         fields = dataclasses.fields(self._family.Settings)
-        return next((f.name for f in fields if f.name == "model_name" or f.metadata["names_network"]), "")
+        return next((f.name for f in fields if f.name == "model_name" or f.metadata["names_model"]), "")
 
     @cached_property
     def models(self) -> list[str]:
@@ -152,7 +152,7 @@ def format_shape(*sizes: Any) -> str:
 
 def get_symbolic_shape(stream: Stream) -> tuple[Any, ...]:
     """Return the shape of one time step, with H and W for the frame size."""
-    return (2, "H", "W") if callable(stream.row_shape) else stream.row_shape
+    return (2, "H", "W") if callable(stream.output_shape) else stream.output_shape
 
 
 def format_table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
@@ -166,8 +166,8 @@ def format_table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
 def describe_inputs(extractor: Extractor, stream: Stream) -> str:
     """Describe one window's input to each model in the stream's chain, for 272×640 frames."""
     item: Any = np.zeros((HEIGHT, WIDTH, 3), np.uint8)
-    if extractor.sound is not None:
-        item = np.zeros(extractor.sound.size, np.float32)
+    if extractor.audio is not None:
+        item = np.zeros(extractor.audio.size, np.float32)
     stages = []
     for link in stream.chain():
         preprocessed = np.asarray(link.preprocess(item))
@@ -179,7 +179,7 @@ def describe_inputs(extractor: Extractor, stream: Stream) -> str:
 
 def get_output_shape(stream: Stream) -> tuple[int, ...]:
     """Return the shape of one time step, for 272×640 frames."""
-    return stream.row_shape(HEIGHT, WIDTH) if callable(stream.row_shape) else stream.row_shape
+    return stream.output_shape(HEIGHT, WIDTH) if callable(stream.output_shape) else stream.output_shape
 
 
 def _describe_array(value: Any) -> str:

@@ -50,7 +50,7 @@ def render_page(info: FamilyInfo) -> str:
 def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
     yield "## Output"
     if info.card:
-        yield info.card.row
+        yield info.card.embedding
     (first, *_) = extractor.streams
     arrays = "; ".join(
         f"`{s.key}` {s.dtype.__name__} {format_shape('N', *get_symbolic_shape(s))}" for s in extractor.streams
@@ -64,9 +64,11 @@ def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
         yield "N is the number of [shots](../shots.md)."
         return
     yield _describe_length(extractor)
-    if first.frames_per_row > 2:
+    if first.frames_per_embedding > 2:
         yield f"The first clips with {_format_settings(info.example)}:"
-        yield draw_windows(info.extractor(**info.example).streams[0].frames_per_row, int(info.example["step_size"]))
+        yield draw_windows(
+            info.extractor(**info.example).streams[0].frames_per_embedding, int(info.example["step_size"])
+        )
     yield "Output shapes for the demo videos, from `--dry-run`:"
     examples = info.plan_examples()
     yield format_table(
@@ -76,13 +78,13 @@ def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
             for video, settings, shapes in examples
         ),
     )
-    if extractor.sound is not None:
+    if extractor.audio is not None:
         yield f"![Input spectrograms]({info.name}_input.png)"
         yield (
             "The first input windows of `bigbuckbunny.mp4`, separated by white lines. Time runs to the right, and "
             "mel bands upward."
         )
-    if first.rows_are_pictures:
+    if first.is_frame_sized:
         yield "![Optical flow color wheel](flow.png){ width=180 }"
         yield (
             "In `--preview`, hue is the direction of motion and saturation is its magnitude, relative to the frame's "
@@ -93,7 +95,7 @@ def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
 def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
     assert info.card is not None
     yield "## Output"
-    yield info.card.row
+    yield info.card.embedding
     if info.card.step_shape is not None:
         yield f"Output: `{info.name}` float32 {info.symbolic_shape}. See [{info.name}](../{info.name}.md)."
         return
@@ -105,14 +107,14 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
 
 def _describe_length(extractor: Extractor) -> str:
     link = "See [sampling](index.md#sampling-and-output-length)."
-    if extractor.sound is not None:
-        audio = extractor.sound
+    if extractor.audio is not None:
+        audio = extractor.audio
         window = audio.size / audio.rate
         return f"For S seconds of audio, N = ⌊(S − {window:g}) / {float(audio.step_seconds):g}⌋ + 1. {link}"
-    size, step = extractor.streams[0].frames_per_row, extractor.streams[0].window.step
+    size, step = extractor.streams[0].frames_per_embedding, extractor.streams[0].window.step
     if size == 1:
         return f"For T frames, N = T. {link}"
-    if extractor.streams[0].rows_are_pictures:
+    if extractor.streams[0].is_frame_sized:
         return f"For T frames, N = T − {size - 1}. {link}"
     return f"For T frames and default settings, N = ⌊(T − {size}) / {step}⌋ + 1. {link}"
 
@@ -186,7 +188,7 @@ def _render_model_shapes(info: FamilyInfo) -> Iterator[str]:
             f"A selection of {len(info.all_models):,} models: `video-features models {info.name}` lists all, and "
             f"`video-features weights list {info.name}` their weights."
         )
-    size = "" if info.extractor().sound else ", for 272×640 frames"
+    size = "" if info.extractor().audio else ", for 272×640 frames"
     yield f"Shapes per window, without the batch axis{size}:"
     named = info.model_setting
     rows = []
@@ -217,7 +219,7 @@ def _describe_weights(weights: Weights) -> list[str]:
         digest = f"git blob `{weights.git_blob[:12]}…`"
     elif weights.repository:
         digest = "SHA-256, from the Hub"
-    return [source, digest, weights.licence, weights.trained_on or "–"]
+    return [source, digest, weights.license or "unknown", weights.trained_on or "–"]
 
 
 def _render_parity(name: str) -> Iterator[str]:

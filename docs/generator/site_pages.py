@@ -37,7 +37,7 @@ def _iter_files() -> Iterator[tuple[str, str | bytes]]:
     yield "features/flow.png", draw_flow_wheel()
     for info in families:
         yield f"features/{info.name}.md", render_page(info)
-        if info.shapes_are_known and info.extractor().sound is not None:
+        if info.shapes_are_known and info.extractor().audio is not None:
             yield f"features/{info.name}_input.png", draw_spectrograms(info.extractor())
     for source, target in ROOT_PAGES.items():
         if (ROOT / source).is_file():

@@ -87,7 +87,7 @@ def render_choices() -> str:
         weights = info.weights(model)
         size = round(weights.size_bytes / 1e6) if weights.size_bytes else choice.megabytes
         command = f"`video-features extract {choice.feature} *.mp4{options}`"
-        rows.append([choice.task, command, f"{size} MB", weights.licence])
+        rows.append([choice.task, command, f"{size} MB", weights.license or "unknown"])
     rows.append(
         [
             "[benchmark features](../recipes.md)",
@@ -103,7 +103,7 @@ def render_features() -> str:
     """Return the table of all features."""
     rows = []
     for info in map(FamilyInfo, registry.installed()):
-        row = info.card.row if info.card else info.summary
+        row = info.card.embedding if info.card else info.summary
         rows.append([f"`{info.name}`", info.title.partition(", one vector")[0], row, info.symbolic_shape])
     return format_table(["feature", "models", "output per window", "default shape"], rows)
 

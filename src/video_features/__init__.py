@@ -107,7 +107,7 @@ __all__ = [
 
 __version__ = "0.1.0"
 
-sys.meta_path.append(LegacyModuleFinder())
+sys.meta_path.insert(0, LegacyModuleFinder())
 
 
 def __getattr__(name: str) -> Any:

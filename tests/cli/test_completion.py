@@ -101,16 +101,16 @@ def test_library_models_complete_once_cached(tmp_path: Path, monkeypatch: pytest
         patch.delitem(sys.modules, "timm")
         patch.setattr(timm_family, "_list_names", lambda: timm.list_models("resnet*"))
         assert completed("extract", "timm", "--model-name", "resnet5") == []
-        assert timm_family.list_models() == timm.list_models("resnet*")
+        assert timm_family.Timm.list_models() == timm.list_models("resnet*")
         patch.setattr(timm_family, "_list_names", None)
         assert "resnet50" in completed("extract", "timm", "--model-name", "resnet5")
     timm_family._list_names.cache_clear()
-    assert "resnet50.a1_in1k" in timm_family.list_models()
+    assert "resnet50.a1_in1k" in timm_family.Timm.list_models()
 
 
 def test_model_lists_match_the_catalogs() -> None:
-    assert clip.list_models()[: len(clip.OPENAI_ARCHITECTURES)] == list(clip.OPENAI_ARCHITECTURES)
-    assert raft.list_models() == list(raft.URLS)
+    assert clip.Clip.list_models()[: len(clip.OPENAI_ARCHITECTURES)] == list(clip.OPENAI_ARCHITECTURES)
+    assert raft.Raft.list_models() == list(raft.URLS)
 
 
 COMPLETE = """

@@ -23,6 +23,7 @@ from video_features.cli import dotlist, reference
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
 from video_features.extraction import Extractor, Stream
+from video_features.extraction.stream_runner import StreamRunner
 from video_features.extraction.time_steps import TimedEmbedding
 from video_features.models import registry
 from video_features.runtimes.base import Placement
@@ -97,7 +98,7 @@ class FakeRuntime:
         return list(items), sum(item.nbytes for item in items)
 
     def forward(self, rows: Sequence[Any]) -> tuple[Any, Any]:
-        shape: Any = self._stream.row_shape
+        shape: Any = self._stream.embedding_shape
         if callable(shape):  # flow, as large as the frame (…, H, W) and its padding to multiples of 8
             shape = 2, *(-(-side // 8) * 8 for side in rows[0][0].shape[-2:])
         if self._stream.join:  # shots
@@ -140,16 +141,16 @@ def build_fake_speech(settings: Any, *, predict: bool) -> Extractor:
 def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let every stream run without weights."""
 
-    def on(stream: Stream, placement: Placement, cache_key: str) -> None:
-        stream.state.runner = Runner(stream, placement)  # type: ignore[assignment]
+    def load(runner: StreamRunner, placement: Placement, cache_key: str) -> None:
+        runner.model = Runner(runner.stream, placement)  # type: ignore[assignment]
 
-    def load_text_encoder(name: str, own: bool, path: Path) -> Any:
+    def load_text_encoder(family: Any, path: Path) -> Any:
         return lambda texts: np.ones((len(texts), 512), np.float32)
 
-    monkeypatch.setattr(Stream, "on", on)
-    monkeypatch.setattr("video_features.models.speech.build", build_fake_speech)
-    monkeypatch.setattr("video_features.models.clip._load_text_encoder", load_text_encoder)
-    monkeypatch.setattr(Stream, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
+    monkeypatch.setattr(StreamRunner, "load", load)
+    monkeypatch.setattr("video_features.models.speech.Speech.build", build_fake_speech)
+    monkeypatch.setattr("video_features.models.clip.Clip.load_text_encoder", load_text_encoder)
+    monkeypatch.setattr(StreamRunner, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
 
 
 @pytest.fixture(scope="module")

@@ -42,7 +42,7 @@ class ColorCodedDetector(nn.Module):
 
 @pytest.fixture(autouse=True)
 def detector(installed_families: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shots, "_load_model", lambda path: WithHead(ColorCodedDetector(), None))
+    monkeypatch.setattr(shots.Shots, "build_model", lambda self, path: WithHead(ColorCodedDetector(), None))
 
 
 @pytest.fixture

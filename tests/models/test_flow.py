@@ -131,21 +131,21 @@ def test_raft_matches_torchvision(tmp_path: Path, name: str, build: Callable[[],
 
 def test_raft_weight_urls_and_defaults() -> None:
     assert raft.Settings().finetuned_on == "sintel" and raft.Settings().num_flow_updates == 20
-    urls = {name: raft.published_weights(name).url.rpartition("/")[2] for name in raft.list_models()}
+    urls = {name: raft.Raft.published_weights(name).url.rpartition("/")[2] for name in raft.Raft.list_models()}
     assert urls["sintel"] == "raft_large_C_T_SKHT_V1-0b8c9e55.pth"
     assert urls["kitti"] == "raft_large_C_T_SKHT_K_V1-4a6a5039.pth"
     assert urls["things"] == "raft_large_C_T_V1-22a6c225.pth"
     assert urls["sintel_v2"].startswith("raft_large_C_T_SKHT_V2-")
     assert urls["raft_small"].startswith("raft_small_C_T_V1-")
-    assert all(raft.published_weights(name).sha256 in url for name, url in urls.items())
+    assert all(raft.Raft.published_weights(name).sha256 in url for name, url in urls.items())
     assert len(urls) == len(set(urls.values())) == 8
-    assert i3d.published_weights("raft") == raft.published_weights("sintel")
-    assert i3d.published_weights("pwc") == pwc.published_weights("pwc_net_sintel")
+    assert i3d.I3D.published_weights("raft") == raft.Raft.published_weights("sintel")
+    assert i3d.I3D.published_weights("pwc") == pwc.PwcNet.published_weights("pwc_net_sintel")
 
 
 def test_fetch_selects_default_raft_model_and_all_i3d_models() -> None:
     assert get_model_name(raft.Settings) == "sintel" and get_model_name(i3d.Settings) is None
-    assert i3d.list_models() == ["i3d_rgb", "i3d_flow", "raft", "pwc", "i3d_tfhub"]
+    assert i3d.I3D.list_models() == ["i3d_rgb", "i3d_flow", "raft", "pwc", "i3d_tfhub"]
 
 
 @pytest.mark.parametrize("part", ["rgb", "flow", "raft", "pwc"])
@@ -300,7 +300,7 @@ def test_unused_weights_log_a_warning(synthetic_checkpoint: Standin, caplog: pyt
 
 
 def test_i3d_with_pwc(synthetic_checkpoint: Standin, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(i3d, "_load_model", lambda channels, epsilon, path: WithHead(Means(1024), head=None))
+    monkeypatch.setattr(i3d.I3D, "build_model", lambda self, path, channels=3: WithHead(Means(1024), head=None))
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, weights=weights, device="cpu")
     frames = moving_pattern(11, 256, 270)  # the size to which I3D resizes frames
@@ -332,7 +332,7 @@ def test_tvl1_without_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch, in
 
 
 def test_tvl1_has_no_weights() -> None:
-    assert "tvl1" not in i3d.list_models()
+    assert "tvl1" not in i3d.I3D.list_models()
     with pytest.raises(SettingsError, match=r"weights\.rgb=…, weights\.flow=…, instead of weights=all\.pt"):
         load("i3d", flow_type="tvl1", weights="all.pt")
 

@@ -20,7 +20,7 @@ from support.edited_film import edited, small_frames
 from support.media_files import tones, write_audio, write_video
 from video_features import convert, extract, load, load_features, plan, read_list
 from video_features.cli.demo import packaged_video
-from video_features.extraction import Stream
+from video_features.extraction.stream_runner import StreamRunner
 from video_features.media.media_file import MediaFile
 from video_features.models import registry
 from video_features.results.lanes import LaneBuilder
@@ -130,19 +130,21 @@ def test_no_clip_of_any_family_crosses_a_cut(
     tmp_path: Path, hf_video: Any, pe_av: Path, embeddinggemma: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Models whose weights would be downloaded output zeros: only the timestamps matter."""
-    on, weights = Stream.on, Stream.local_weights.fget
+    on, weights = StreamRunner.load, StreamRunner.local_weights.func
     real = {"shots": {}, "hf_video": {"model_name": str(hf_video("vjepa2"))}, "pe_av": {"model_name": str(pe_av)}}
     real["embeddinggemma"] = {"model_name": str(embeddinggemma), "modality": "both"}
 
-    def put_on(stream: Stream, placement: Any, key: str) -> None:
-        stream.state.runner = Runner(stream, placement)
-        if stream.key in real:
-            on(stream, placement, key)
+    def put_on(runner: StreamRunner, placement: Any, key: str) -> None:
+        runner.model = Runner(runner.stream, placement)
+        if runner.stream.key in real:
+            on(runner, placement, key)
 
-    monkeypatch.setattr(Stream, "on", put_on)
+    monkeypatch.setattr(StreamRunner, "load", put_on)
     none = LocalWeights(Path("none.pth"), "0" * 64, Weights())
     monkeypatch.setattr(
-        Stream, "local_weights", property(lambda stream: weights(stream) if stream.key in real else none)
+        StreamRunner,
+        "local_weights",
+        property(lambda runner: weights(runner) if runner.stream.key in real else none, lambda *_: None),
     )
     frames = [*small_frames("carphone_pristine", 64, 64)[:65], *small_frames("bikes", 64, 64)[:29]]
     video = write_audio(tmp_path / "film.mkv", tones(94 / 25), pictures=frames)

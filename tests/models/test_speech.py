@@ -401,7 +401,7 @@ def test_audio_that_starts_late_is_on_the_clock_of_the_video(tmp_path: Path) -> 
 )
 def test_tokens_form_words_in_any_script(text: str, expected: list[str]) -> None:
     ids = transformers.AutoTokenizer.from_pretrained(TINY).encode(text, add_special_tokens=False)
-    vocabulary = load_tiny().streams[0].generate.vocabulary
+    vocabulary = load_tiny().streams[0].transcriber.vocabulary
     assert [word.text for word in group_tokens([vocabulary.get_bytes(token) for token in ids])] == expected
 
 
@@ -491,7 +491,7 @@ def test_runs_on_the_simulated_gpu(precision: str) -> None:
     with simulated_cuda():
         runtime = TorchRuntime(stream.run.runtime.model, Placement(GPU, "torch", precision))
         with runtime.session() as session:
-            (result,) = stream.generate(session, [(stream.preprocess(excerpt.samples), excerpt)])
+            (result,) = stream.generate_embeddings(session, [(stream.preprocess(excerpt.samples), excerpt)])
     assert result.span.end_seconds == excerpt.end_seconds and result.value.shape[1:] == (1,)
 
 

@@ -41,14 +41,14 @@ def error(actual: npt.NDArray[Any], expected: npt.NDArray[Any]) -> float:
     return float(np.abs(actual - expected).max() / np.abs(expected).max())
 
 
-@pytest.mark.parametrize("name", videomae_v2.list_models())
+@pytest.mark.parametrize("name", videomae_v2.VideoMaeV2.list_models())
 def test_tensors_are_named_and_shaped_as_in_the_published_files(name: str) -> None:
     size = name.removesuffix(videomae_v2.SSV2)
     with init_on_meta():
         model = modeling.VideoTransformer(frames=16, **modeling.SIZES[size])
     published = json.loads((synthetic_weights.GOLDEN / "videomae_v2_keys.json").read_text())[size]
     assert {key: list(tensor.shape) for key, tensor in model.state_dict().items()} == published
-    extractor = videomae_v2.build(videomae_v2.Settings(model_name=name), predict=False)
+    extractor = videomae_v2.VideoMaeV2.build(videomae_v2.Settings(model_name=name), predict=False)
     assert [*extractor.streams[0].row_shape] == published["fc_norm.weight"]  # type: ignore[misc]
 
 
@@ -72,7 +72,7 @@ def test_model_matches_original_code(synthetic_checkpoint: Standin, labels: list
 
 @pytest.mark.parametrize("size", SIZES)
 def test_preprocessing_matches_original_code(size: tuple[int, int]) -> None:
-    prepared = np.stack([videomae_v2.preprocess(frame) for frame in frames(*size)], axis=1)
+    prepared = np.stack([videomae_v2.VideoMaeV2.transform(frame) for frame in frames(*size)], axis=1)
     assert prepared.shape == (3, 2, 224, 224) and prepared.dtype == np.float32
     assert np.abs(prepared[..., ::EVERY, ::EVERY] - GOLDEN["frames_{}x{}".format(*size)]).max() < 1e-6
 

@@ -29,7 +29,7 @@ def read_index(rgb: Any) -> Any:
 
 def cut_before(monkeypatch: pytest.MonkeyPatch, cuts: Sequence[int]) -> None:
     """Replace TransNet V2 by a detector that finds a cut before each of these frames."""
-    build = shots.build
+    build = shots.Shots.build
 
     def without_model(settings: shots.Settings, *, predict: bool) -> Any:
         extractor = build(settings, predict=predict)
@@ -40,6 +40,6 @@ def cut_before(monkeypatch: pytest.MonkeyPatch, cuts: Sequence[int]) -> None:
     def transitions(frames: Sequence[Any], threshold: float) -> list[Transition]:
         return [Transition(k, k, k, 1) for k in cuts if k < len(frames)]
 
-    monkeypatch.setattr(shots, "build", without_model)
-    monkeypatch.setattr(shots, "published_weights", lambda name: Weights(path=Path(__file__)))
+    monkeypatch.setattr(shots.Shots, "build", without_model)
+    monkeypatch.setattr(shots.Shots, "select_checkpoint", lambda self: Weights(path=Path(__file__)))
     monkeypatch.setattr(shots, "find_transitions", transitions)

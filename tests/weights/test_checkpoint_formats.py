@@ -56,7 +56,7 @@ def test_old_formats_are_read_without_pytorchs_loaders(write, tmp_path, without_
 
 
 def test_real_file_from_before_pytorch_1_6(request):
-    path = timm_family.published_weights("tf_efficientnet_lite0").path
+    path = timm_family.Timm.published_weights("tf_efficientnet_lite0").path
     expected = torch.load(path, map_location="cpu", weights_only=False)  # trusted: a package with a known digest
     request.getfixturevalue("without_torch_load")
     found = read_checkpoint(path)

@@ -38,6 +38,14 @@ def build_model(family: Any, model_name: str, path: Path) -> Any:
     return family(family.Settings(model_name=model_name)).build_model(path)
 
 
+def build_raft(name: str, resize: tuple[int, ...] | None, path: Path) -> Any:
+    return raft.Raft(raft.Settings(finetuned_on=name), resize).build_model(path)
+
+
+def build_clip(name: str, path: Path) -> Any:
+    return clip.Clip(clip.Settings(model_name=name, weights=path)).build_model(path)
+
+
 def load_error(monkeypatch: pytest.MonkeyPatch, modeling: Any, state: dict[str, Any], load: Any, *args: Any) -> str:
     """Return the error of a family that loads this checkpoint."""
     for name in ("read_checkpoint", "_read_weights"):
@@ -88,20 +96,20 @@ def test_torchvision_video(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_raft_in_the_names_of_torchvision_and_of_the_authors(monkeypatch: pytest.MonkeyPatch) -> None:
     with torch.device("meta"):
         small = get_model("raft_small").state_dict()
-    error = load_error(monkeypatch, raft_modeling, small, raft._load_model, "sintel", 20, True)
+    error = load_error(monkeypatch, raft_modeling, small, build_raft, "sintel", None)
     assert "but of raft_small: give finetuned_on=raft_small (--finetuned-on raft_small)" in error
-    error = load_error(monkeypatch, raft_modeling, published("raft", "raft"), raft._load_model, "raft_small", 20, True)
+    error = load_error(monkeypatch, raft_modeling, published("raft", "raft"), build_raft, "raft_small", None)
     assert "but of sintel: give finetuned_on=sintel" in error
-    error = load_error(monkeypatch, raft_modeling, small, raft._load_model, "sintel", 20, False)
+    error = load_error(monkeypatch, raft_modeling, small, build_raft, "sintel", (256,))
     assert "not the weights of this model; missing" in error, "i3d has no setting for the small model"
 
 
 def test_openais_clip(monkeypatch: pytest.MonkeyPatch) -> None:
     state = published("clip", "clip_ViT-B_16")
-    error = load_error(monkeypatch, clip_modeling, state, clip._load_model, "ViT-B/32", None, None, [], True)
+    error = load_error(monkeypatch, clip_modeling, state, build_clip, "ViT-B/32")
     assert "but of ViT-B/16: give model_name=ViT-B/16 (--model ViT-B/16)" in error
     del state["visual.proj"]
-    error = load_error(monkeypatch, clip_modeling, state, clip._load_model, "ViT-B/16", None, None, [], True)
+    error = load_error(monkeypatch, clip_modeling, state, build_clip, "ViT-B/16")
     assert error.endswith("missing: visual.proj")
 
 
@@ -112,16 +120,14 @@ def test_only_weights_that_were_trained_with_quick_gelu_get_it(monkeypatch: pyte
     monkeypatch.setattr(clip_modeling.open_clip, "create_model", create)
     for name, expected in (("ViT-B/32", "QuickGELU"), ("ViT-B-32/laion2b_s34b_b79k", "GELU")):
         with torch.device("meta"):
-            model = clip._load_model(name, None, None, [], True, FILE)
+            model = build_clip(name, FILE)
         assert {type(module).__name__ for module in model.modules() if "GELU" in repr(type(module))} == {expected}
 
 
 def test_open_clip_variants_keep_their_tag(monkeypatch: pytest.MonkeyPatch) -> None:
     with torch.device("meta"):
         state = open_clip.model.CLIP(**open_clip.get_model_config("ViT-L-14")).state_dict()
-    error = load_error(
-        monkeypatch, clip_modeling, state, clip._load_model, "ViT-B-32/laion2b_s34b_b79k", None, None, [], True
-    )
+    error = load_error(monkeypatch, clip_modeling, state, build_clip, "ViT-B-32/laion2b_s34b_b79k")
     assert "but of ViT-L-14/" in error and "openai" not in error
     assert (
         open_clip_catalog.list_alternative_models("ViT-B-32/datacomp_xl_s13b_b90k")["ViT-L-14/datacomp_xl_s13b_b90k"]
@@ -132,9 +138,7 @@ def test_open_clip_variants_keep_their_tag(monkeypatch: pytest.MonkeyPatch) -> N
 def test_timm(monkeypatch: pytest.MonkeyPatch) -> None:
     with torch.device("meta"):
         state = timm.create_model("resnet50").state_dict()
-    error = load_error(
-        monkeypatch, timm_modeling, state, timm_family._load_model, "resnet18.a1_in1k", None, None, False
-    )
+    error = load_error(monkeypatch, timm_modeling, state, partial(build_model, timm_family.Timm), "resnet18.a1_in1k")
     assert "not the weights of resnet18.a1_in1k, but of resnet50" in error and "(--model resnet50" in error
 
 

@@ -202,7 +202,7 @@ def test_openais_torchscript_archive(tmp_path: Path) -> None:
 
 
 def test_packaged_weights_are_renamed_one_to_one() -> None:
-    published = timm_family.published_weights("tf_efficientnet_lite0")
+    published = timm_family.Timm.published_weights("tf_efficientnet_lite0")
     assert published.path is not None
     state, model = read_checkpoint(published.path), timm.create_model("tf_efficientnet_lite0")
     names = lite0.get_timm_names()

@@ -1,1 +1,1 @@
-"""Import paths and names of earlier releases. `aliases.py` lists them; new code uses nothing from here."""
+"""Import paths and names of earlier releases. `aliases.py` lists them and installs the adapters."""

@@ -1,6 +1,6 @@
 """The table of released names and import paths, and the code that serves them.
 
-Nothing of the package is imported until a name is used, so any layer may import this module.
+The package's `__init__` installs `LegacyModuleFinder`, which adapts each module right after it is imported.
 """
 
 from __future__ import annotations
@@ -127,8 +127,18 @@ ALIASES: dict[str, dict[str, str]] = {
 }
 
 
+# {module: "module:function" of `_compat`, which is called with it}
+ADAPTERS = {
+    "extraction": "contract:adapt_extraction",
+    "models.registry": "signatures:adapt_registry",
+    "runtimes.base": "signatures:adapt_runtimes",
+    "settings": "signatures:adapt_settings",
+    "weights": "signatures:adapt_weights",
+}
+
+
 def add_legacy_names(module_name: str) -> None:
-    """Add a module's released names to it. A module that is listed in `ALIASES` calls this in its last line."""
+    """Add a module's released names to it."""
     namespace = vars(sys.modules[module_name])
     aliases = ALIASES.get(module_name.removeprefix(f"{PACKAGE}."), {})
     renamed = {old: namespace[new] for old, new in aliases.items() if ":" not in new}
@@ -146,18 +156,45 @@ def _import_alias(module_name: str, aliases: dict[str, str], name: str) -> Any:
 
 
 class LegacyModuleFinder:
-    """An import hook that creates the modules of `ALIASES` that no longer exist, and their parent packages."""
+    """An import hook for the modules of `ALIASES` and `ADAPTERS`, and for their parent packages."""
 
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         package, _, relative = name.partition(".")
-        is_package = any(module.startswith(f"{relative}.") for module in ALIASES)
-        if package != PACKAGE or not (is_package or relative in ALIASES):
+        if package != PACKAGE:
             return None
-        return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]  # importlib.abc imports slowly
+        is_listed = relative in ALIASES or relative in ADAPTERS
+        is_package = any(module.startswith(f"{relative}.") for module in ALIASES)
+        if not is_listed and not is_package:
+            return None
+        for finder in sys.meta_path:
+            if isinstance(finder, LegacyModuleFinder) or not hasattr(finder, "find_spec"):
+                continue
+            if (spec := finder.find_spec(name, path, target)) is not None:
+                if is_listed and spec.loader is not None:
+                    spec.loader = _AdaptingLoader(spec.loader)  # type: ignore[assignment]
+                return spec
+        return ModuleSpec(name, _AdaptingLoader(None), is_package=is_package)  # type: ignore[arg-type]  # importlib.abc imports slowly
 
-    def create_module(self, spec: ModuleSpec) -> None:
-        """Let Python create an empty module."""
+
+class _AdaptingLoader:
+    """Runs a module's own loader, and then adapts the module. A module that no longer exists has no loader."""
+
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> Any:  # `get_source`, `get_resource_reader` and so on
+        return getattr(vars(self).get("_loader"), name)
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType | None:
+        return None if self._loader is None else self._loader.create_module(spec)
 
     def exec_module(self, module: ModuleType) -> None:
+        relative = module.__name__.removeprefix(f"{PACKAGE}.")
+        if self._loader is None:
+            vars(module)["__all__"] = list(ALIASES.get(relative, ()))
+        else:
+            self._loader.exec_module(module)
+        if relative in ADAPTERS:
+            adapters, _, function = ADAPTERS[relative].partition(":")
+            getattr(importlib.import_module(f"{PACKAGE}._compat.{adapters}"), function)(module)
         add_legacy_names(module.__name__)
-        vars(module)["__all__"] = list(ALIASES.get(module.__name__.removeprefix(f"{PACKAGE}."), ()))

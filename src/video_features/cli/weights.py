@@ -71,7 +71,7 @@ def _as_json(feature: str, model: str, spec: Weights, path: Path | None) -> dict
 def _table_row(model: str, spec: Weights, path: Path | None) -> list[str]:
     size = _size_bytes(spec, path)
     megabytes = "" if size is None else f"{size / 1e6:.0f} MB" if size >= 1e7 else f"{size / 1e6:.1f} MB"
-    return [model, "yes" if path else "no", megabytes, spec.licence, _short_source(spec)]
+    return [model, "yes" if path else "no", megabytes, spec.license or "unknown", _short_source(spec)]
 
 
 def _size_bytes(spec: Weights, path: Path | None) -> int | None:

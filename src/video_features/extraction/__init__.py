@@ -2,7 +2,6 @@
 
 from typing import TYPE_CHECKING, Any
 
-from .._compat.aliases import add_legacy_names
 from ..media import RGB
 from ..media.timeline.windows import AudioWindow, Window
 from .extractor import Extractor
@@ -47,6 +46,3 @@ def __getattr__(name: str) -> Any:  # these import PyTorch
     from . import heads
 
     return getattr(heads, name)
-
-
-add_legacy_names(__name__)

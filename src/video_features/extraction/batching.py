@@ -19,13 +19,14 @@ from ..results import ClassScore
 from ..runtimes.base import Array, retained_bytes
 from ..runtimes.forward_lock import retry_on_oom
 from ..runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
-from ..runtimes.model_runner import concatenate_outputs
+from ..runtimes.model_runner import ModelRunner, concatenate_outputs
 from ..runtimes.thread_pools import get_thread_pools
 from ..runtimes.timing import timed
 from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.audiovisual_sampler import FrameWithAudio
 from .sampling.base import AudioExcerpt
 from .stream import Stream
+from .stream_runner import StreamRunner
 from .time_steps import EmbeddingSpan, TimedEmbedding
 from .zero_shot import ZeroShotHead
 
@@ -42,8 +43,8 @@ class PreprocessingChunk:
     One task per item would be slower: threads would switch more often, and lose their data from the CPU cache.
     """
 
-    def __init__(self, stream: Stream, items: Sequence[InputItem]) -> None:
-        self._stream = stream
+    def __init__(self, stream: Stream, items: Sequence[InputItem], runner: StreamRunner | None = None) -> None:
+        self._stream, self._runner = stream, runner
         self._reservations: list[MemoryReservation] = []  # for the results; released with the chunk
         reservation = get_memory_budget().reserve_frames(estimate_frame_bytes(items))
         self.preprocessed = get_thread_pools().preprocessing.submit(self._preprocess, deque(items), reservation)
@@ -63,7 +64,8 @@ class PreprocessingChunk:
         return encodings.result()[index]
 
     def _preprocess(self, items: deque[InputItem], reservation: MemoryReservation) -> Sequence[Any]:
-        device_transform, preprocess = self._stream.state.device_transform, self._stream.preprocess
+        preprocess = self._stream.preprocess
+        device_transform = None if self._runner is None else self._runner.device_transform
         try:
             with timed("preprocessing"):
                 if device_transform is not None:
@@ -77,12 +79,13 @@ class PreprocessingChunk:
         return results
 
     def _encode(self, positions: Sequence[int], batch_size: int) -> list[Any]:
+        assert self._runner is not None
         results: list[Any] = []
         preprocessed = self.preprocessed.result()
         for _, same_shape in groupby((preprocessed[position] for position in positions), key=lambda array: array.shape):
             arrays = list(same_shape)
             for start in range(0, len(arrays), batch_size):
-                encodings, num_bytes = self._stream.run.encode(arrays[start : start + batch_size], batch_size)
+                encodings, num_bytes = self._runner.model.encode(arrays[start : start + batch_size], batch_size)
                 self._reservations.append(get_memory_budget().reserve(num_bytes))
                 results += encodings
         return results
@@ -120,7 +123,7 @@ class ItemRef(NamedTuple):
     span: EmbeddingSpan
     chunk: PreprocessingChunk
     position: int
-    excerpt: AdaptiveExcerpt | None = None  # kept for `Stream.generate`
+    excerpt: AdaptiveExcerpt | None = None  # kept for `Stream.generate_embeddings`
 
 
 @dataclass(frozen=True, eq=False)
@@ -157,12 +160,11 @@ WindowResults = dict[PendingWindow, TimedEmbedding | Exception]
 class Batch:
     """Windows that share a forward pass."""
 
-    def __init__(self, stream: Stream, size: int, pool: Executor) -> None:
+    def __init__(self, stream: Stream, model: ModelRunner, size: int, pool: Executor) -> None:
         self.windows: list[PendingWindow | None] = []  # None replaces a canceled window
         self.results: Future[list[TimedEmbedding | Exception | None]] = Future()  # one per window
         self._pool = pool
-        self._stream = stream
-        self._size = size
+        self._stream, self._model, self._size = stream, model, size
 
     def submit(self) -> None:
         """Start the batch. It waits only for its own chunks, which were submitted earlier."""
@@ -188,7 +190,8 @@ class Batch:
 
     def _compute_group(self, shape: tuple[int, ...], windows: Sequence[PendingWindow]) -> WindowResults:
         try:
-            return dict(zip(windows, compute_embeddings(self._stream, self._size, shape, windows), strict=True))
+            embeddings = compute_embeddings(self._stream, self._model, self._size, shape, windows)
+            return dict(zip(windows, embeddings, strict=True))
         except Exception as error:
             videos = dict.fromkeys(window.first_chunk for window in windows)
             if len(videos) == 1:
@@ -210,11 +213,13 @@ class Batcher:
     def _pool(self) -> Executor:
         return get_thread_pools().inference  # lazily, because the device determines the number of threads
 
-    def add(self, stream: Stream, size: int, windows: Iterable[PendingWindow]) -> list[tuple[Batch, int]]:
+    def add(
+        self, stream: Stream, model: ModelRunner, size: int, windows: Iterable[PendingWindow]
+    ) -> list[tuple[Batch, int]]:
         """Return each window's batch and its index there. A batch starts as soon as it has `size` windows."""
         slots = []
         for window in windows:
-            batch = self._open[id(stream)] = self._open.get(id(stream)) or Batch(stream, size, self._pool)
+            batch = self._open[id(stream)] = self._open.get(id(stream)) or Batch(stream, model, size, self._pool)
             slots.append((batch, len(batch.windows)))
             batch.windows.append(window)
             if len(batch.windows) >= size:  # greater if the size was reduced to fit in memory
@@ -230,23 +235,21 @@ class Batcher:
         for key in list(self._open):
             self._open.pop(key).submit()
 
-    run_all = flush_all  # the released name
-
 
 def compute_embeddings(
-    stream: Stream, size: int, shape: tuple[int, ...], windows: Sequence[PendingWindow]
+    stream: Stream, model: ModelRunner, size: int, shape: tuple[int, ...], windows: Sequence[PendingWindow]
 ) -> list[TimedEmbedding]:
     """Run the model on windows whose items have one shape, in passes of at most `size` inputs."""
-    if stream.generate is not None:
+    if stream.is_autoregressive:
         pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
-        return stream.run.generate(stream.generate, pairs, size)
+        return model.generate(stream.generate_embeddings, pairs, size)
     items = [[item.chunk.value(item.position) for item in window.items] for window in windows]
     crops = [(window, crop) for window in items for crop in range(stream.crops)]
     passes = []
     for start in range(0, len(crops), size):
         with _hint_numpy_inputs(f"collate of {stream.key}"):
             inputs = [retry_on_oom(partial(stream.input, window, crop)) for window, crop in crops[start : start + size]]
-        passes.append(stream.run(inputs, size))
+        passes.append(model(inputs, size))
         del inputs  # free these clips before the next ones are built
     features, logits = concatenate_outputs(passes)
     with _hint_numpy_inputs(f"postprocess of {stream.key}"):
@@ -256,7 +259,7 @@ def compute_embeddings(
         logits = None if logits is None else logits.reshape(len(windows), stream.crops, -1).mean(axis=1)
     classes: Iterable[tuple[ClassScore, ...]] = [()] * len(windows)
     if logits is not None and stream.labels is not None:
-        head = stream.run.head
+        head = model.head
         classes = top_classes(logits, stream.labels, sigmoid=isinstance(head, ZeroShotHead) and head.bias is not None)
     results = zip(windows, values, classes, strict=True)
     return [window.to_embedding(stream, value, top) for window, value, top in results]
@@ -264,7 +267,7 @@ def compute_embeddings(
 
 @contextmanager
 def _hint_numpy_inputs(function: str) -> Iterator[None]:
-    """Explain errors of legacy plug-ins, whose functions expect tensors."""
+    """Explain errors of a plug-in's functions that expect tensors."""
     try:
         yield
     except (TypeError, AttributeError) as error:

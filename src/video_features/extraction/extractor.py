@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import InitVar, dataclass, field, fields
+from dataclasses import dataclass, field, fields
 from functools import cache, partial
 from pathlib import PurePath
 from typing import Any, Protocol, SupportsIndex
@@ -45,9 +45,11 @@ from .sampling.audiovisual_sampler import AudioVisualSampler
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.keyframe_sampler import KeyframeSampler
+from .segment_processor import Inference
 from .segmentation import Segmentation, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
-from .stream import Stream, flatten_streams
+from .stream import ModelIdentity, Stream, flatten_streams
+from .stream_runner import StreamRunner, choose_batch_size
 
 
 class SegmentProvider(Protocol):
@@ -63,16 +65,14 @@ class SegmentProvider(Protocol):
 class Extractor:
     """Extracts one feature. A model family builds the extractor, and `load` puts its models on a device.
 
-    The constructor also accepts `audio=` for `sound`, and `audio_rate=` for `sound_rate`.
-
     Attributes:
         feature: The feature name, such as "clip".
         name: The name that selected the extractor: the feature, or a model such as "siglip". Unique within a run.
         settings: Model name, sampling rate, batch size and so on.
         streams: The outputs. All have the same number of embeddings, with the same timestamps.
-        sound: For audio models, the window of audio behind each embedding.
-        sound_rate: For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
-        splitting: For audio models whose windows depend on the content. `sound` is then the longest window.
+        audio: For audio models, the window of audio behind each embedding.
+        audio_rate: For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
+        splitting: For audio models whose windows depend on the content. `audio` is then the longest window.
         segmenter: The extractor of `shots` or `speech`, set on loading if `segments` is "shots" or "sentences".
         table: The segment table, set on loading if `segments` is a file.
         restore: Set by `load`. Recreates the extractor from its settings, and is pickled in its place.
@@ -82,24 +82,19 @@ class Extractor:
     feature: str
     settings: FeatureSettings
     streams: Sequence[Stream] = field(repr=False)
-    sound: AudioWindow | None = None
-    sound_rate: int | None = None
+    audio: AudioWindow | None = None
+    audio_rate: int | None = None
     splitting: AudioSplitting | None = field(default=None, repr=False)
-    audio: InitVar[AudioWindow | None] = None
-    audio_rate: InitVar[int | None] = None
-    previews: InitVar[bool] = False  # ignored; plug-ins for version 0.1.0 pass it
     name: str = field(default="", init=False, repr=False, compare=False)
     segmenter: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
     restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)
     deferred_load: Callable[[], object] | None = field(default=None, init=False, repr=False, compare=False)
+    _runners: dict[ModelIdentity, StreamRunner] = field(default_factory=dict, init=False, repr=False, compare=False)
     _decoding_gpu: int | None = field(default=None, init=False, repr=False)
 
-    def __post_init__(self, audio: AudioWindow | None, audio_rate: int | None, previews: bool) -> None:
+    def __post_init__(self) -> None:
         self.name = self.feature
-        self.sound, self.sound_rate = audio or self.sound, audio_rate or self.sound_rate
-        for stream in self.all_streams():
-            stream.state.fetch_command = fetch_command(self.feature, get_model_name(self.settings))
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
         self._check_frame_skipping()
@@ -121,7 +116,7 @@ class Extractor:
         if not uses_keyframes and get_min_change(self.settings) is None:
             return
         has_windows = any(stream.window.size > 1 or stream.window.step > 1 for stream in self.all_streams())
-        if has_windows or self.sound is not None or self.sound_rate is not None:
+        if has_windows or self.audio is not None or self.audio_rate is not None:
             raise SettingsError(
                 explain_per_frame_setting("keyframes" if uses_keyframes else "min_change", self.feature)
             )
@@ -133,13 +128,24 @@ class Extractor:
             use_all_cores()
         self._decoding_gpu = _choose_decoding_gpu(self.settings, device)
         for stream in self.all_streams():
-            stream.on(placement, model_cache_key(self.settings))
+            runner = self.get_runner(stream)
+            runner.stream = stream  # it may have been created for an earlier copy
+            runner.load(placement, model_cache_key(self.settings))
         for stream in self.all_streams():
-            if not stream.rows_are_pictures:  # the input size is fixed, so warm up while the first frames are decoded
-                batch_size = stream.batch_size(self.settings.batch_size)
-                get_thread_pools().warm_up(stream.run.runtime.prepare, batch_size)
+            if not stream.is_frame_sized:  # the input size is fixed, so warm up while the first frames are decoded
+                model = self.get_runner(stream).model
+                get_thread_pools().warm_up(
+                    model.runtime.prepare, choose_batch_size(stream, model, self.settings.batch_size)
+                )
         self.deferred_load = None
         return self
+
+    def get_runner(self, stream: Stream) -> StreamRunner:
+        """Return the weights and, after `on`, the loaded model of one of `all_streams`."""
+        if stream.identity not in self._runners:
+            command = fetch_command(self.feature, get_model_name(self.settings))
+            self._runners[stream.identity] = StreamRunner(stream, command)
+        return self._runners[stream.identity]
 
     def placement(self, device: Device) -> Placement:
         """Return the device, runtime and precision. Raises SettingsError if `device` does not support them."""
@@ -156,10 +162,6 @@ class Extractor:
     def has_texts(self) -> bool:
         """Whether each time step comes with a text."""
         return self.streams[0].has_texts or (self.segmenter is not None and self.segmenter.has_texts)
-
-    @property
-    def shots(self) -> Extractor | None:  # the released name
-        return self.segmenter
 
     def extract(
         self,
@@ -211,15 +213,13 @@ class Extractor:
             self.streams if fps is None else [stream.at(fps) for stream in self.streams],
             sampler,
             source,
-            batcher,
+            Inference(self.get_runner, batcher, self.settings.batch_size),
             settings=self.settings,
             name=self.name,
             provenance=self.provenance(),
             staging=staging,
             segmentation=self.division(source, shots),
         )
-
-    line = create_pipeline  # the released name
 
     def division(self, source: MediaSource, shots: Features | ShotFollower | None = None) -> Segmentation | None:
         """Return the segments to process independently, or None if `segments` is unset.
@@ -261,9 +261,10 @@ class Extractor:
 
     def provenance(self) -> Provenance:
         """Return the feature name, settings, weights and library versions that determine the embeddings."""
-        weights = {stream.key: WeightsMetadata.from_weights(stream.local_weights) for stream in self.all_streams()}
+        local = {stream.key: self.get_runner(stream).local_weights for stream in self.all_streams()}
         if self.splitting is not None:
-            weights |= {key: WeightsMetadata.from_weights(local) for key, local in self.splitting.local_weights.items()}
+            local |= self.splitting.local_weights
+        weights = {key: WeightsMetadata.from_weights(file) for key, file in local.items()}
         settings = get_recorded_settings(self.settings)
         for stream in self.streams:
             if stream.configuration:
@@ -305,19 +306,19 @@ class Extractor:
     ) -> Sampler:
         """Return a sampler for one segment of the source. See `FrameSampler` for the arguments."""
         options = self._read_options
-        if self.sound is not None and self.splitting is not None:
-            return AdaptiveAudioSampler(self.splitting, self.sound, source.sound_track(options), segment, self.settings)
-        if self.sound is not None:
-            return AudioSampler(self.sound, source.sound_track(options), segment, self.settings)
+        if self.audio is not None and self.splitting is not None:
+            return AdaptiveAudioSampler(self.splitting, self.audio, source.sound_track(options), segment, self.settings)
+        if self.audio is not None:
+            return AudioSampler(self.audio, source.sound_track(options), segment, self.settings)
         assert isinstance(self.settings, VisualSettings)
         arguments = self.settings, source.frame_track(options), segment, lambda: read_frame_times(options), has_own_grid
         if isinstance(self.settings, FirstClipSettings) and self.settings.first_clip:
-            return FrameSampler(*arguments, limit=max(stream.frames_per_row for stream in self.streams))
+            return FrameSampler(*arguments, limit=max(stream.frames_per_embedding for stream in self.streams))
         if get_keyframe_gaps(self.settings) is not None:
             return KeyframeSampler(*arguments)
-        if self.sound_rate is None:
+        if self.audio_rate is None:
             return FrameSampler(*arguments)
-        return AudioVisualSampler(source.sound_track(options), self.sound_rate, *arguments)
+        return AudioVisualSampler(source.sound_track(options), self.audio_rate, *arguments)
 
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint path is not a file."""
@@ -400,7 +401,7 @@ def _choose_decoding_gpu(settings: FeatureSettings, device: Device) -> int | Non
 
 def model_cache_key(settings: FeatureSettings) -> str:
     """Return a cache key for what a model depends on besides its weights: settings, code and library versions."""
-    names = {field.name for field in fields(settings) if field.metadata["changes_network"]} - {"weights"}
+    names = {field.name for field in fields(settings) if field.metadata["changes_model"]} - {"weights"}
     values = {name: getattr(settings, name) for name in names}
     key = [values, code_digest(type(settings).__module__), get_library_versions()]
     return json.dumps(key, default=str, sort_keys=True)

@@ -39,7 +39,7 @@ class ModelCard:
     """Facts about a model family that the documentation cannot derive from the code.
 
     Attributes:
-        row: One sentence on what an embedding represents.
+        embedding: One sentence on what an embedding represents.
         papers: The papers to cite, most important first.
         shown: The models that the page describes. By default, all of them.
         shapes_are_known: False if input and output shapes depend on a checkpoint's configuration.
@@ -48,7 +48,7 @@ class ModelCard:
             evidence for that: Markdown with links to their code, which follows a colon. Empty for audio models.
     """
 
-    row: str
+    embedding: str
     papers: tuple[Paper, ...] = ()
     shown: tuple[str, ...] = ()
     shapes_are_known: bool = True

@@ -26,12 +26,11 @@ from ..outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance,
 from ..results import Features, LazyArrays, Prediction
 from ..runtimes.timing import add_timing
 from ..settings import FeatureSettings
-from .batching import Batcher
 from .sampling.audiovisual_sampler import share_resamplers
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .sampling.keyframe_sampler import build_keyframe_filter
-from .segment_processor import KeyedEmbeddings, SegmentProcessor
+from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from .segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
 from .stream import Stream, check_min_length, count_embeddings, flatten_streams
 from .time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
@@ -57,7 +56,7 @@ class FeaturePipeline:
         streams: Sequence[Stream],
         sampler: Sampler,
         source: MediaSource,
-        batcher: Batcher,
+        inference: Inference,
         *,
         settings: FeatureSettings,
         provenance: Provenance,
@@ -71,6 +70,7 @@ class FeaturePipeline:
         self.is_done = False
         self.on_frame: Callable[[Frame], object] | None = None
         self._streams = streams
+        self._get_runner = inference.get_runner
         self._source = source
         self._provenance = provenance
         self._name = name or provenance.feature  # for messages
@@ -80,9 +80,9 @@ class FeaturePipeline:
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
         on_frame = staging.show if getattr(settings, "preview", False) else None
         self._processor = (
-            SegmentProcessor(streams, sampler, batcher, settings.batch_size, on_frame)
+            SegmentProcessor(streams, sampler, inference, on_frame)
             if segmentation is None
-            else MultiSegmentProcessor(streams, segmentation, batcher, settings.batch_size)
+            else MultiSegmentProcessor(streams, segmentation, inference)
         )
         self._first_frame_size: tuple[int, int] | None = None
         self._is_transposed = False
@@ -209,7 +209,7 @@ class FeaturePipeline:
         spans, steps = self._spans[streams[0].key], streams[0].steps
         pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
         shapes = {key: list(array.shape) for key, array in values.items()}
-        runtimes = {stream.key: stream.run.runtime.name for stream in flatten_streams(streams)}
+        runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
         predictions = {
             key: [Prediction(float(span.seconds), float(span.end_seconds), span.classes) for span in self._spans[key]]
             for key in (stream.key for stream in streams if stream.labels is not None)
@@ -292,7 +292,7 @@ class FiniteCheck:
 
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:
     dtype = np.int8 if quantize else stream.dtype
-    buffer = staging.rows(stream.key, dtype) if stream.rows_are_large else MemoryBuffer(dtype)
+    buffer = staging.rows(stream.key, dtype) if stream.has_large_output else MemoryBuffer(dtype)
     return QuantizingBuffer(buffer) if quantize else buffer
 
 

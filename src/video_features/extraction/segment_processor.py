@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import islice, pairwise
 from typing import Any, TypeVar
 
@@ -23,18 +23,27 @@ from ..media.timeline.windows import Window
 from ..runtimes.memory_budget import get_memory_budget
 from ..runtimes.thread_pools import get_thread_pools
 from ..runtimes.timing import timed
-from .algorithm_stream import AlgorithmStream, Chain
 from .batching import Batch, Batcher, InputItem, ItemRef, PendingWindow, PreprocessingChunk, estimate_frame_bytes
 from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
-from .stream import Stream
+from .stream import Chain, Stream
+from .stream_runner import StreamRunner, choose_batch_size
 from .time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
 
 CHUNKS_PER_MEMORY_LIMIT = 16  # at least this many chunks of frames fit within the memory limit
 
 KeyedEmbeddings = Iterator[tuple[str, TimedEmbedding]]  # (stream key, embedding)
 T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Inference:
+    """The loaded models of a feature, and how their inputs are batched."""
+
+    get_runner: Callable[[Stream], StreamRunner]
+    batcher: Batcher
+    batch_size: int | None  # the user's
 
 
 class SegmentProcessor:
@@ -47,16 +56,12 @@ class SegmentProcessor:
         self,
         streams: Sequence[Stream],
         sampler: Sampler,
-        batcher: Batcher,
-        batch_size: int | None,
+        inference: Inference,
         on_frame: Callable[[Any], object] | None = None,
     ) -> None:
         self.sampler = sampler
         self._chains: dict[str, Chain] = {
-            stream.key: stream.create_chain(stream, sampler)
-            if isinstance(stream, AlgorithmStream)
-            else StreamChain(stream, batch_size, batcher)
-            for stream in streams
+            stream.key: stream.create_chain(sampler) or StreamChain(stream, inference) for stream in streams
         }
         self.joiners = {
             stream.key: (stream.join or OverlapJoiner)() for stream in streams if stream.steps or stream.join
@@ -66,7 +71,8 @@ class SegmentProcessor:
         self._on_frame = on_frame
         self._items: list[InputItem] = []  # selected, but too few for a chunk
         self._frame_size: tuple[int, int] | None = None
-        chunk_size = max((link.state.chunk_size for stream in streams for link in stream.chain()[:1]), default=1)
+        first_runners = [inference.get_runner(link) for stream in streams for link in stream.chain()[:1]]
+        chunk_size = max((runner.chunk_size for runner in first_runners), default=1)
         # Sparse frames arrive slowly, so each is sent on without waiting for the next.
         self._chunk_size = self._max_chunk_size = 1 if build_frame_filter([sampler]) else chunk_size
 
@@ -141,21 +147,22 @@ class SegmentProcessor:
 class StreamChain:
     """Runs a stream and its dependencies on one video, with one stage per model. Used like `SegmentProcessor`."""
 
-    def __init__(self, stream: Stream, batch_size: int | None, batcher: Batcher) -> None:
+    def __init__(self, stream: Stream, inference: Inference) -> None:
         links = stream.chain()
         # A window of one item does not constrain the stage before it, which can then run in full batches.
         next_windows = [*(None if link.window == Window() else link.window for link in links[1:]), None]
-        self._stages = [_Stage(*pair, batch_size, batcher) for pair in zip(links, next_windows, strict=True)]
+        self._stages = [_Stage(*pair, inference) for pair in zip(links, next_windows, strict=True)]
         self._stream = stream
+        self._margin = stream.get_margin()
         self._last: list[InputItem] = []  # the latest item, to repeat as the margin
         if stream.window.tail == "cycle":
-            self._stages[0].num_retained = stream.frames_per_row
+            self._stages[0].num_retained = stream.frames_per_embedding
 
     def push(self, items: Sequence[InputItem]) -> Sequence[TimedEmbedding]:
         """Add frames or excerpts, and return the embeddings that are ready."""
         raise_if_stopped()  # checked here, because a single decoded frame may be pushed many thousand times
-        if self._stream.margin and items:
-            before = [] if self._last else [items[0]] * self._stream.margin
+        if self._margin and items:
+            before = [] if self._last else [items[0]] * self._margin
             items, self._last = [*before, *items], [items[-1]]
         for stage in self._stages:
             stage.push(items)
@@ -170,9 +177,9 @@ class StreamChain:
         if completes_window or stream.window.tail != "drop" or stream.window.spare:
             yield from self.push(items)
         if self._last:
-            yield from self.push(self._last * stream.margin)
+            yield from self.push(self._last * self._margin)
         if count := stream.cycled(first.planner.num_offered):
-            first.repeat(count, stream.frames_per_row - count)
+            first.repeat(count, stream.frames_per_embedding - count)
         for stage, next_stage in pairwise(self._stages):
             stage.end()
             stage.flush()
@@ -200,7 +207,7 @@ class StreamChain:
 class _Stage:
     """One model of a chain. Yields embeddings in order, and holds at most one window of items and a few batches."""
 
-    def __init__(self, stream: Stream, next_window: Window | None, batch_size: int | None, batcher: Batcher) -> None:
+    def __init__(self, stream: Stream, next_window: Window | None, inference: Inference) -> None:
         window = stream.window
         if stream.over is not None:  # the previous stage has skipped the items between windows
             window = replace(window, step=min(window.step, window.size))
@@ -208,8 +215,8 @@ class _Stage:
         self.num_retained = 0  # how many of the latest items to keep for `repeat`
         self._stream = stream
         self._next_window = next_window
-        self._batcher = batcher
-        self._batch_size = stream.batch_size(batch_size)
+        self._batcher, self._runner = inference.batcher, inference.get_runner(stream)
+        self._batch_size = choose_batch_size(stream, self._runner.model, inference.batch_size)
         self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
         self._first_chunk: Future[Sequence[Any]] | None = None
         self._is_memory_checked = False
@@ -219,7 +226,7 @@ class _Stage:
     def push(self, items: Sequence[InputItem]) -> None:
         """Add the next items. Blocks while too many chunks are being preprocessed."""
         needed = self.planner.select_needed(items)
-        size = self._stream.state.chunk_size
+        size = self._runner.chunk_size
         for start in range(0, len(needed), size):
             self._push(needed[start : start + size])
 
@@ -229,7 +236,7 @@ class _Stage:
         if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
             with timed("waiting for preprocessing"), suppress(Exception):  # the chunk's windows report the error
                 wait_for_result(self._pending_chunks.popleft())
-        chunk = PreprocessingChunk(self._stream, items)
+        chunk = PreprocessingChunk(self._stream, items, self._runner)
         self._pending_chunks.append(chunk.preprocessed)
         self._first_chunk = self._first_chunk or chunk.preprocessed
         self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
@@ -247,7 +254,7 @@ class _Stage:
             self._check_memory(wait=True)
             self._submit(remaining)
         # Frame-sized outputs cannot share a batch with other videos, whose frames may have another size.
-        if not self._batcher.across_videos or self._stream.rows_are_pictures:
+        if not self._batcher.across_videos or self._stream.is_frame_sized:
             self.flush()
 
     def flush(self) -> None:
@@ -300,7 +307,7 @@ class _Stage:
             items = list(islice(self._items, window.start - first, window.stop - first))
             padded = items if len(items) == size else self._stream.pad(items, size)
             pending.append(PendingWindow(padded, size - len(items), self._first_chunk))
-        self._running += self._batcher.add(self._stream, self._batch_size, pending)
+        self._running += self._batcher.add(self._stream, self._runner.model, self._batch_size, pending)
 
     def _count_excess(self) -> int:
         """Return by how many windows the work in flight exceeds its limit.
@@ -312,7 +319,7 @@ class _Stage:
             self.flush()  # an incomplete batch must not wait for more windows
             return len(self._running)
         pools, new_items = get_thread_pools(), min(self._stream.window.step, self._stream.window.size)
-        in_chunks = pools.num_preprocessing_threads * self._stream.state.chunk_size // new_items
+        in_chunks = pools.num_preprocessing_threads * self._runner.chunk_size // new_items
         limit = (pools.num_inference_threads + 1) * self._batch_size + in_chunks
         if self._next_window is not None:  # flow starts a clip at a time, and must stay busy until the next is read
             limit += min(self._next_window.step, self._next_window.size)
@@ -329,7 +336,7 @@ class _Stage:
             return
         window, next_window = self._stream.window, self._next_window or Window()
         self._stream.check_memory((next_window.size - 1) * window.step + window.size, first.nbytes)
-        if (max_batch_size := self._stream.rows_that_fit(window.size * first.nbytes)) < self._batch_size:
+        if (max_batch_size := self._stream.get_max_batch_size(window.size * first.nbytes)) < self._batch_size:
             self._batch_size = max_batch_size
             self.flush()  # the windows that were waiting for a batch of the old size
 

@@ -22,13 +22,12 @@ from ..media.timeline.frame_ranges import ROUNDING_SECONDS
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import MAX_SECONDS, Segment, format_seconds
 from ..runtimes.base import Array
-from .batching import Batcher
 from .sampling.audio_sampler import AudioSampler
 from .sampling.audiovisual_sampler import MAX_FRAME_WAIT_SECONDS
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler, build_frame_filter
-from .segment_processor import KeyedEmbeddings, SegmentProcessor
-from .stream import Stream, normalize_embeddings
+from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
+from .stream import Stream
 from .time_steps import EmbeddingSpan, TimedEmbedding
 from .zero_shot import to_unit_length
 
@@ -97,10 +96,8 @@ def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate 
 class MultiSegmentProcessor:
     """Runs one `SegmentProcessor` per segment, behind the same interface. Yields embeddings segment by segment."""
 
-    def __init__(
-        self, streams: Sequence[Stream], segmentation: Segmentation, batcher: Batcher, batch_size: int | None
-    ) -> None:
-        self._streams, self._segmentation, self._batcher, self._batch_size = streams, segmentation, batcher, batch_size
+    def __init__(self, streams: Sequence[Stream], segmentation: Segmentation, inference: Inference) -> None:
+        self._streams, self._segmentation, self._inference = streams, segmentation, inference
         self._num_started = 0
         self._latest = Segment()  # the last one that has started
         self._active: deque[_ActiveSegment] = deque()
@@ -121,7 +118,7 @@ class MultiSegmentProcessor:
             self._latest = segments[self._num_started]
             self._num_started += 1
             sampler = self._segmentation.create_sampler(self._latest)
-            processor = SegmentProcessor(self._streams, sampler, self._batcher, self._batch_size)
+            processor = SegmentProcessor(self._streams, sampler, self._inference)
             self._active.append(_ActiveSegment(processor, self._streams, self._segmentation.per))
         for active in self._active:
             if not active.has_ended and not active.push(sample):
@@ -130,7 +127,7 @@ class MultiSegmentProcessor:
             if not first.processor.is_ready:
                 if len(self._active) <= MAX_PENDING_SEGMENTS:
                     break
-                self._batcher.flush_all()
+                self._inference.batcher.flush_all()
             yield from self._finish_first()
         if self._active:
             yield from self._pop_embeddings(self._active[0])
@@ -286,7 +283,6 @@ class _SegmentPooler:
         value, padding = self._nearest.value, self._nearest.span.padding
         if self._takes_mean:
             value, padding = (self._sum / self._total_weight).astype(np.float32), self._padding
-            # Plug-ins that predate `is_normalized` declare it through their `postprocess`.
-            if self._stream.is_normalized or self._stream.postprocess is normalize_embeddings:
+            if self._stream.is_normalized:
                 value = to_unit_length(value)
         return TimedEmbedding(EmbeddingSpan(start, end, padding, self._nearest.span.classes), value)

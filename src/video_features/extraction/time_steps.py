@@ -63,7 +63,7 @@ class TimeSteps:
         starts = [audio.seconds + step * self.seconds for step in range(count - audio.padding)]
         return tuple(EmbeddingSpan(start, start + self.seconds) for start in starts)
 
-    def rows(self, window: Window, frames: int) -> int:
+    def count_steps(self, window: Window, frames: int) -> int:
         """Return the number of steps in a video of this many frames, after overlapping windows are joined."""
         assert self.frames is not None
         if not (windows := window.rows(frames)):

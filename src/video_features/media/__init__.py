@@ -10,7 +10,6 @@ checks/, parsers/     detection of encryption, truncation and damage; the binary
 timeline/             time ranges, frame rates and windows
 """
 
-from .._compat.aliases import add_legacy_names
 from .identity import Identity, Source, as_source, identify
 from .open_source import open_source
 from .source import (
@@ -45,6 +44,3 @@ __all__ = [
     "iter_samples",
     "open_source",
 ]
-
-
-add_legacy_names(__name__)

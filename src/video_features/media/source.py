@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from .._compat.aliases import add_legacy_names
 from ..errors import MediaError, escape_unprintable
 from .identity import Identity
 from .timeline.segments import Segment
@@ -407,6 +406,3 @@ def iter_samples(source: MediaSource, track: Track) -> Iterator[Any]:
         if isinstance(sample, MediaError):
             raise sample
         yield sample
-
-
-add_legacy_names(__name__)

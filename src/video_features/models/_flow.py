@@ -1,4 +1,4 @@
-"""Settings and frame pairing shared by the optical flow families."""
+"""The settings and the base class of the optical flow families."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from typing import Any, ClassVar, Literal
 
 import numpy as np
 
-from ..extraction import ImageTransform, Stream, Window
+from ..extraction import ImageTransform, Window
 from ..settings import Bounds, FrameSettings, setting
+from .base import ModelFamily
 
 FLOW_DESCRIPTION = "Two consecutive frames: the displacement of each pixel to the right (x) and down (y), in pixels."
 FRAME_PAIRS = Window(size=2, step=1)
@@ -43,25 +44,33 @@ class FlowSettings(FrameSettings):
     max_gap_seconds: ClassVar[None] = None  # type: ignore[misc]
     min_change: ClassVar[None] = None  # type: ignore[misc]
 
-    @property
-    def resized(self) -> tuple[tuple[int, ...], float | None]:
-        """The `resize` and `longest` arguments of the `ImageTransform` that is applied before computing flow."""
-        side = () if self.side_size is None else (self.side_size,)
-        return side, None if self.resize_to_smaller_edge else 1.0
 
-    @property
-    def saved_dtype(self) -> type[np.floating[Any]]:
-        """`flow_dtype` as a NumPy type."""
-        return np.float16 if self.flow_dtype == "float16" else np.float32
+class FlowModel(ModelFamily):
+    """A model that encodes each frame once, and computes flow (2, H, W) from consecutive encodings.
 
+    Args:
+        resize: For the flow stream of another family, replaces `side_size`. See `ImageTransform`.
+    """
 
-def build_flow_stream(transform: ImageTransform, **fields: Any) -> Stream:
-    """Build a stream whose model encodes each frame once, and computes flow (2, H, W) from consecutive encodings."""
-    return Stream(
-        preprocess=transform,
-        embedding_shape=lambda height, width: (2, *transform.size(height, width)),
-        encodes=True,
-        window=FRAME_PAIRS,
-        collate=list,
-        **fields,
-    )
+    dimension = 2
+    returns_logits = True
+    transform_class: ClassVar[type[ImageTransform]] = ImageTransform
+
+    def __init__(self, settings: Any, resize: tuple[int, ...] | None = None) -> None:
+        super().__init__(settings)
+        self.weights_setting = "weights" if resize is None else f"weights.{self.name}"
+        if resize is None:
+            resize = () if settings.side_size is None else (settings.side_size,)
+        longest = None if settings.resize_to_smaller_edge else 1.0
+        self.transform: ImageTransform = self.transform_class(resize=resize, longest=longest, keeps_levels=True)
+
+    def get_stream_fields(self) -> dict[str, Any]:
+        return {
+            **super().get_stream_fields(),
+            "weights_setting": self.weights_setting,
+            "embedding_shape": lambda height, width: (2, *self.transform.size(height, width)),
+            "encodes": True,
+            "window": FRAME_PAIRS,
+            "collate": list,
+            "dtype": np.float16 if self.settings.flow_dtype == "float16" else np.float32,
+        }

@@ -10,7 +10,7 @@ A model family is a subclass with a name, a dimension, a transform, weights and 
 
         def build_model(self, checkpoint): ...
 
-Families with several outputs, or with outputs as large as frames, build their own `Stream` instead (see `raft/`).
+For anything else, a family extends `get_stream_fields`, or overrides `get_streams` for several outputs (see `i3d/`).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from ..settings import (
     setting,
     unknown_name_message,
 )
-from ..settings.parsing import get_model_name
+from ..settings.parsing import get_model_name, get_model_setting
 from ..weights import Weights, select_weights
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def _required() -> Any:
 
 
 class ModelFamily(ABC):
-    """A family of models with one output. The class describes the family, and an instance one configured model.
+    """A family of models. The class describes the family, and an instance one configured model.
 
     Attributes:
         name: The feature's name, as in `video-features extract NAME`. It must equal the name of the entry point.
@@ -66,18 +66,28 @@ class ModelFamily(ABC):
             A function or method of NumPy arrays works too; it is called from several threads at once.
         weights: The published checkpoint. A mapping from model names to checkpoints adds the setting `model_name`,
             whose default is the first name.
+        selects_model: False if users do not choose among `weights`, because the family has one model or uses all.
+        accepts_unlisted_models: Whether `published_weights` also takes names that `list_models` does not return.
+        returns_logits: Whether the module of `build_model` itself returns a pair: embeddings, and logits or None.
+        stream_class: A subclass of `Stream`, for a model that needs one of its methods overridden.
         is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
         card: Text and citations for the family's page in the documentation.
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.
         settings: The settings of this instance.
-        model_name: The chosen model; `name` if the family has only one.
+        model_name: The chosen model; without a choice, `name` or the first of `weights`.
+        predicts: Whether class predictions are requested. Set after `__init__`.
     """
 
     name: ClassVar[str]
     dimension: int | tuple[int, ...] = _required()
     transform: Callable[[Any], Any] = _required()
     weights: ClassVar[Weights | Mapping[str, Weights]] = _required()
+    selects_model: ClassVar[bool] = True
+    accepts_unlisted_models: ClassVar[bool] = False
+    returns_logits: ClassVar[bool] = False
+    stream_class: type[Stream] = Stream
     is_normalized: bool = False
+    predicts = False
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
 
@@ -90,7 +100,8 @@ class ModelFamily(ABC):
             dataclass(frozen=True, kw_only=True)(base)
         # The settings must belong to the subclass's module, whose code is part of the cache key of converted models.
         namespace: dict[str, Any] = {"__module__": cls.__module__, "__qualname__": f"{cls.__qualname__}.Settings"}
-        if isinstance(weights := vars(cls).get("weights"), Mapping) and get_model_name(base) is None:
+        weights = vars(cls).get("weights")
+        if isinstance(weights, Mapping) and cls.selects_model and get_model_name(base) is None:
             namespace["__annotations__"] = {"model_name": str}
             namespace["model_name"] = setting(next(iter(weights)), f"Model: {', '.join(weights)}.", metavar="NAME")
         elif base.__module__ == cls.__module__:
@@ -99,7 +110,7 @@ class ModelFamily(ABC):
 
     def __init__(self, settings: Any) -> None:
         self.settings = settings
-        self.model_name = get_model_name(settings) or self.name
+        self.model_name = get_model_name(settings) or (self.name if self.selects_model else self.list_models()[0])
         self.check_model_name(self.model_name)
 
     @abstractmethod
@@ -137,9 +148,9 @@ class ModelFamily(ABC):
     @classmethod
     def check_model_name(cls, model_name: str) -> None:
         """Raise `SettingsError`, with the closest names, unless the family has this model."""
-        if model_name not in cls.list_models():
-            see = f"video-features models {cls.name}"
-            raise SettingsError(unknown_name_message(f"{cls.name} model_name", model_name, cls.list_models(), see=see))
+        if not cls.accepts_unlisted_models and model_name not in cls.list_models():
+            kind, see = f"{cls.name} {get_model_setting(cls.Settings) or 'model'}", f"video-features models {cls.name}"
+            raise SettingsError(unknown_name_message(kind, model_name, cls.list_models(), see=see))
 
     @classmethod
     def build(cls, settings: Any, *, predict: bool) -> Extractor:
@@ -147,15 +158,27 @@ class ModelFamily(ABC):
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
         model = cls(settings)
-        stream = Stream(**model.get_stream_fields(), labels=model.get_labels() if predict else None)
-        return Extractor(feature=cls.name, settings=model.settings, streams=[stream], audio=model.get_audio_window())
+        model.predicts = predict
+        return model.create_extractor()
+
+    def create_extractor(self) -> Extractor:
+        """Return the extractor of `get_streams`."""
+        streams, audio, rate = self.get_streams(), self.get_audio_window(), self.get_audio_rate()
+        return Extractor(feature=self.name, settings=self.settings, streams=streams, audio=audio, audio_rate=rate)
+
+    def get_streams(self) -> list[Stream]:
+        """Return one stream for each output."""
+        fields = self.get_stream_fields()
+        if self.predicts and "labels" not in fields:
+            fields["labels"] = self.get_labels()
+        return [self.stream_class(**fields)]
 
     def get_stream_fields(self) -> dict[str, Any]:
         """Return the arguments of the model's `Stream`. Extend this for anything that the attributes do not cover."""
         return {
             "key": self.name,
             "model": self.model_name,
-            "weights": select_weights(self.settings.weights, self.published_weights(self.model_name)),
+            "weights": self.select_checkpoint(),
             "build_model": self._build_with_head,
             "embedding_shape": self._get_shape(),
             "postprocess": self._check_shape,
@@ -164,8 +187,16 @@ class ModelFamily(ABC):
             "crops": self.settings.crops if isinstance(self.settings, CropSettings) else 1,
         }
 
+    def select_checkpoint(self) -> Weights:
+        """Return the user's `weights`, or else the published ones."""
+        return select_weights(self.settings.weights, self.published_weights(self.model_name))
+
     def get_audio_window(self) -> AudioWindow | None:
         """Return how audio is cut into windows, or None for a model of frames."""
+        return None
+
+    def get_audio_rate(self) -> int | None:
+        """For an audio-visual model, return the sample rate in Hz of the audio that accompanies each frame."""
         return None
 
     def get_transform(self) -> Callable[[Any], Any]:
@@ -192,7 +223,7 @@ class ModelFamily(ABC):
         from ..extraction import WithHead
 
         model = self.build_model(checkpoint)
-        return model if isinstance(model, WithHead) else WithHead(model, head=None)
+        return model if self.returns_logits or isinstance(model, WithHead) else WithHead(model, head=None)
 
 
 class FrameModel(ModelFamily):
@@ -244,7 +275,7 @@ class AudioModel(ModelFamily):
     transform = staticmethod(lambda samples: samples)
     Settings: ClassVar[type[Any]] = AudioSettings
 
-    def get_audio_window(self) -> AudioWindow:
+    def get_audio_window(self) -> AudioWindow | None:
         samples = round(self.window_seconds * self.sample_rate)
         hop = as_fraction(self.hop_seconds or self.window_seconds)
         return AudioWindow(self.sample_rate, Window(size=1, step=1), samples, hop)

@@ -14,16 +14,25 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import partial
-from typing import Any, Literal
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
-from ..extraction import AudioWindow, Extractor, ModelCard, Paper, TimeSteps, Window
+from ..extraction import AudioWindow, ModelCard, Paper, Stream, TimeSteps, Window
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
 from ..weights import Weights
 from ._transformers.audio_processors import build_extractor_transform, describe_audio_processor
-from ._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, get_class_labels, open_checkpoint
+from ._transformers.checkpoint import (
+    TransformersCheckpoint,
+    TransformersModel,
+    get_class_labels,
+)
+from .base import AudioModel
+
+if TYPE_CHECKING:
+    from torch import nn
 
 CLAP = Paper(
     key="wu2023clap",
@@ -76,23 +85,23 @@ WHISPER = Paper(
     url="https://arxiv.org/abs/2212.04356",
 )
 CARD = ModelCard(
-    row="A window of about 10 s (CLAP, AST), or 20 ms of audio (Whisper, WavLM, HuBERT, wav2vec 2.0).",
+    embedding="A window of about 10 s (CLAP, AST), or 20 ms of audio (Whisper, WavLM, HuBERT, wav2vec 2.0).",
     papers=(CLAP, AST, WAVLM, HUBERT, WAV2VEC2, WHISPER),
     shapes_are_known=False,
 )
 # Examples. Any other repository with one of these architectures works too.
 CHECKPOINTS = {
-    "laion/clap-htsat-unfused": Weights(licence="apache-2.0", paper=CLAP.url),
-    "laion/larger_clap_general": Weights(licence="apache-2.0", paper=CLAP.url),
-    "MIT/ast-finetuned-audioset-10-10-0.4593": Weights(licence="bsd-3-clause", paper=AST.url),
+    "laion/clap-htsat-unfused": Weights(license="apache-2.0", paper=CLAP.url),
+    "laion/larger_clap_general": Weights(license="apache-2.0", paper=CLAP.url),
+    "MIT/ast-finetuned-audioset-10-10-0.4593": Weights(license="bsd-3-clause", paper=AST.url),
     # The authors' repositories declare conflicting licenses for WavLM.
     "microsoft/wavlm-base": Weights(paper=WAVLM.url),
     "microsoft/wavlm-large": Weights(paper=WAVLM.url),
-    "facebook/hubert-base-ls960": Weights(licence="apache-2.0", paper=HUBERT.url),
-    "facebook/hubert-large-ll60k": Weights(licence="apache-2.0", paper=HUBERT.url),
-    "facebook/wav2vec2-base": Weights(licence="apache-2.0", paper=WAV2VEC2.url),
-    **{f"openai/whisper-{size}": Weights(licence="mit", paper=WHISPER.url) for size in ("tiny", "base", "small")},
-    "openai/whisper-large-v3": Weights(licence="mit", paper=WHISPER.url),
+    "facebook/hubert-base-ls960": Weights(license="apache-2.0", paper=HUBERT.url),
+    "facebook/hubert-large-ll60k": Weights(license="apache-2.0", paper=HUBERT.url),
+    "facebook/wav2vec2-base": Weights(license="apache-2.0", paper=WAV2VEC2.url),
+    **{f"openai/whisper-{size}": Weights(license="mit", paper=WHISPER.url) for size in ("tiny", "base", "small")},
+    "openai/whisper-large-v3": Weights(license="mit", paper=WHISPER.url),
 }
 # These accept audio of any length, and run on overlapping windows: a step has at least 2 s of context on each side.
 WAVEFORM_TYPES = ("wavlm", "hubert", "wav2vec2")
@@ -120,7 +129,7 @@ class Settings(AudioSettings):
         "With CLAP and AST: stride between consecutive windows, in seconds.  [default: the window length, no overlap]",
         metavar="SECONDS",
         bounds=Bounds(0.01, 24 * 3600, "from the spectrogram's hop, 0.01 s, to one embedding per day"),
-        changes_network=False,
+        changes_model=False,
         is_recorded_by_default=False,
     )
     tail: Literal["drop", "pad", "all"] = setting(
@@ -128,66 +137,74 @@ class Settings(AudioSettings):
         "Audio left over after the last full window of CLAP, AST and Whisper: drop it, or pad it to a full window like "
         "the original code. The other models accept any length. With CLAP and AST, all keeps every window that starts "
         "within the audio, padded with silence, as for FAD.",
-        changes_network=False,
+        changes_model=False,
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
         'With show_pred and CLAP: zero-shot prompts, such as "[rain, applause]".',
         metavar="TEXTS",
-        changes_network=False,
+        changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings. CLAP's always are.", changes_network=False)
+    normalize: bool = setting(False, "L2-normalize the embeddings. CLAP's always are.", changes_model=False)
 
 
-def list_models() -> list[str]:
-    return list(CHECKPOINTS)
+@dataclass(frozen=True, kw_only=True, eq=False)
+class WaveformStream(Stream):
+    """Takes audio of any length. All windows but that of a short recording have `window_samples`."""
+
+    window_samples: int
+
+    def get_usual_length(self) -> int:
+        return self.window_samples
 
 
-def published_weights(model_name: str) -> Weights:
-    return get_catalog_weights("hf_audio", model_name, CHECKPOINTS)
+class HfAudio(TransformersModel, AudioModel):
+    name = "hf_audio"
+    card = CARD
+    weights = CHECKPOINTS
+    Settings = Settings
 
+    def configure(self, settings: Any) -> Any:
+        name, layer = settings.model_name, settings.layer
+        self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
+        if info["type"] not in WINDOW_BUILDERS:
+            raise SettingsError(unknown_name_message("audio encoder type", info["type"], WINDOW_BUILDERS))
+        has_steps = "step" in info
+        if layer is not None and not has_steps:
+            raise SettingsError(f"layer={layer}: {name} only outputs its final embedding; leave layer out")
+        if layer is not None and layer > info["layers"]:
+            raise SettingsError(f"layer={layer}: the layers of {name} are 0 to {info['layers']}")
+        if has_steps and (settings.hop_seconds is not None or settings.tail == "all"):
+            raise SettingsError(
+                f"hop_seconds and tail=all are for CLAP and AST, and {name} outputs every time step: leave them out"
+            )
+        self.dimension = info["width"]
+        self.has_text_encoder = self.is_normalized = info["type"] == "clap"
+        load_extractor = partial(self.checkpoint.load_processor, "AutoFeatureExtractor")
+        self.transform = build_extractor_transform(info["transform"], load_extractor)  # type: ignore[assignment]
+        # `tail` has no effect on waveform models, so it must not change the metadata of their outputs.
+        return replace(settings, tail="pad") if info["type"] in WAVEFORM_TYPES else settings
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name, layer = settings.model_name, settings.layer
-    checkpoint = open_checkpoint("hf_audio", settings, published_weights(name))
-    info = checkpoint.inspect(_inspect_checkpoint)
-    if info["type"] not in WINDOW_BUILDERS:
-        raise SettingsError(unknown_name_message("audio encoder type", info["type"], WINDOW_BUILDERS))
-    is_clap, takes_waveform = info["type"] == "clap", info["type"] in WAVEFORM_TYPES
-    has_steps = takes_waveform or info["type"] == "whisper"
-    texts, labels = checkpoint.resolve_classes(
-        settings.pred_texts, info["labels"], has_text_encoder=is_clap, predict=predict
-    )
-    if layer is not None and not has_steps:
-        raise SettingsError(f"layer={layer}: {name} only outputs its final embedding; leave layer out")
-    if layer is not None and layer > info["layers"]:
-        raise SettingsError(f"layer={layer}: the layers of {name} are 0 to {info['layers']}")
-    if has_steps and (settings.hop_seconds is not None or settings.tail == "all"):
-        raise SettingsError(
-            f"hop_seconds and tail=all are for CLAP and AST, and {name} outputs every time step: leave them out"
-        )
-    window = WINDOW_BUILDERS[info["type"]](info, settings.tail)
-    if settings.hop_seconds is not None:
-        window = replace(window, step_seconds=as_fraction(settings.hop_seconds))
-    stream = checkpoint.build_stream(
-        settings,
-        build_model=partial(
-            checkpoint.load_encoder, "AudioEncoder", zero_shot=bool(texts), layer=layer, predict=predict
-        ),
-        embedding_shape=(info["width"],),
-        preprocess=build_extractor_transform(
-            info["transform"], partial(checkpoint.load_processor, "AutoFeatureExtractor")
-        ),
-        steps=TimeSteps(seconds=Fraction(info["step"], info["rate"])) if has_steps else None,
-        is_normalized=is_clap,
-        usual_length=window.size if takes_waveform else None,
-        load_text_encoder=checkpoint.load_text_encoder if is_clap else None,
-        labels=labels,
-        prompts=checkpoint.build_prompts(texts),
-    )
-    # `tail` has no effect on waveform models, so it must not change the metadata of their outputs.
-    settings = replace(settings, model_name=checkpoint.display_name, tail="pad" if takes_waveform else settings.tail)
-    return Extractor(feature="hf_audio", settings=settings, streams=[stream], audio=window)
+    def get_audio_window(self) -> AudioWindow:
+        window, hop = WINDOW_BUILDERS[self.info["type"]](self.info, self.settings.tail), self.settings.hop_seconds
+        return window if hop is None else replace(window, step_seconds=as_fraction(hop))
+
+    def get_labels(self) -> list[str] | None:
+        return self.info["labels"]
+
+    def get_stream_fields(self) -> dict[str, Any]:
+        fields = super().get_stream_fields()
+        if "step" in self.info:
+            fields["steps"] = TimeSteps(seconds=Fraction(self.info["step"], self.info["rate"]))
+        return fields
+
+    def get_streams(self) -> list[Stream]:
+        if self.info["type"] not in WAVEFORM_TYPES:
+            return super().get_streams()
+        return [WaveformStream(**self.get_stream_fields(), window_samples=self.get_audio_window().size)]
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return self.load_encoder("AudioEncoder", checkpoint, layer=self.settings.layer)
 
 
 def _spectrogram_window(info: dict[str, Any], tail: AudioTail) -> AudioWindow:

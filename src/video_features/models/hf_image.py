@@ -11,18 +11,27 @@ from __future__ import annotations
 
 import math
 import re
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
-from ..extraction import Extractor, ModelCard, Paper
+from ..extraction import ModelCard, Paper
 from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PatchPool, PatchSettings
-from ._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, get_class_labels, open_checkpoint
+from ._transformers.checkpoint import (
+    TransformersCheckpoint,
+    TransformersModel,
+    get_class_labels,
+)
 from ._transformers.image_processors import build_processor_transform, inspect_image_processor
+from .base import FrameModel
+
+if TYPE_CHECKING:
+    from torch import nn
 
 DINO_V2 = Paper(
     key="oquab2024dinov2",
@@ -48,19 +57,19 @@ SIGLIP_2 = Paper(
     url="https://arxiv.org/abs/2502.14786",
 )
 CARD = ModelCard(
-    row="One frame: its embedding in the joint image-text space if there is one, else the class token.",
+    embedding="One frame: its embedding in the joint image-text space if there is one, else the class token.",
     papers=(DINO_V2, DINO_V3, SIGLIP_2),
     shapes_are_known=False,
     colours={"tagged": "The models were trained on still images"},
 )
 # Examples. Any other repository works too.
 CHECKPOINTS = {
-    "facebook/dinov2-base": Weights(licence="apache-2.0", paper=DINO_V2.url),
-    "facebook/dinov2-small": Weights(licence="apache-2.0", paper=DINO_V2.url),
-    "facebook/dinov2-with-registers-base": Weights(licence="apache-2.0", paper=DINO_V2.url),
-    "facebook/dinov3-vitb16-pretrain-lvd1689m": Weights(licence="dinov3-license", paper=DINO_V3.url),
-    "google/siglip-base-patch16-224": Weights(licence="apache-2.0", paper="https://arxiv.org/abs/2303.15343"),
-    "google/siglip2-base-patch16-224": Weights(licence="apache-2.0", paper=SIGLIP_2.url),
+    "facebook/dinov2-base": Weights(license="apache-2.0", paper=DINO_V2.url),
+    "facebook/dinov2-small": Weights(license="apache-2.0", paper=DINO_V2.url),
+    "facebook/dinov2-with-registers-base": Weights(license="apache-2.0", paper=DINO_V2.url),
+    "facebook/dinov3-vitb16-pretrain-lvd1689m": Weights(license="dinov3-license", paper=DINO_V3.url),
+    "google/siglip-base-patch16-224": Weights(license="apache-2.0", paper="https://arxiv.org/abs/2303.15343"),
+    "google/siglip2-base-patch16-224": Weights(license="apache-2.0", paper=SIGLIP_2.url),
 }
 # {model type: what to use instead}. These mask random patches, or take patches instead of images.
 UNSUPPORTED_TYPES = {"vit_mae": "timm, as vit_base_patch16_224.mae", "siglip2": "clip, as ViT-B-16-SigLIP2/webli"}
@@ -83,56 +92,51 @@ class Settings(PatchSettings):
         None,
         'With show_pred and an image-text model: zero-shot prompts, such as "[a dog, a cat]".',
         metavar="TEXTS",
-        changes_network=False,
+        changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_network=False)
+    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
-def list_models() -> list[str]:
-    return list(CHECKPOINTS)
+class HfImage(TransformersModel, FrameModel):
+    name = "hf_image"
+    card = CARD
+    weights = CHECKPOINTS
+    Settings = Settings
 
+    def configure(self, settings: Any) -> Any:
+        checkpoint, name = self.checkpoint, settings.model_name
+        self.info = info = checkpoint.inspect(_inspect_checkpoint)
+        if info["type"] in UNSUPPORTED_TYPES:
+            raise SettingsError(f"hf_image does not support {name}; use {UNSUPPORTED_TYPES[info['type']]}")
+        self.has_text_encoder = info["has_text_encoder"]
+        load_processor = partial(checkpoint.load_processor, "AutoImageProcessor")
+        self.transform = build_processor_transform(info["transform"], load_processor, settings)
+        size = get_input_size(self.transform, info["size"])
+        shape = checkpoint.infer_output_shape(
+            [3, *size],
+            settings.layer,
+            is_embedding=self.has_text_encoder and settings.pool is None,
+            explain=partial(_explain_unsupported, name, info["class_name"]),
+        )
+        self.pool, self.grid = "embedding", (0, 0)
+        if len(shape) > 1:
+            self.grid, has_class_token = _infer_grid(shape[0], size, info["patch"])
+            self.pool = settings.pool or ("cls" if has_class_token else "mean")
+            if self.pool == "cls" and not has_class_token:
+                raise SettingsError(f"pool=cls: {name} has no class token; give mean or tokens")
+        self.dimension = (*self.grid, shape[-1]) if self.pool == "tokens" else shape[-1]
+        return settings
 
-def published_weights(model_name: str) -> Weights:
-    return get_catalog_weights("hf_image", model_name, CHECKPOINTS)
+    def get_labels(self) -> list[str] | None:
+        return self.info["labels"]
 
+    def get_stream_fields(self) -> dict[str, Any]:
+        load_text_encoder = self.load_text_encoder if self.pool == "embedding" else None
+        return {**super().get_stream_fields(), "load_text_encoder": load_text_encoder}
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name = settings.model_name
-    checkpoint = open_checkpoint("hf_image", settings, published_weights(name))
-    info = checkpoint.inspect(_inspect_checkpoint)
-    if info["type"] in UNSUPPORTED_TYPES:
-        raise SettingsError(f"hf_image does not support {name}; use {UNSUPPORTED_TYPES[info['type']]}")
-    texts, labels = checkpoint.resolve_classes(
-        settings.pred_texts, info["labels"], has_text_encoder=info["has_text_encoder"], predict=predict
-    )
-    pool, grid = "embedding", (0, 0)
-    load_processor = partial(checkpoint.load_processor, "AutoImageProcessor")
-    transform = build_processor_transform(info["transform"], load_processor, settings)
-    size = get_input_size(transform, info["size"])
-    shape = checkpoint.infer_output_shape(
-        [3, *size],
-        settings.layer,
-        is_embedding=info["has_text_encoder"] and settings.pool is None,
-        explain=partial(_explain_unsupported, name, info["class_name"]),
-    )
-    if len(shape) > 1:
-        grid, has_class_token = _infer_grid(shape[0], size, info["patch"])
-        pool = settings.pool or ("cls" if has_class_token else "mean")
-        if pool == "cls" and not has_class_token:
-            raise SettingsError(f"pool=cls: {name} has no class token; give mean or tokens")
-    load_encoder = partial(checkpoint.load_encoder, "VisualEncoder", pool=pool, layer=settings.layer, grid=grid)
-    stream = checkpoint.build_stream(
-        settings,
-        build_model=partial(load_encoder, predict=predict, zero_shot=bool(texts)),
-        embedding_shape=(*grid, shape[-1]) if pool == "tokens" else shape[-1:],
-        preprocess=transform,
-        crops=settings.crops,
-        load_text_encoder=checkpoint.load_text_encoder if pool == "embedding" else None,
-        labels=labels,
-        prompts=checkpoint.build_prompts(texts),
-    )
-    settings = replace(settings, model_name=checkpoint.display_name)
-    return Extractor(feature="hf_image", settings=settings, streams=[stream])
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        tokens = {"pool": self.pool, "layer": self.settings.layer, "grid": self.grid}
+        return self.load_encoder("VisualEncoder", checkpoint, **tokens)
 
 
 def _explain_unsupported(name: str, class_name: str, library_message: str = "") -> str:

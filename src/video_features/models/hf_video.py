@@ -14,15 +14,24 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Literal
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
-from ..extraction import Extractor, ModelCard, Paper, TimeSteps, Window, as_clip
+from ..extraction import ModelCard, Paper, TimeSteps, Window
 from ..settings import Bounds, ClipSettings, ResizeSettings, setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
-from ._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, get_class_labels, open_checkpoint
+from ._transformers.checkpoint import (
+    TransformersCheckpoint,
+    TransformersModel,
+    get_class_labels,
+)
 from ._transformers.image_processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
+from .base import ClipModel
+
+if TYPE_CHECKING:
+    from torch import nn
 
 V_JEPA_2 = Paper(
     key="assran2025vjepa2",
@@ -74,7 +83,8 @@ VIVIT = Paper(
     url="https://arxiv.org/abs/2103.15691",
 )
 CARD = ModelCard(
-    row="One clip: the mean of the encoder's tokens or, with `pool`, its class token, each time step, or all tokens.",
+    embedding="One clip: the mean of the encoder's tokens or, with `pool`, its class token, each time step, or "
+    "all tokens.",
     papers=(V_JEPA_2, VIDEO_MAE, VIDEO_PRISM, X_CLIP, TIMESFORMER, VIVIT),
     shapes_are_known=False,
     colours={
@@ -116,23 +126,23 @@ ENCODER_TRAITS = {
 CLASSIFIER_TYPES = ("vjepa2", "videomae", "timesformer", "vivit")  # see `modeling_transformers.CLASSIFIER_HEADS`
 # Examples. Any other repository works too.
 CHECKPOINTS = {
-    "facebook/vjepa2-vitl-fpc64-256": Weights(licence="mit", paper=V_JEPA_2.url),
-    "facebook/vjepa2-vith-fpc64-256": Weights(licence="mit", paper=V_JEPA_2.url),
-    "facebook/vjepa2-vitg-fpc64-256": Weights(licence="apache-2.0", paper=V_JEPA_2.url),
-    "MCG-NJU/videomae-base": Weights(licence=NON_COMMERCIAL, paper=VIDEO_MAE.url),
-    "MCG-NJU/videomae-large": Weights(licence=NON_COMMERCIAL, paper=VIDEO_MAE.url),
-    "MCG-NJU/videomae-base-finetuned-kinetics": Weights(licence=NON_COMMERCIAL, paper=VIDEO_MAE.url),
+    "facebook/vjepa2-vitl-fpc64-256": Weights(license="mit", paper=V_JEPA_2.url),
+    "facebook/vjepa2-vith-fpc64-256": Weights(license="mit", paper=V_JEPA_2.url),
+    "facebook/vjepa2-vitg-fpc64-256": Weights(license="apache-2.0", paper=V_JEPA_2.url),
+    "MCG-NJU/videomae-base": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
+    "MCG-NJU/videomae-large": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
+    "MCG-NJU/videomae-base-finetuned-kinetics": Weights(license=NON_COMMERCIAL, paper=VIDEO_MAE.url),
     # `main` has only Flax weights. Those for transformers are in pull requests, at the commits that mteb evaluates
     # (mteb/models/model_implementations/videoprism_models.py).
     "google/videoprism-base-f16r288": Weights(
-        revision="2be2ef51d0d611d0fadf21a6d1470a4ad4af9249", licence="apache-2.0", paper=VIDEO_PRISM.url
+        revision="2be2ef51d0d611d0fadf21a6d1470a4ad4af9249", license="apache-2.0", paper=VIDEO_PRISM.url
     ),
     "google/videoprism-lvt-base-f16r288": Weights(
-        revision="fb6de9f0eb7bc285be86bdca1cf7daa3e3ef51ff", licence="apache-2.0", paper=VIDEO_PRISM.url
+        revision="fb6de9f0eb7bc285be86bdca1cf7daa3e3ef51ff", license="apache-2.0", paper=VIDEO_PRISM.url
     ),
-    "microsoft/xclip-base-patch32": Weights(licence="mit", paper=X_CLIP.url),
-    "facebook/timesformer-base-finetuned-k400": Weights(licence=NON_COMMERCIAL, paper=TIMESFORMER.url),
-    "google/vivit-b-16x2-kinetics400": Weights(licence="mit", paper=VIVIT.url),
+    "microsoft/xclip-base-patch32": Weights(license="mit", paper=X_CLIP.url),
+    "facebook/timesformer-base-finetuned-k400": Weights(license=NON_COMMERCIAL, paper=TIMESFORMER.url),
+    "google/vivit-b-16x2-kinetics400": Weights(license="mit", paper=VIVIT.url),
 }
 
 
@@ -159,68 +169,61 @@ class Settings(ResizeSettings, ClipSettings):
         None,
         "Frames sampled per second, as by FFmpeg's fps filter.  [default: the authors' rate, such as 15 for V-JEPA 2]",
         metavar="FPS",
-        changes_network=False,
+        changes_model=False,
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
         'With show_pred and X-CLIP or VideoPrism LVT: zero-shot prompts, such as "[a dog, a cat]".',
         metavar="TEXTS",
-        changes_network=False,
+        changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_network=False)
+    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
-def list_models() -> list[str]:
-    return list(CHECKPOINTS)
+class HfVideo(TransformersModel, ClipModel):
+    name = "hf_video"
+    card = CARD
+    weights = CHECKPOINTS
+    Settings = Settings
 
+    def configure(self, settings: Any) -> Any:
+        checkpoint = self.checkpoint
+        self.info = info = checkpoint.inspect(_inspect_checkpoint)
+        self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
+        settings = _with_defaults(settings, self.traits, info["frames"])
+        pool, frames, tubelet = settings.pool, settings.stack_size, info["frames_per_step"]
+        _check_pool(settings, self.traits, Window(frames, settings.step_size), tubelet)
+        load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
+        self.transform = build_processor_transform(info["transform"], load_processor, settings)
+        size = get_input_size(self.transform, info["size"])
+        explain = partial(_explain_unsupported, frames, info["frames"])
+        shape = checkpoint.infer_output_shape(
+            [3, frames, *size], settings.layer, is_embedding=pool == "embedding", explain=explain
+        )
+        self.grid, has_class_token = (0, 0, 0), False
+        if pool != "embedding":
+            self.grid, has_class_token = _infer_grid(shape[0], max(1, frames // tubelet), size)
+        if pool == "cls" and not has_class_token:
+            raise SettingsError(f"pool=cls: {checkpoint.name} has no class token; give mean, step or tokens")
+        self.dimension = (*self.grid, shape[-1]) if pool == "tokens" else shape[-1]
+        self.has_text_encoder = self.traits.has_text_encoder
+        self.is_normalized = pool == "embedding" and info["is_normalized"]
+        return settings
 
-def published_weights(model_name: str) -> Weights:
-    return get_catalog_weights("hf_video", model_name, CHECKPOINTS)
+    def get_labels(self) -> list[str] | None:
+        return self.info["labels"]
 
+    def get_stream_fields(self) -> dict[str, Any]:
+        fields = super().get_stream_fields()
+        if self.settings.pool == "step":
+            if self.predicts:
+                raise SettingsError("show_pred: predictions are per clip, so they cannot be combined with pool=step")
+            fields["steps"] = TimeSteps(frames=self.info["frames_per_step"])
+        return fields
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name = settings.model_name
-    checkpoint = open_checkpoint("hf_video", settings, published_weights(name))
-    info = checkpoint.inspect(_inspect_checkpoint)
-    traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
-    texts, labels = checkpoint.resolve_classes(
-        settings.pred_texts, info["labels"], has_text_encoder=traits.has_text_encoder, predict=predict
-    )
-    settings = _with_defaults(settings, traits, info["frames"])
-    window = Window(settings.stack_size or 1, settings.step_size or 1, settings.tail)
-    pool, tubelet = settings.pool or "", info["frames_per_step"]
-    _check_pool(settings, traits, window, tubelet, predict=predict)
-    load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
-    transform = build_processor_transform(info["transform"], load_processor, settings)
-    size = get_input_size(transform, info["size"])
-    shape = checkpoint.infer_output_shape(
-        [3, window.size, *size],
-        settings.layer,
-        is_embedding=pool == "embedding",
-        explain=partial(_explain_unsupported, window.size, info["frames"]),
-    )
-    grid, has_class_token = (0, 0, 0), False
-    if pool != "embedding":
-        grid, has_class_token = _infer_grid(shape[0], max(1, window.size // tubelet), size)
-    if pool == "cls" and not has_class_token:
-        raise SettingsError(f"pool=cls: {name} has no class token; give mean, step or tokens")
-    load_encoder = partial(checkpoint.load_encoder, "VisualEncoder", pool=pool, layer=settings.layer, grid=grid)
-    stream = checkpoint.build_stream(
-        settings,
-        build_model=partial(load_encoder, space_first=traits.space_first, predict=predict, zero_shot=bool(texts)),
-        embedding_shape=(*grid, shape[-1]) if pool == "tokens" else shape[-1:],
-        preprocess=transform,
-        crops=settings.crops,
-        window=window,
-        steps=TimeSteps(frames=tubelet) if pool == "step" else None,
-        collate=as_clip,
-        is_normalized=pool == "embedding" and info["is_normalized"],
-        load_text_encoder=checkpoint.load_text_encoder if traits.has_text_encoder else None,
-        labels=labels,
-        prompts=checkpoint.build_prompts(texts),
-    )
-    settings = replace(settings, model_name=checkpoint.display_name)
-    return Extractor(feature="hf_video", settings=settings, streams=[stream])
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        tokens = {"pool": self.settings.pool, "layer": self.settings.layer, "grid": self.grid}
+        return self.load_encoder("VisualEncoder", checkpoint, space_first=self.traits.space_first, **tokens)
 
 
 def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: int | None) -> Settings:
@@ -238,11 +241,9 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
     return replace(settings, pool=pool, stack_size=size, step_size=settings.step_size or size, extraction_fps=fps)
 
 
-def _check_pool(settings: Settings, traits: EncoderTraits, window: Window, tubelet: int, *, predict: bool) -> None:
+def _check_pool(settings: Settings, traits: EncoderTraits, window: Window, tubelet: int) -> None:
     """Raise SettingsError if the encoder does not support the pooling. `tubelet` is the frames per time step."""
     name, pool = settings.model_name, settings.pool
-    if pool == "step" and predict:
-        raise SettingsError("show_pred: predictions are per clip, so they cannot be combined with pool=step")
     if (pool == "embedding") != traits.has_text_encoder:
         others = "embedding" if traits.has_text_encoder else "mean, step or tokens"
         raise SettingsError(f"pool={pool}: {name} has no such output; give {others}, or leave pool out")

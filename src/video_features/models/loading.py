@@ -129,11 +129,12 @@ def obtain_weights(
         WeightsError: A checkpoint cannot be obtained.
     """
     set_memory_limit(run)
-    streams = {(extractor.name, stream.key): stream for extractor in extractors for stream in extractor.all_streams()}
-    for stream in streams.values():
+    pairs = [(extractor, stream) for extractor in extractors for stream in extractor.all_streams()]
+    for _, stream in pairs:
         stream.check_memory_before_reading()
-    for key, stream in streams.items():
-        verified[key] = stream.state.weights = verified.get(key) or stream.local_weights
+    runners = {(extractor.name, stream.key): extractor.get_runner(stream) for extractor, stream in pairs}
+    for key, runner in runners.items():
+        verified[key] = runner.local_weights = verified.get(key) or runner.local_weights
 
 
 def warn_without_classes(extractors: Iterable[Extractor]) -> None:

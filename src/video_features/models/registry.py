@@ -12,41 +12,23 @@ import importlib.util
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from types import ModuleType
+from typing import TYPE_CHECKING, cast
 
 from .. import models
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, missing_dependency_error
 from ..settings import unknown_name_message
-from ..weights import Weights
 
 if TYPE_CHECKING:
-    from ..extraction import Extractor, ModelCard
+    from ..extraction import ModelCard
+    from .base import ModelFamily
 
 ENTRY_POINT_GROUP = "video_features.families"
 # Besides modules that start with an underscore.
 NOT_FAMILIES = ("base", "loading", "lookup", "registry", "segmenting_features")
 NOT_INSTALLED = "(not installed)"
-
-
-class Family(Protocol):
-    """A model family: a subclass of `base.ModelFamily`, or a module that defines these four names itself.
-
-    Attributes:
-        Settings: The dataclass of the family's settings, each declared with `setting`.
-    """
-
-    Settings: type[Any]
-
-    def list_models(self) -> list[str]:
-        """Return every value of `model_name` or a similar setting; without one, all models that the family needs."""
-
-    def published_weights(self, model_name: str) -> Weights:
-        """Return the published checkpoint of a model, or raise `SettingsError` for an unknown name."""
-
-    def build(self, settings: Any, *, predict: bool) -> Extractor:
-        """Build the extractor without loading weights. With `predict`, it also computes class predictions."""
 
 
 @cache
@@ -87,7 +69,7 @@ def installed() -> list[str]:
     return [name for name in names() if summary(name) != NOT_INSTALLED]
 
 
-def family(name: str) -> Family:
+def family(name: str) -> type[ModelFamily]:
     """Import and return the family of a feature.
 
     Raises:
@@ -101,21 +83,23 @@ def family(name: str) -> Family:
             module = importlib.import_module(module_name)
     except ImportError as error:
         raise missing_dependency_error(name, error) from error
+    return find_family(module, name)
+
+
+def find_family(module: ModuleType, name: str) -> type[ModelFamily]:
+    """Return the class in a module that defines a feature. Raises SettingsError if there is none."""
     for member in vars(module).values():
         if isinstance(member, type) and hasattr(member, "build_model") and getattr(member, "name", None) == name:
-            return cast(Family, member)
-    if not hasattr(module, "build"):
-        raise SettingsError(
-            f"{module_name} is registered as the feature {name}, but does not define it; "
-            f'add a subclass of FrameModel, ClipModel or AudioModel with name = "{name}"'
-        )
-    return cast(Family, module)
+            return cast("type[ModelFamily]", member)
+    raise SettingsError(
+        f"{module.__name__} is registered as the feature {name}, but does not define it; "
+        f'add a subclass of FrameModel, ClipModel or AudioModel with name = "{name}"'
+    )
 
 
 def card(name: str) -> ModelCard | None:
     """Return the model card of a feature, if it has one."""
-    found = family(name)
-    return getattr(found, "card", None) if isinstance(found, type) else getattr(found, "CARD", None)
+    return getattr(family(name), "card", None)
 
 
 def _module(name: str) -> str:

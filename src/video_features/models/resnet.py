@@ -37,7 +37,7 @@ NAMES = ["resnet18", "resnet34", "resnet50", "resnet101", "resnet152"]
 class ResNet(FrameModel):
     name = "resnet"
     card = ModelCard(
-        row="One frame: the pooled features before the classifier.",
+        embedding="One frame: the pooled features before the classifier.",
         papers=(PAPER,),
         colours={"tagged": "The models were trained on still images"},
     )

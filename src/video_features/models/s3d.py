@@ -64,12 +64,12 @@ class S3D(ClipModel):
     weights = Weights(
         url=f"{REFERENCE_WEIGHTS_URL}s3d/checkpoint/S3D_kinetics400_torchified.pt",
         git_blob="65b27cbb412937b3dd705f4216cb822d679535df",
-        licence="mit",  # of the release, https://github.com/kylemin/S3D
+        license="mit",  # of the release, https://github.com/kylemin/S3D
         paper=PAPER.url,
         trained_on="Kinetics-400",
     )
     card = ModelCard(
-        row="One clip: the last feature map, averaged over space and then over time.",
+        embedding="One clip: the last feature map, averaged over space and then over time.",
         papers=(PAPER,),
         colours={
             "bt601": "The [authors' code](https://github.com/kylemin/S3D/blob/ecd3786ae8c6/main.py) reads JPEG files "

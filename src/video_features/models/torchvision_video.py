@@ -53,7 +53,7 @@ SWIN = Paper(
     url="https://arxiv.org/abs/2106.13230",
 )
 CARD = ModelCard(
-    row="One clip: the features before the classifier.",
+    embedding="One clip: the features before the classifier.",
     papers=(r21d.PAPER, s3d.PAPER, MVIT, MVIT_V2, SWIN),
     shown=("r3d_18", "mc3_18", "r2plus1d_18", "s3d", "mvit_v1_b", "mvit_v2_s", "swin3d_t", "swin3d_s", "swin3d_b"),
     colours={
@@ -82,9 +82,14 @@ class TorchvisionVideo(ClipModel):
             "r3d_18", "Model, such as swin3d_t. `video-features models torchvision_video` lists all.", metavar="NAME"
         )
 
-    @classmethod
-    def list_models(cls) -> list[str]:
-        return _list_models()
+    @staticmethod
+    @disk_cached("torchvision")
+    def list_models() -> list[str]:
+        """Return all architectures (with default weights), and `architecture.TAG` for each of their weights."""
+        from torchvision.models import get_model_weights, list_models, video
+
+        names = list_models(module=video)
+        return sorted([*names, *(f"{name}.{weights.name}" for name in names for weights in get_model_weights(name))])
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
@@ -93,7 +98,7 @@ class TorchvisionVideo(ClipModel):
         return Weights(
             url=info["url"],
             sha256=sha256_prefix_from_url(info["url"]),
-            licence=info["license"],
+            license=info["license"],
             size_bytes=info["size_bytes"],
             paper=info["paper"],
             trained_on=f"{info['tag']}, clips of {info['clip_len']} frames at {info['frame_rate']} fps",
@@ -135,15 +140,6 @@ class TorchvisionVideo(ClipModel):
 
 
 @disk_cached("torchvision")
-def _list_models() -> list[str]:
-    """Return all architectures (with default weights), and `architecture.TAG` for each of their published weights."""
-    from torchvision.models import get_model_weights, list_models, video
-
-    names = list_models(module=video)
-    return sorted([*names, *(f"{name}.{weights.name}" for name in names for weights in get_model_weights(name))])
-
-
-@disk_cached("torchvision")
 def _inspect_weights(model_name: str) -> dict[str, Any]:
     from torchvision.models import get_model_builder
 
@@ -169,7 +165,7 @@ def _inspect_weights(model_name: str) -> dict[str, Any]:
 
 def _get_license(recipe: str) -> str:
     """Return the original authors' license. torchvision declares none for the weights that it trained."""
-    return next((name for prefix, name in AUTHOR_LICENSES.items() if recipe.startswith(prefix)), "unknown")
+    return next((name for prefix, name in AUTHOR_LICENSES.items() if recipe.startswith(prefix)), "")
 
 
 def _get_weights_enum(model_name: str) -> Any:

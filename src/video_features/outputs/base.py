@@ -6,7 +6,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, fields, replace
 from typing import IO, TYPE_CHECKING, Any, Protocol
 
-from .._compat.aliases import add_legacy_names
 from ..results import Features
 from ..storage import Storage
 from ..storage.locations import Location
@@ -180,6 +179,3 @@ def write_copy(
 def copy_features(features: Features, **changes: Any) -> Features:
     """Like `dataclasses.replace`, which does not work for lazy features."""
     return Features(**{field.name: getattr(features, field.name) for field in fields(Features)} | changes)
-
-
-add_legacy_names(__name__)

@@ -16,7 +16,6 @@ from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
-from .._compat.aliases import add_legacy_names
 from ..media import Identity, MediaSource, Track
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
@@ -65,7 +64,8 @@ class WeightsMetadata:
     def from_weights(cls, weights: LocalWeights) -> WeightsMetadata:
         published = weights.record
         file = str(weights.path.absolute())
-        return cls(weights.sha256, published.source, file, published.licence, published.paper, published.trained_on)
+        license = published.license or "unknown"
+        return cls(weights.sha256, published.source, file, license, published.paper, published.trained_on)
 
 
 @dataclass(frozen=True)
@@ -336,6 +336,3 @@ def get_library_versions() -> dict[str, str]:
         with suppress(importlib.metadata.PackageNotFoundError):
             versions[name] = importlib.metadata.version(name)
     return versions
-
-
-add_legacy_names(__name__)

@@ -273,10 +273,10 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
             count = sum(counts)
             seconds = max(filter(None, (seconds, track.end_seconds)), default=None)
             is_estimate = is_estimate or not sampler.is_count_exact or feature == SHOTS or segments is not None
-            if extractor.sound is None:
+            if extractor.audio is None:
                 fps, plan.frames[name] = track.describe().fps, count
             else:
-                plan.sound_seconds[name] = count / extractor.sound.rate
+                plan.sound_seconds[name] = count / extractor.audio.rate
             if not count:
                 sampler.check_start(track.end_seconds)
             if counts:  # a video without speech has no sentences
@@ -299,4 +299,4 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
 
 
 def _step_shape(stream: Stream, frame_size: Callable[[], tuple[int, int]]) -> tuple[int, ...]:
-    return stream.row_shape(*frame_size()) if callable(stream.row_shape) else stream.row_shape
+    return stream.output_shape(*frame_size()) if callable(stream.output_shape) else stream.output_shape

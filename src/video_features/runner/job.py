@@ -129,7 +129,9 @@ class Job:
         self.root: Location | None = sink.root
         if isinstance(sink, DatasetSink):
             for extractor in extractors:
-                shapes = [None if callable(stream.row_shape) else stream.row_shape for stream in extractor.streams]
+                shapes = [
+                    None if callable(stream.output_shape) else stream.output_shape for stream in extractor.streams
+                ]
                 settings = get_recorded_settings(extractor.settings)
                 provenance = Provenance(extractor.feature, settings, {}, {})
                 sink.check_compatible(provenance, shapes, extractor.extras, has_texts=extractor.has_texts)

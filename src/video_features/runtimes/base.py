@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from .._compat.aliases import add_legacy_names
 from .._utils.signals import signals_blocked
 from ..settings.feature_settings import Precision
 from .devices import Device
@@ -64,7 +63,7 @@ class ModelSpec:
 
     Attributes:
         model: The model name, for messages.
-        build_network: Builds the model. Call it through `build`.
+        build_model: Builds the model. Call it through `build`.
         key: A cache key that covers weights, settings, code and library versions.
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
         usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
@@ -72,7 +71,7 @@ class ModelSpec:
     """
 
     model: str
-    build_network: Callable[[], nn.Module]
+    build_model: Callable[[], nn.Module]
     key: str
     passes_are_long: bool = False
     usual_length: int | None = None
@@ -81,7 +80,7 @@ class ModelSpec:
         """Build the model on the CPU. Raises WeightsError if the weights do not match it."""
         import_torch()
         with building_models():
-            return self.build_network()
+            return self.build_model()
 
 
 class Runtime(Protocol):
@@ -155,6 +154,3 @@ def retained_bytes(array: Any) -> int:
     while isinstance(getattr(array, "base", None), np.ndarray):
         array = array.base
     return int(array.nbytes)
-
-
-add_legacy_names(__name__)

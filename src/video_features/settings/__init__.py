@@ -1,6 +1,5 @@
 """Declaration, parsing and validation of settings."""
 
-from .._compat.aliases import add_legacy_names
 from ..errors import SettingsError
 from .bounds import Bounds
 from .choices import check_known, check_tail, unknown_name_message
@@ -35,6 +34,3 @@ __all__ = [
     "setting",
     "unknown_name_message",
 ]
-
-
-add_legacy_names(__name__)

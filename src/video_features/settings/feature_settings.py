@@ -27,10 +27,10 @@ def setting(
     *,
     metavar: str = DEFAULT_METAVAR,
     changes_values: bool = True,
-    names_network: bool = False,
+    names_model: bool = False,
     parts: tuple[str, ...] = (),
     main_part: str = "",
-    changes_network: bool = True,
+    changes_model: bool = True,
     is_recorded_by_default: bool = True,
     bounds: Bounds | None = None,
 ) -> Any:
@@ -43,11 +43,11 @@ def setting(
             as paths.
         changes_values: Whether the setting affects the features. If so, it is saved in the metadata of the outputs and
             compared when a run is resumed.
-        names_network: Whether the value is the name of one of the family's models. Implied for `model_name`.
+        names_model: Whether the value is the name of one of the family's models. Implied for `model_name`.
         parts: The allowed keys of a setting that holds several files (`dict[str, Path]`). Users pass each file as
             `name.key`.
         main_part: The key of a file that is passed as plain `name`.
-        changes_network: Whether the setting affects the model that is built. False if it only affects the input.
+        changes_model: Whether the setting affects the model that is built. False if it only affects the input.
         is_recorded_by_default: If False, the default value is left out of the metadata, so that outputs that predate
             the setting still match. Not needed if the default is None.
         bounds: The valid range of a number. A redeclared setting inherits its bounds.
@@ -56,10 +56,10 @@ def setting(
         "help": help,
         "metavar": metavar,
         "changes_values": changes_values,
-        "names_network": names_network,
+        "names_model": names_model,
         "parts": parts,
         "main_part": main_part,
-        "changes_network": changes_network and changes_values,
+        "changes_model": changes_model and changes_values,
         "is_recorded_by_default": is_recorded_by_default,
         "bounds": bounds,
     }
@@ -67,7 +67,7 @@ def setting(
 
 
 # A setting of pre- or postprocessing: it leaves the model unchanged, and is saved only if it is not the default.
-processing_setting = partial(setting, changes_network=False, is_recorded_by_default=False)
+processing_setting = partial(setting, changes_model=False, is_recorded_by_default=False)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -97,12 +97,12 @@ class FeatureSettings:
         "fp32",
         "Inference precision: fp32, bf16 or fp16. bf16 is for GPUs and for CPUs with AVX-512 BF16 or AMX: about twice "
         "as fast, but most models are accurate to only 2 or 3 digits. fp16 is for GPUs: about 3 digits.",
-        changes_network=False,
+        changes_model=False,
     )
     tf32: bool = setting(
         False,
         "Allow TF32 matrix multiplication on GPUs (10 mantissa bits): faster, but accurate to about 3 digits.",
-        changes_network=False,
+        changes_model=False,
     )
     dtype: Literal["float32", "float16", "int8"] = processing_setting(
         "float32",
@@ -166,7 +166,7 @@ class AudioSettings(FeatureSettings):
         "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: the "
         "default stream, then the one with the most channels]",
         metavar="INDEX|LANGUAGE",
-        changes_network=False,
+        changes_model=False,
     )
     channels: Literal["mean", "left", "right", "loudest", "downmix"] = processing_setting(
         "mean",

@@ -219,7 +219,7 @@ _DESCRIPTIONS: dict[Any, str] = {
 
 def is_model_field(field: dataclasses.Field[Any]) -> bool:
     """Return whether a setting selects the model, like `model_name`."""
-    return field.name == "model_name" or bool(field.metadata.get("names_network"))
+    return field.name == "model_name" or bool(field.metadata.get("names_model"))
 
 
 def get_model_setting(settings: Any) -> str | None:

@@ -27,7 +27,7 @@ class VisualSettings(FeatureSettings):
         None,
         "Frames sampled per second, exactly as by FFmpeg's fps filter.  [default: every frame]",
         metavar="FPS",
-        changes_network=False,
+        changes_model=False,
         bounds=FPS_BOUNDS,
     )
     video_stream: str | None = setting(
@@ -35,7 +35,7 @@ class VisualSettings(FeatureSettings):
         "Video stream to read: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: the "
         "default stream, then the one with the highest resolution]",
         metavar="INDEX|LANGUAGE",
-        changes_network=False,
+        changes_model=False,
     )
     square_pixels: bool = processing_setting(
         False,
@@ -134,7 +134,7 @@ class SizeSettings(CropSettings):
         "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the aspect "
         "ratio.  [default: the model's original preprocessing]",
         metavar="SIDE|WIDTHxHEIGHT",
-        changes_network=False,
+        changes_model=False,
     )
 
     def __post_init__(self) -> None:
@@ -208,7 +208,7 @@ class FrameSettings(VisualSettings):
         None,
         "Number of frames to sample, evenly spaced over the video.",
         metavar="N",
-        changes_network=False,
+        changes_model=False,
         bounds=EXTRACTION_TOTAL_BOUNDS,
     )
     keyframes: bool = processing_setting(
@@ -313,7 +313,7 @@ class ClipSettings(VisualSettings):
         "drop",
         "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last frame. "
         "With pad, the file NAME_padded_frames holds the number of repeated frames per clip.",
-        changes_network=False,
+        changes_model=False,
     )
 
     def __post_init__(self) -> None:

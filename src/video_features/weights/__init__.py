@@ -1,6 +1,5 @@
 """Model weights: describing, downloading, verifying and strictly loading checkpoints. This is public plug-in API."""
 
-from .._compat.aliases import add_legacy_names
 from ..errors import WeightsError
 from ..storage.disk_cache import disk_cached
 from .checkpoint import (
@@ -28,5 +27,3 @@ __all__ = [
     "sha256_prefix_from_url",
     "unreadable_checkpoint_error",
 ]
-
-add_legacy_names(__name__)

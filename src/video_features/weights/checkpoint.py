@@ -110,18 +110,18 @@ class ModelVariants:
 
     Attributes:
         setting: The setting that selects a variant, such as "model_name".
-        networks: Maps each value of that setting to a function that builds the model.
+        models: Maps each value of that setting to a function that builds the model.
     """
 
     setting: str
-    networks: Mapping[str, Callable[[], torch.nn.Module]]
+    models: Mapping[str, Callable[[], torch.nn.Module]]
 
     def hint(self, state: StateDict, published_name: Callable[[str], str] = str, aliases: Aliases = NO_ALIASES) -> str:
         """Return a message fragment naming the variants that `state` fits, or "". See `load_state_dict_strict`."""
         from .meta_init import init_on_meta
 
         matches, shapes = [], {name: tensor.to("meta") for name, tensor in state.items()}
-        for value, build in self.networks.items():
+        for value, build in self.models.items():
             with suppress(Exception), init_on_meta():  # some models cannot be built on the meta device
                 if not _load_matching(build(), shapes, published_name, aliases):
                     matches.append(value)
@@ -133,7 +133,7 @@ class ModelVariants:
 
 
 def load_state_dict_strict(
-    network: torch.nn.Module,
+    model: torch.nn.Module,
     state: StateDict,
     path: Path,
     *,
@@ -147,7 +147,7 @@ def load_state_dict_strict(
     `num_batches_tracked`.
 
     Args:
-        network: The model to load into.
+        model: The model to load into.
         state: The tensors, usually from `read_checkpoint`.
         path: The checkpoint file, for error messages.
         published_name: Maps a key of the model to its key in `state`, if they differ.
@@ -157,7 +157,7 @@ def load_state_dict_strict(
     Raises:
         WeightsError: A key is missing or unexpected, or a shape differs.
     """
-    if problems := _load_matching(network, state, published_name, aliases):
+    if problems := _load_matching(model, state, published_name, aliases):
         hint = "" if others is None else others.hint(state, published_name, aliases)
         raise WeightsError(f"{path}: not the weights of this model{hint}; {problems}")
 

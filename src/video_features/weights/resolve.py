@@ -7,7 +7,7 @@ import logging
 import re
 import shlex
 import urllib.parse
-from dataclasses import InitVar, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..errors import WeightsError, one_line_message
@@ -58,7 +58,7 @@ class Weights:
         content: What the file contains, for error messages.
         sha256: The expected SHA-256 in hex, or a prefix of it. Empty if none is published.
         git_blob: The expected git blob ID (SHA-1 in hex), for a file that is published in a git repository.
-        licence: The license declared by the authors or the library. The constructor also takes `license`.
+        license: The license declared by the authors or the library. Empty if it is unknown.
         paper: The paper's URL or arXiv ID.
         trained_on: The names of the training datasets.
         size_bytes: The approximate download size, including all shards.
@@ -76,17 +76,12 @@ class Weights:
     content: str = "weights"
     sha256: str = ""
     git_blob: str = ""
-    licence: str = "unknown"
+    license: str = ""
     paper: str = ""
     trained_on: str = ""
     size_bytes: int | None = None
     revision: str = ""
     has_unique_name: bool = False
-    license: InitVar[str] = ""
-
-    def __post_init__(self, license: str) -> None:
-        if license:
-            object.__setattr__(self, "licence", license)
 
     @property
     def source(self) -> str:

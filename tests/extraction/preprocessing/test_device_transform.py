@@ -21,6 +21,7 @@ from video_features.cli.demo import packaged_video
 from video_features.extraction import ImageTransform, Stream, Window, WithHead, as_clip
 from video_features.extraction.preprocessing import device_transform, resizing
 from video_features.extraction.preprocessing.device_transform import DeviceTransform, can_transform_on_device
+from video_features.extraction.stream_runner import StreamRunner
 from video_features.media import Frame, iter_frames, open_source
 from video_features.models import i3d, i3d_resnet50, r21d, raft, s3d, slowfast, synchformer, videomae_v2
 from video_features.runtimes import pytorch
@@ -37,7 +38,7 @@ TRANSFORMS = {
     "i3d_resnet50": i3d_resnet50.I3DResNet50.transform,
     "slowfast": slowfast.preprocess,
     "synchformer": synchformer.Synchformer.transform,
-    "videomae_v2": videomae_v2.preprocess,
+    "videomae_v2": videomae_v2.VideoMaeV2.transform,
     "flow": ImageTransform(resize=(128,), longest=1.0, keeps_levels=True),
     "torchvision_video": ImageTransform(resize=(128, 171), interpolation="", rounds_levels=True, crop=(112, 112)),
     "a timm border": ImageTransform(resize=(96, 128), longest=1.0, crop=(96, 128), fill=(1, 2, 3)),
@@ -99,8 +100,9 @@ def test_array_only_collate_disables_device_preprocessing(
         window=Window(4),
         collate=collate,
     )
-    stream.on(Placement(Device("cpu"), "torch"), "")
-    assert (stream.state.device_transform is not None) == prepares
+    runner = StreamRunner(stream)
+    runner.load(Placement(Device("cpu"), "torch"), "")
+    assert (runner.device_transform is not None) == prepares
 
 
 def test_preprocessing_batch_is_split_when_out_of_memory(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,7 +135,7 @@ def test_embeddings_do_not_depend_on_the_preprocessing_device(
     for devices in ([], ["cpu"]):
         monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", devices)
         extractor = load(feature, device="cpu", **settings)
-        assert (extractor.streams[0].state.device_transform is not None) == bool(devices)
+        assert (extractor.get_runner(extractor.streams[0]).device_transform is not None) == bool(devices)
         rows.append(extractor.extract(bikes, end_seconds=0.2).values[feature])
     assert len(rows[0]) and rows[0].any() and np.array_equal(*rows)
 

@@ -31,7 +31,7 @@ def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
     extractor = load_extractor(build_extractor(provenance.feature, {**settings, "batch_size": 1}))
     fps = settings.get("extraction_fps") or 25
     blanks = (
-        [_embed_silence(extractor)] if extractor.sound else [_embed_color(extractor, rgb, fps) for rgb in BLANK_COLORS]
+        [_embed_silence(extractor)] if extractor.audio else [_embed_color(extractor, rgb, fps) for rgb in BLANK_COLORS]
     )
     return l2_normalize(np.concatenate([to_vectors(features, key, slice(1)) for features in blanks]))
 

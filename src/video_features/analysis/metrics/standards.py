@@ -74,7 +74,7 @@ def _has_published_weights(provenance: Provenance, family: Any, settings: Any) -
     from ...models import i3d  # model families are imported on demand
 
     feature, recorded = provenance.feature, provenance.weights.values()
-    model = i3d.CHECKPOINTS[settings.checkpoint] if family is i3d else getattr(settings, "model_name", feature)
+    model = i3d.CHECKPOINTS[settings.checkpoint] if family is i3d.I3D else getattr(settings, "model_name", feature)
     published = family.published_weights(model)
     if published.sha256:
         return any(weights.sha256.startswith(published.sha256) for weights in recorded)

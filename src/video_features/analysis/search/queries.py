@@ -173,8 +173,9 @@ def _warn_if_weights_changed(saved: CatalogFeatures) -> None:
     """A model's name may now refer to a newer checkpoint than the one that computed the features."""
     if not (recorded := saved.metadata.provenance.weights if saved.metadata else {}):
         return
-    stream = _build(saved.output.feature, json.dumps(_model_settings(saved))).streams[0]
-    if stream.key in recorded and recorded[stream.key].sha256 != stream.local_weights.sha256:
+    extractor = _build(saved.output.feature, json.dumps(_model_settings(saved)))
+    stream = extractor.streams[0]
+    if stream.key in recorded and recorded[stream.key].sha256 != extractor.get_runner(stream).local_weights.sha256:
         message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
         log.warning(message, saved.model)
 

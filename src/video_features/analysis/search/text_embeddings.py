@@ -72,7 +72,7 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
 
 def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
     """Return the input of a `WriteGuard` for the checkpoints of a model."""
-    return LazyInputs(lambda: [stream.local_weights.path for stream in extractor.streams])
+    return LazyInputs(lambda: [extractor.get_runner(stream).local_weights.path for stream in extractor.streams])
 
 
 def _is_query_file(storage: Storage, name: str) -> bool:
@@ -102,4 +102,4 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
             f"{stream.model} has no text encoder, or none for this --pool; use clip, embeddinggemma, pe_av, "
             "hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video with X-CLIP or VideoPrism LVT"
         )
-    return stream, stream.load_text_encoder(stream.local_weights.path)
+    return stream, stream.load_text_encoder(extractor.get_runner(stream).local_weights.path)

@@ -51,7 +51,9 @@ def _check_extraction(extractor: Extractor) -> str:
     streams = extractor.all_streams()
     models = ", ".join(dict.fromkeys(stream.model for stream in streams))
     shapes = ", ".join(f"{key} {values.shape}" for key, values in features.values.items())
-    return f"{models} → {shapes} with {streams[0].run.runtime.name}" if streams else shapes
+    if not streams:
+        return shapes
+    return f"{models} → {shapes} with {extractor.get_runner(streams[0]).model.runtime.name}"
 
 
 def _settings(feature: str, options: dict[str, str]) -> dict[str, str]:
@@ -69,9 +71,9 @@ def _settings(feature: str, options: dict[str, str]) -> dict[str, str]:
 
 
 def _seconds_for_one_embedding(extractor: Extractor) -> float:
-    if extractor.sound is not None:
-        return extractor.sound.size / extractor.sound.rate + 0.1
-    frames = max(stream.frames_per_row for stream in extractor.streams)
+    if extractor.audio is not None:
+        return extractor.audio.size / extractor.audio.rate + 0.1
+    frames = max(stream.frames_per_embedding for stream in extractor.streams)
     return (frames + 1) / (getattr(extractor.settings, "extraction_fps", None) or FPS)
 
 

@@ -21,7 +21,7 @@ from .base import AudioExcerpt
 
 @dataclass(frozen=True)
 class AdaptiveExcerpt(AudioExcerpt):
-    """A window that an `AudioSplitter` chose. `context` is what it found out about it, for `Stream.generate`."""
+    """A window that an `AudioSplitter` chose. `context` is its analysis, for `Stream.generate_embeddings`."""
 
     context: Any
 

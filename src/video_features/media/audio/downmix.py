@@ -74,7 +74,7 @@ class Downmixer:
 
 
 def create_downmixer(track: AudioTrack, settings: object) -> Downmixer:
-    in_16_bits = getattr(settings, "in_16_bits", True)  # plug-ins for version 0.1.0 have no `AudioSettings`
+    in_16_bits = getattr(settings, "in_16_bits", True)  # a plug-in's settings need not be `AudioSettings`
     return Downmixer(track, getattr(settings, "channels", "mean"), in_16_bits=in_16_bits)
 
 

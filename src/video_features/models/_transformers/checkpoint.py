@@ -1,25 +1,19 @@
-"""Locates a transformers checkpoint, on the Hub or in a local folder, and builds a `Stream` from it.
-
-A family only supplies what is specific to its kind of encoder:
-
-    checkpoint = open_checkpoint("hf_image", settings, weights)  # downloads the config files if needed
-    info = checkpoint.inspect(_inspect_checkpoint)               # reads them once; the result is cached on disk
-    checkpoint.build_stream(settings, build_model=…, embedding_shape=…, preprocess=…)
-"""
+"""`TransformersModel`, the base class of families that load a transformers checkpoint from the Hub or a folder."""
 
 from __future__ import annotations
 
 import functools
 import hashlib
 import importlib.util
+from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
 from ...errors import SettingsError, WeightsError, one_line_message
-from ...extraction import Stream, identity, normalize_embeddings
+from ...extraction import identity, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.hub_download import download_if_exists
@@ -27,6 +21,7 @@ from ...weights.resolve import fetch_command, resolve_weights
 from ...weights.revisions import is_hub_name, split_revision
 from ...weights.shards import checkpoint_names
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
+from ..base import ModelFamily
 
 if TYPE_CHECKING:
     from torch import nn
@@ -48,14 +43,78 @@ TOKENIZER_FILES = (
 PROCESSOR_FILES = ("processor_config.json", "video_preprocessor_config.json", "preprocessor_config.json")
 
 
-def get_catalog_weights(feature: str, name: str, catalog: Mapping[str, Weights]) -> Weights:
-    """Like `locate_weights`, with the license, paper and revision from `catalog` if it lists the repository."""
-    if not name:
-        raise SettingsError(
-            f"{feature} needs a model_name (--model), such as {next(iter(catalog))}; `video-features models {feature}` "
-            "lists more, and similar checkpoints on the Hugging Face Hub work too"
-        )
-    return locate_weights(name, catalog.get(name.partition("@")[0], Weights()))
+class TransformersModel(ModelFamily):
+    """A family of transformers checkpoints. `weights` lists examples, with their license, paper and revision.
+
+    Attributes:
+        checkpoint: The selected checkpoint, whose config files are on local disk.
+        has_text_encoder: Whether the model classifies by the texts of `pred_texts`, and not by `get_labels`.
+    """
+
+    weights: ClassVar[Mapping[str, Weights]]
+    accepts_unlisted_models = True
+    returns_logits = True
+    has_text_encoder = False
+
+    def __init__(self, settings: Any) -> None:
+        self.checkpoint = open_checkpoint(self.name, settings, self.published_weights(settings.model_name))
+        settings = self.configure(settings)
+        super().__init__(replace(settings, model_name=self.checkpoint.display_name))
+
+    @abstractmethod
+    def configure(self, settings: Any) -> Any:
+        """Inspect the checkpoint, set `dimension` and `transform`, and return the settings with its defaults."""
+
+    @classmethod
+    def published_weights(cls, model_name: str) -> Weights:
+        if not model_name:
+            raise SettingsError(
+                f"{cls.name} needs a model_name (--model), such as {next(iter(cls.weights))}; `video-features models "
+                f"{cls.name}` lists more, and similar checkpoints on the Hugging Face Hub work too"
+            )
+        return locate_weights(model_name, cls.weights.get(model_name.partition("@")[0], Weights()))
+
+    def select_checkpoint(self) -> Weights:
+        return self.checkpoint.weights
+
+    def get_transform(self) -> Callable[[Any], Any]:
+        return self.transform  # `configure` has applied the settings
+
+    def get_stream_fields(self) -> dict[str, Any]:
+        fields = {**super().get_stream_fields(), "configuration": self.checkpoint.digest, "postprocess": identity}
+        if getattr(self.settings, "normalize", False):
+            fields.update(postprocess=normalize_embeddings, is_normalized=True)
+        if self.has_text_encoder:
+            fields["load_text_encoder"] = self.load_text_encoder
+        if self.predicts and hasattr(self.settings, "pred_texts"):
+            texts = self.settings.pred_texts
+            self._check_classes(texts)
+            if texts:
+                head = functools.partial(build_zero_shot_head, self.load_text_encoder)
+                fields.update(labels=texts, prompts=ZeroShotPrompts(texts, head))
+        return fields
+
+    def load_encoder(self, kind: Literal["VisualEncoder", "AudioEncoder"], path: Path, **options: Any) -> nn.Module:
+        """Load the model, and wrap it in this class of `modeling_transformers`."""
+        from . import modeling_transformers as modeling
+
+        model, zero_shot = modeling.load(path, self.checkpoint.folder), self.predicts and bool(self.settings.pred_texts)
+        return getattr(modeling, kind)(model, predict=self.predicts, zero_shot=zero_shot, **options)
+
+    def load_text_encoder(self, path: Path) -> TextEncoder:
+        """See `Stream.load_text_encoder`."""
+        return self.checkpoint.wrap_text_tower(_load_text_tower, path)
+
+    def _check_classes(self, texts: tuple[str, ...] | None) -> None:
+        name = self.checkpoint.name
+        if self.has_text_encoder and texts is None:
+            raise SettingsError(
+                f'show_pred: {name} is a zero-shot classifier: give pred_texts (--pred-texts "[rain, applause]")'
+            )
+        if not self.has_text_encoder and not self.get_labels():
+            raise SettingsError(f"show_pred: {name} has no classifier, so there is nothing to predict")
+        if not self.has_text_encoder and texts is not None:
+            raise SettingsError(f"pred_texts: {name} has a fixed set of classes; leave pred_texts out")
 
 
 def locate_weights(name: str, defaults: Weights) -> Weights:
@@ -99,7 +158,7 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
         digest.update(f"{file.name} {file.stat().st_size} ".encode())
         digest.update(file.read_bytes())
     weights = select_weights(settings.weights, weights)
-    return TransformersCheckpoint(feature, name, weights, files[0].parent, digest.hexdigest(), settings.runtime)
+    return TransformersCheckpoint(name, weights, files[0].parent, digest.hexdigest(), settings.runtime)
 
 
 def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
@@ -125,7 +184,6 @@ def _contains_any(folder: Path, filenames: Sequence[str]) -> bool:
 class TransformersCheckpoint:
     """A checkpoint whose model and processor configs are on local disk. Its weights may not be yet."""
 
-    feature: str
     name: str  # OWNER/NAME[@REVISION] on the Hub, or a folder
     weights: Weights
     folder: Path  # holds the config files
@@ -180,54 +238,6 @@ class TransformersCheckpoint:
             raise
         except (RuntimeError, ValueError, TypeError, AttributeError) as error:
             raise SettingsError(explain(one_line_message(error))) from error
-
-    def resolve_classes(
-        self, texts: tuple[str, ...] | None, labels: Sequence[str] | None, *, has_text_encoder: bool, predict: bool
-    ) -> tuple[tuple[str, ...], Sequence[str] | None]:
-        """Return the zero-shot prompts and the class names, given the user's `texts` and the classifier's `labels`."""
-        if not predict:
-            return (), None
-        if has_text_encoder and texts is None:
-            raise SettingsError(
-                f'show_pred: {self.name} is a zero-shot classifier: give pred_texts (--pred-texts "[rain, applause]")'
-            )
-        if not has_text_encoder and not labels:
-            raise SettingsError(f"show_pred: {self.name} has no classifier, so there is nothing to predict")
-        if not has_text_encoder and texts is not None:
-            raise SettingsError(f"pred_texts: {self.name} has a fixed set of classes; leave pred_texts out")
-        return texts or (), texts or labels
-
-    def build_stream(self, settings: Any, *, is_normalized: bool = False, **fields: Any) -> Stream:
-        """Build a `Stream` from the family's `fields` and those that all checkpoints share.
-
-        `is_normalized` says that the embeddings have unit length even without the setting `normalize`.
-        """
-        if "postprocess" not in fields:
-            fields["postprocess"] = normalize_embeddings if settings.normalize else identity
-        return Stream(
-            key=self.feature,
-            model=self.display_name,
-            weights=self.weights,
-            configuration=self.digest,
-            is_normalized=is_normalized or settings.normalize,
-            **fields,
-        )
-
-    def load_encoder(
-        self, class_name: Literal["VisualEncoder", "AudioEncoder"], path: Path, **options: Any
-    ) -> nn.Module:
-        """Load the model, and wrap it in this class of `modeling_transformers`."""
-        from . import modeling_transformers as modeling
-
-        return getattr(modeling, class_name)(modeling.load(path, self.folder), **options)
-
-    def build_prompts(self, texts: tuple[str, ...]) -> ZeroShotPrompts | None:
-        head = functools.partial(build_zero_shot_head, self.load_text_encoder)
-        return ZeroShotPrompts(texts, head) if texts else None
-
-    def load_text_encoder(self, path: Path) -> TextEncoder:
-        """See `Stream.load_text_encoder`."""
-        return self.wrap_text_tower(_load_text_tower, path)
 
     def wrap_text_tower(self, load_tower: Callable[..., TextTower], path: Path, *options: str) -> TextEncoder:
         """Return the encoder that runs `load_tower(path, folder, *options)`, fetching the tokenizer if needed."""

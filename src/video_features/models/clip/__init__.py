@@ -10,14 +10,14 @@ whose open_clip config asks for it.
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from ...errors import SettingsError
-from ...extraction import Extractor, ModelCard, Paper, Stream, from_pil, identity, normalize_embeddings
+from ...extraction import ModelCard, Paper, from_pil, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...runtimes.base import Array
 from ...settings import setting
@@ -28,6 +28,7 @@ from .._kinetics import get_kinetics_400_labels
 from .._library_transforms import build_image_transform
 from .._patches import PatchSettings
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
+from ..base import FrameModel
 from .open_clip_catalog import (
     OPENAI_ARCHITECTURES,
     build_open_clip_transform,
@@ -68,7 +69,7 @@ OPEN_CLIP = Paper(
 CUSTOM = "custom"
 HERO_SIDES = {"ViT-B/32": 224, "RN50x4": 288}  # input sizes of the models that HERO supports
 CARD = ModelCard(
-    row="One frame: its embedding in the joint image-text space, not normalized.",
+    embedding="One frame: its embedding in the joint image-text space, not normalized.",
     papers=(PAPER, OPEN_CLIP),
     shown=(*OPENAI_ARCHITECTURES, "ViT-B-32/laion2b_s34b_b79k"),
     colours={"tagged": "The models were trained on still images"},
@@ -89,16 +90,14 @@ class Settings(PatchSettings):
         'With show_pred: zero-shot prompts, such as "[a dog, a cat]".  [default: "a photo of CLASS" for each '
         "Kinetics-400 class]",
         metavar="TEXTS",
-        changes_network=False,
+        changes_model=False,
     )
-    normalize: bool = setting(
-        False, "L2-normalize the embeddings.", changes_network=False, is_recorded_by_default=False
-    )
+    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False, is_recorded_by_default=False)
     preprocessing: Literal["open_clip", "hero"] = setting(
         "open_clip",
         "How frames are resized and cropped: open_clip (the original preprocessing), or hero (with FFmpeg, as for the "
         f"published QVHighlights features; only for {' and '.join(HERO_SIDES)}).",
-        changes_network=False,
+        changes_model=False,
         is_recorded_by_default=False,
     )
 
@@ -119,68 +118,103 @@ class Settings(PatchSettings):
         return self.model_name.startswith("ViT-B")
 
 
-@disk_cached("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
-def list_models() -> list[str]:
-    return list_open_clip_models()
+class Clip(FrameModel):
+    name = "clip"
+    card = CARD
+    accepts_unlisted_models = True
+    returns_logits = True
+    Settings = Settings
 
+    def __init__(self, settings: Any) -> None:
+        super().__init__(settings)
+        self.model_name = name = settings.model_name
+        self.is_custom = settings.weights is not None
+        weights = self.select_checkpoint()
+        if name == CUSTOM:  # the architecture is inferred from the tensor shapes
+            self.info = inspect_openai_checkpoint(resolve_weights(weights, model=name))
+        else:
+            self.info = inspect_open_clip_model(name)
+            check_text_library(name, self.info, predict=False)
+        pool, layer = settings.pool, settings.layer
+        self.dimension = self.info["embedding_size"] if pool is None else _infer_patch_shape(name, pool, layer, weights)
 
-def published_weights(model_name: str) -> Weights:
-    if model_name == CUSTOM:
-        raise SettingsError(f"clip model_name={CUSTOM} needs weights=PATH (--weights PATH), in OpenAI's format")
-    location = get_weights_location(model_name)
-    tag = split_model_name(model_name)[1]
-    weights = Weights(trained_on=tag, paper=PAPER.url if tag == "openai" else "")
-    if not location["repository"]:
-        return replace(weights, url=location["url"], has_unique_name=True)
-    repository, _, filename = location["repository"].rpartition("/")
-    weights = replace(weights, repository=repository, licence=get_repository_license(repository))
-    if filename:
-        return replace(weights, filenames=(str(Path(filename).with_suffix(".safetensors")), filename))
-    return replace(weights, filenames=("open_clip_model.safetensors", "open_clip_pytorch_model.bin"))
+    @staticmethod
+    @disk_cached("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
+    def list_models() -> list[str]:
+        return list_open_clip_models()
 
+    @classmethod
+    def published_weights(cls, model_name: str) -> Weights:
+        if model_name == CUSTOM:
+            raise SettingsError(f"clip model_name={CUSTOM} needs weights=PATH (--weights PATH), in OpenAI's format")
+        location = get_weights_location(model_name)
+        tag = split_model_name(model_name)[1]
+        weights = Weights(trained_on=tag, paper=PAPER.url if tag == "openai" else "")
+        if not location["repository"]:
+            return replace(weights, url=location["url"], has_unique_name=True)
+        repository, _, filename = location["repository"].rpartition("/")
+        weights = replace(weights, repository=repository, license=get_repository_license(repository))
+        if filename:
+            return replace(weights, filenames=(str(Path(filename).with_suffix(".safetensors")), filename))
+        return replace(weights, filenames=("open_clip_model.safetensors", "open_clip_pytorch_model.bin"))
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name, pool, layer = settings.model_name, settings.pool, settings.layer
-    is_custom = settings.weights is not None
-    prompts = _get_prompts(settings.pred_texts) if predict else {}
-    weights = Weights(path=settings.weights) if is_custom else published_weights(name)
-    if name == CUSTOM:  # the architecture is inferred from the tensor shapes
-        info = inspect_openai_checkpoint(resolve_weights(weights, model=name))
-    else:
-        info = inspect_open_clip_model(name)
-        check_text_library(name, info, predict=predict)
-    transform = info["transform"]
-    if settings.preprocessing == HERO:
-        transform["fields"]["rounds_centre_down"] = True  # as FFmpeg does
-    load_text_encoder = partial(_load_text_encoder, settings, is_custom)
-    load_head = partial(build_zero_shot_head, load_text_encoder)
-    stream = Stream(
-        key="clip",
-        model=name,
-        weights=weights,
-        build_model=partial(_load_model, name, pool, layer, predict, is_custom),
-        embedding_shape=(info["embedding_size"],) if pool is None else _infer_patch_shape(name, pool, layer, weights),
-        preprocess=build_image_transform(
-            transform, lambda: from_pil(build_open_clip_transform(info["preprocessing"])), settings
-        ),
-        crops=settings.crops,
-        postprocess=normalize_embeddings if settings.normalize else identity,
-        is_normalized=settings.normalize,
-        labels=list(prompts) or None,
-        prompts=ZeroShotPrompts(tuple(prompts.values()), load_head) if prompts else None,
-        load_text_encoder=load_text_encoder if pool is None else None,
-    )
-    return Extractor(feature="clip", settings=settings, streams=[stream])
+    def select_checkpoint(self) -> Weights:
+        return Weights(path=self.settings.weights) if self.is_custom else self.published_weights(self.model_name)
 
+    def get_transform(self) -> Callable[[Any], Any]:
+        transform, preprocessing = self.info["transform"], self.info["preprocessing"]
+        if self.settings.preprocessing == HERO:
+            transform["fields"]["rounds_centre_down"] = True  # as FFmpeg does
+        return build_image_transform(
+            transform, lambda: from_pil(build_open_clip_transform(preprocessing)), self.settings
+        )
 
-def _load_model(
-    name: str, pool: str | None, layer: int | None, predict: bool, is_custom: bool, path: Path
-) -> nn.Module:
-    from .modeling_clip import build_clip_patch_encoder, build_image_encoder
+    def get_stream_fields(self) -> dict[str, Any]:
+        fields = super().get_stream_fields()
+        if self.settings.normalize:
+            fields.update(postprocess=normalize_embeddings, is_normalized=True)
+        if self.settings.pool is None:
+            fields["load_text_encoder"] = self.load_text_encoder
+        if self.predicts and (prompts := _get_prompts(self.settings.pred_texts)):
+            self._check_tokenizer()
+            head = partial(build_zero_shot_head, self.load_text_encoder)
+            fields.update(labels=list(prompts), prompts=ZeroShotPrompts(tuple(prompts.values()), head))
+        return fields
 
-    clip, _ = _load_clip(name, is_custom, path)
-    patches = None if pool is None else build_clip_patch_encoder(clip, pool, layer)
-    return build_image_encoder(clip, predict=predict, patches=patches)
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_clip import build_clip_patch_encoder, build_image_encoder
+
+        clip, _ = self._load_clip(checkpoint)
+        pool, layer = self.settings.pool, self.settings.layer
+        patches = None if pool is None else build_clip_patch_encoder(clip, pool, layer)
+        return build_image_encoder(clip, predict=self.predicts, patches=patches)
+
+    def load_text_encoder(self, path: Path) -> ClipTextEncoder:
+        self._check_tokenizer()
+        load_tower, variant = partial(self._load_text_tower, path), f"{self.model_name} {self.is_custom}"
+        return ClipTextEncoder(
+            self.model_name, load_tower, files=[path], variant=variant, runtime=self.settings.runtime
+        )
+
+    def _check_tokenizer(self) -> None:
+        if self.model_name != CUSTOM:
+            check_text_library(self.model_name, self.info, predict=True)
+
+    def _load_text_tower(self, path: Path) -> TextTower:
+        from .modeling_clip import ClipTextTower
+
+        return ClipTextTower(*self._load_clip(path))
+
+    def _load_clip(self, path: Path) -> tuple[Any, str]:
+        """Return the open_clip model, and the name of the architecture whose tokenizer it uses."""
+        from .modeling_clip import load_open_clip, load_openai
+
+        name = self.model_name
+        if name == CUSTOM:
+            return load_openai(path), OPENAI_ARCHITECTURES["ViT-B/32"]
+        architecture, tag = split_model_name(name)
+        others = list_alternative_models(name) if self.is_custom else {}
+        return load_open_clip(name, architecture, tag, path, is_custom=self.is_custom, others=others), architecture
 
 
 def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights) -> tuple[int, ...]:
@@ -206,30 +240,6 @@ class ClipTextEncoder(TextEncoder):
             ends = ids.argmax(axis=1)  # the end-of-text token has the highest ID
             results += [tokens[: end + 1] for tokens, end in zip(features, ends, strict=True)]
         return results
-
-
-def _load_text_encoder(settings: Settings, is_custom: bool, path: Path) -> ClipTextEncoder:
-    if (name := settings.model_name) != CUSTOM:
-        check_text_library(name, inspect_open_clip_model(name), predict=True)
-    load_tower = partial(_load_text_tower, name, is_custom, path)
-    return ClipTextEncoder(name, load_tower, files=[path], variant=f"{name} {is_custom}", runtime=settings.runtime)
-
-
-def _load_text_tower(name: str, is_custom: bool, path: Path) -> TextTower:
-    from .modeling_clip import ClipTextTower
-
-    return ClipTextTower(*_load_clip(name, is_custom, path))
-
-
-def _load_clip(name: str, is_custom: bool, path: Path) -> tuple[Any, str]:
-    """Return the open_clip model, and the name of the architecture whose tokenizer it uses."""
-    from .modeling_clip import load_open_clip, load_openai
-
-    if name == CUSTOM:
-        return load_openai(path), OPENAI_ARCHITECTURES["ViT-B/32"]
-    architecture, tag = split_model_name(name)
-    others = list_alternative_models(name) if is_custom else {}
-    return load_open_clip(name, architecture, tag, path, is_custom=is_custom, others=others), architecture
 
 
 def _get_prompts(texts: tuple[str, ...] | None) -> dict[str, str]:

@@ -154,4 +154,4 @@ def check_text_library(name: str, info: dict[str, Any], *, predict: bool) -> Non
 
 
 def get_repository_license(repository: str) -> str:
-    return next((name for pattern, name in LICENSES.items() if fnmatchcase(repository, pattern)), "unknown")
+    return next((name for pattern, name in LICENSES.items() if fnmatchcase(repository, pattern)), "")

@@ -18,16 +18,15 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from ...errors import SettingsError, WeightsError
-from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Window, normalize_embeddings
+from ...extraction import AudioWindow, ModelCard, Paper, Window, normalize_embeddings
 from ...extraction.preprocessing.array_ops import single_item
-from ...extraction.zero_shot import ZeroShotPrompts
 from ...media.timeline.frame_rates import as_fraction
 from ...runtimes.base import Array
 from ...settings import AudioSettings, ClipSettings, FrameSettings, setting
 from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...weights import Weights
-from .._text.text_encoder import build_zero_shot_head
-from .._transformers.checkpoint import TransformersCheckpoint, get_catalog_weights, open_checkpoint
+from .._text.text_encoder import TextEncoder
+from .._transformers.checkpoint import TransformersCheckpoint, TransformersModel
 from .preprocessing import LogMelSpectrogram, Patchifier, collate_frames, collate_frames_and_audio, pack_frame_and_audio
 
 if TYPE_CHECKING:
@@ -44,12 +43,12 @@ PAPER = Paper(
 )
 MODEL_TYPE = "embedding_gemma2"
 CARD = ModelCard(
-    row="One frame or, with `modality`, a clip's frames, its audio, or both.",
+    embedding="One frame or, with `modality`, a clip's frames, its audio, or both.",
     papers=(PAPER,),
     shapes_are_known=False,
     colours={"tagged": "transformers reads videos with torchcodec"},
 )
-CHECKPOINTS = {"google/embeddinggemma-2": Weights(licence="apache-2.0", paper=PAPER.url)}
+CHECKPOINTS = {"google/embeddinggemma-2": Weights(license="apache-2.0", paper=PAPER.url)}
 FPS = 1.0  # the model card's
 CLIP_FRAMES = 10
 CONTEXT_TOKENS = 8192
@@ -71,7 +70,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         None,
         f"Frames sampled per second, as by FFmpeg's fps filter.  [default: {FPS:g}]",
         metavar="FPS",
-        changes_network=False,
+        changes_model=False,
     )
     stack_size: int | None = setting(
         None,
@@ -80,13 +79,13 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         is_recorded_by_default=False,  # its absence marks embeddings of single frames
     )
     step_size: int | None = setting(
-        None, "Stride between clips, in frames.  [default: stack_size]", metavar="N", changes_network=False
+        None, "Stride between clips, in frames.  [default: stack_size]", metavar="N", changes_model=False
     )
     tail: Literal["drop", "pad"] = setting(
         "pad",
         "What is left over after the last full clip: drop it, or pad it by repeating the last frame. Audio alone is "
         "embedded at its own length.",
-        changes_network=False,
+        changes_model=False,
     )
     image_tokens: Literal[70, 140, 280, 560, 1120] | None = setting(
         None,
@@ -94,13 +93,13 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         "checkpoint's: 280 for single frames, 140 in clips]",
     )
     truncate_dim: Literal[128, 256, 512] | None = setting(
-        None, "Keep only this many leading dimensions (Matryoshka), and normalize them.", changes_network=False
+        None, "Keep only this many leading dimensions (Matryoshka), and normalize them.", changes_model=False
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
         'With show_pred: zero-shot prompts, such as "[a dog barks, applause]".',
         metavar="TEXTS",
-        changes_network=False,
+        changes_model=False,
     )
 
     def __post_init__(self) -> None:
@@ -119,48 +118,48 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
                 )
 
 
-def list_models() -> list[str]:
-    return list(CHECKPOINTS)
+class EmbeddingGemma2(TransformersModel):
+    name = "embeddinggemma"
+    card = CARD
+    weights = CHECKPOINTS
+    Settings = Settings
+    has_text_encoder = True
+    is_normalized = True
 
+    def configure(self, settings: Any) -> Any:
+        info = self.checkpoint.inspect(_inspect_checkpoint, settings.modality)
+        settings = _with_defaults(settings, info)
+        size, step = settings.stack_size, settings.step_size
+        self.has_frames = settings.modality != "audio"
+        self.window = Window(size, step, settings.tail) if size and step else Window()
+        self.audio = _get_audio_window(settings, self.window, info) if settings.modality in ("audio", "both") else None
+        _check_context(settings, self.window, self.audio)
+        self.transform, self.collate = _get_input_functions(settings, info, self.audio)
+        self.dimension = min(settings.truncate_dim or info["width"], info["width"])
+        return settings
 
-def published_weights(model_name: str) -> Weights:
-    return get_catalog_weights("embeddinggemma", model_name, CHECKPOINTS)
+    def get_stream_fields(self) -> dict[str, Any]:
+        fields = super().get_stream_fields()
+        fields.update(collate=self.collate, postprocess=self._truncate_and_normalize)
+        return {**fields, "window": self.window} if self.has_frames else fields
 
+    def get_audio_window(self) -> AudioWindow | None:
+        return None if self.has_frames else self.audio
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    checkpoint = open_checkpoint("embeddinggemma", settings, published_weights(settings.model_name))
-    modality = settings.modality
-    has_frames, has_audio = modality != "audio", modality in ("audio", "both")
-    info = checkpoint.inspect(_inspect_checkpoint, modality)
-    settings = replace(_with_defaults(settings, info), model_name=checkpoint.display_name)
-    size, step = settings.stack_size, settings.step_size
-    window = Window(size, step, settings.tail) if size and step else Window()
-    audio = _get_audio_window(settings, window, info) if has_audio else None
-    _check_context(settings, window, audio)
-    texts, labels = checkpoint.resolve_classes(settings.pred_texts, None, has_text_encoder=True, predict=predict)
-    preprocess, collate = _get_input_functions(settings, info, audio)
-    load_text_encoder = partial(checkpoint.wrap_text_tower, _load_text_tower)
-    width = min(settings.truncate_dim or info["width"], info["width"])
-    stream = checkpoint.build_stream(
-        settings,
-        build_model=partial(_load_model, checkpoint, has_frames=has_frames, has_audio=has_audio, predict=predict),
-        embedding_shape=(width,),
-        preprocess=preprocess,
-        window=window if has_frames else Window(),
-        collate=collate,
-        postprocess=partial(_truncate_and_normalize, width),
-        is_normalized=True,
-        load_text_encoder=load_text_encoder,
-        labels=labels,
-        prompts=ZeroShotPrompts(texts, partial(build_zero_shot_head, load_text_encoder)) if texts else None,
-    )
-    return Extractor(
-        feature="embeddinggemma",
-        settings=settings,
-        streams=[stream],
-        audio=None if has_frames else audio,
-        audio_rate=audio.rate if has_frames and audio else None,
-    )
+    def get_audio_rate(self) -> int | None:
+        return self.audio.rate if self.has_frames and self.audio else None
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_embeddinggemma import EmbeddingGemma
+
+        encoders = {"has_frames": self.has_frames, "has_audio": self.audio is not None}
+        return EmbeddingGemma(checkpoint, self.checkpoint.folder, predict=self.predicts, **encoders)
+
+    def load_text_encoder(self, path: Path) -> TextEncoder:
+        return self.checkpoint.wrap_text_tower(_load_text_tower, path)
+
+    def _truncate_and_normalize(self, embeddings: Array, input_shape: tuple[int, ...]) -> Array:
+        return normalize_embeddings(embeddings[..., : self.dimension], input_shape)
 
 
 def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:
@@ -224,10 +223,6 @@ def _build_spectrogram(info: dict[str, Any]) -> LogMelSpectrogram:
     return LogMelSpectrogram(**info["spectrogram"], filters=np.array(info["filters"]))
 
 
-def _truncate_and_normalize(width: int, embeddings: Array, input_shape: tuple[int, ...]) -> Array:
-    return normalize_embeddings(embeddings[..., :width], input_shape)
-
-
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint, modality: str) -> dict[str, Any]:
     """Read the options of the processors that the modality needs, and verify that we reproduce them."""
     config = checkpoint.load_config()
@@ -261,12 +256,6 @@ def _check_encoder(checkpoint: TransformersCheckpoint, kind: str, config: Any, *
             f"{checkpoint.name}: its {kind} preprocessing is not supported; use the processor_config.json of "
             f"{next(iter(CHECKPOINTS))}"
         )
-
-
-def _load_model(checkpoint: TransformersCheckpoint, path: Path, **options: bool) -> nn.Module:
-    from .modeling_embeddinggemma import EmbeddingGemma
-
-    return EmbeddingGemma(path, checkpoint.folder, **options)
 
 
 def _load_text_tower(path: Path, folder: Path) -> TextTower:

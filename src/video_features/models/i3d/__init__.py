@@ -17,24 +17,25 @@ With `logits`, the output is the 400 logits instead. FVD is defined on those of 
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import Extractor, ImageTransform, ModelCard, Paper, Stream, Window, as_clip, take_crops
+from ...extraction import ImageTransform, ModelCard, Paper, Stream, Window, as_clip, identity, take_crops
 from ...extraction.preprocessing.image_transform import normalize_pixels
+from ...extraction.stream import flatten_streams
 from ...runtimes.thread_pools import single_threaded_opencv
-from ...settings import Bounds, SizeSettings, setting, unknown_name_message
+from ...settings import Bounds, SizeSettings, setting
 from ...settings.visual_settings import FirstClipSettings
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, select_weights
 from .. import pwc, raft
 from .._kinetics import get_kinetics_400_labels
+from ..base import ClipModel
 from . import tvl1, tvl1_stream
 
 if TYPE_CHECKING:
@@ -51,7 +52,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/1705.07750",
 )
 CARD = ModelCard(
-    row="One clip, once from its frames (`rgb`) and once from its optical flow (`flow`): the last feature map, "
+    embedding="One clip, once from its frames (`rgb`) and once from its optical flow (`flow`): the last feature map, "
     "averaged over space and then over time.",
     papers=(PAPER, *raft.CARD.papers, *pwc.CARD.papers, tvl1_stream.PAPER),
     colours={
@@ -59,7 +60,6 @@ CARD = ModelCard(
         "graphs/media_sequence/tvl1_flow_and_rgb_from_file.pbtxt) reads videos with OpenCV before version 4.13",
     },
 )
-RAFT_WEIGHTS = "sintel"
 GIT_BLOBS = {
     "i3d_rgb": "2a7c22e23e6c74f50a0166ce61110bccd2ab48bb",
     "i3d_flow": "5d552d2206f41089c428b0d9d8de3b1fccc85b5a",
@@ -72,6 +72,16 @@ TFHUB = Weights(
     paper=PAPER.url,
     trained_on="Kinetics-400",
 )
+REFERENCE = {
+    name: Weights(
+        url=f"{REFERENCE_WEIGHTS_URL}i3d/checkpoints/{name}.pt",
+        git_blob=git_blob,
+        license="apache-2.0",  # of the authors' release, https://github.com/google-deepmind/kinetics-i3d
+        paper=PAPER.url,
+        trained_on="ImageNet-1k, then Kinetics-400",
+    )
+    for name, git_blob in GIT_BLOBS.items()
+}
 # Of `i3d_torchscript.pt`, another conversion of the same weights
 TORCHSCRIPT_SHA256 = "bec6519f66ea534e953026b4ae2c65553c17bf105611c746d904657e5860a5e2"
 STREAMS = ("rgb", "flow")
@@ -124,7 +134,7 @@ class Settings(SizeSettings, FirstClipSettings):
         "drop",
         "Frames left over after the last full clip: drop them, pad by repeating the last frame, or cycle through them "
         "if they are at least a fifth of a clip. The file NAME_padded_frames holds the number of repeated frames.",
-        changes_network=False,
+        changes_model=False,
     )
 
     def __post_init__(self) -> None:
@@ -161,58 +171,79 @@ class Settings(SizeSettings, FirstClipSettings):
         return self.streams == "rgb"
 
 
-def list_models() -> list[str]:
-    return [*GIT_BLOBS, *FLOW_MODELS, CHECKPOINTS["tfhub"]]
+class I3D(ClipModel):
+    name = "i3d"
+    card = CARD
+    weights: ClassVar = {**REFERENCE, "raft": raft.Raft.weights["sintel"], "pwc": pwc.WEIGHTS, "i3d_tfhub": TFHUB}
+    selects_model = False
+    returns_logits = True
+    Settings = Settings
 
+    def __init__(self, settings: Any) -> None:
+        super().__init__(settings)
+        self.model_name = CHECKPOINTS[settings.checkpoint]
+        self.files = settings.weights or {}
+        self.dimension = 400 if settings.logits else 1024
+        interpolation = "" if settings.preprocessing == "torch" else preprocess_rgb.interpolation
+        self.transform = replace(preprocess_rgb, interpolation=interpolation)
 
-def published_weights(model_name: str) -> Weights:
-    if model_name == "raft":
-        return raft.published_weights(RAFT_WEIGHTS)
-    if model_name == "pwc":
-        return pwc.published_weights(pwc.MODEL_NAME)
-    if model_name == CHECKPOINTS["tfhub"]:
-        return TFHUB
-    if model_name not in GIT_BLOBS:
-        raise SettingsError(unknown_name_message("i3d model", model_name, list_models()))
-    return Weights(
-        url=f"{REFERENCE_WEIGHTS_URL}i3d/checkpoints/{model_name}.pt",
-        git_blob=GIT_BLOBS[model_name],
-        licence="apache-2.0",  # of the authors' release, https://github.com/google-deepmind/kinetics-i3d
-        paper=PAPER.url,
-        trained_on="ImageNet-1k, then Kinetics-400",
-    )
+    def select_checkpoint(self) -> Weights:
+        return select_weights(self.files.get("rgb") or self.files.get(""), self.weights[self.model_name])
 
+    def get_labels(self) -> list[str]:
+        return get_kinetics_400_labels()
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    custom_weights = settings.weights or {}
-    factories = {"rgb": build_rgb_stream, "flow": build_i3d_flow_stream}
-    keys = STREAMS if settings.streams is None else (settings.streams,)
-    labels = get_kinetics_400_labels() if predict else None
-    streams = [factories[key](settings, custom_weights, labels) for key in keys]
-    extractor = Extractor(feature="i3d", settings=settings, streams=streams)
-    used = {stream.weights_setting for stream in extractor.all_streams()}
-    for part in sorted(part for part in custom_weights if part and f"weights.{part}" not in used):
-        selected = settings.streams or "null"
-        log.warning("i3d does not use weights.%s with streams=%s and flow_type=%s", part, selected, settings.flow_type)
-    return extractor
+    def get_streams(self) -> list[Stream]:
+        settings = self.settings
+        (clips,) = super().get_streams()
+        factories = {"rgb": self._build_rgb_stream, "flow": self._build_flow_stream}
+        streams = [factories[key](clips) for key in STREAMS if settings.streams in (None, key)]
+        used = {stream.weights_setting for stream in flatten_streams(streams)}
+        for part in sorted(part for part in self.files if part and f"weights.{part}" not in used):
+            message = "i3d does not use weights.%s with streams=%s and flow_type=%s"
+            log.warning(message, part, settings.streams or "null", settings.flow_type)
+        return streams
 
+    def build_model(self, checkpoint: Path, channels: int = 3) -> nn.Module:
+        from .modeling_i3d import load
 
-def build_rgb_stream(settings: Settings, custom_weights: Mapping[str, Path], labels: Sequence[str] | None) -> Stream:
-    interpolation = "" if settings.preprocessing == "torch" else preprocess_rgb.interpolation
-    model = CHECKPOINTS[settings.checkpoint]
-    return Stream(
-        key="rgb",
-        model=model,
-        weights=select_weights(custom_weights.get("rgb") or custom_weights.get(""), published_weights(model)),
-        weights_setting="weights.rgb",
-        build_model=partial(_load_model, 3, settings, tf_padding=settings.checkpoint == "tfhub"),
-        embedding_shape=(400 if settings.logits else 1024,),
-        preprocess=replace(preprocess_rgb, interpolation=interpolation).with_settings(settings),
-        crops=settings.crops,
-        window=get_rgb_window(settings),
-        collate=lambda frames: as_clip(frames[: settings.stack_size]),
-        labels=labels,
-    )
+        settings = self.settings
+        tf_padding = channels == 3 and settings.checkpoint == "tfhub"
+        return load(channels, settings.epsilon, checkpoint, logits=settings.logits, tf_padding=tf_padding)
+
+    def _build_rgb_stream(self, clips: Stream) -> Stream:
+        return replace(
+            clips,
+            key="rgb",
+            weights_setting="weights.rgb",
+            window=get_rgb_window(self.settings),
+            collate=lambda frames: as_clip(frames[: self.settings.stack_size]),
+        )
+
+    def _build_flow_stream(self, clips: Stream) -> Stream:
+        preprocess = preprocess_pair if self.settings.flow_type == "tvl1" else preprocess_flow
+        return replace(
+            clips,
+            key="flow",
+            model="i3d_flow",
+            weights=select_weights(self.files.get("flow"), self.weights["i3d_flow"]),
+            weights_setting="weights.flow",
+            build_model=partial(self.build_model, channels=2),
+            preprocess=partial(preprocess, crops=self.settings.crops),
+            over=self._build_optical_flow(),
+        )
+
+    def _build_optical_flow(self) -> Stream:
+        settings = self.settings
+        resize, file = settings.effective_resize, self.files.get(settings.flow_type)
+        if settings.flow_type == "tvl1":
+            return tvl1_stream.build_frame_pair_stream(resize)
+        if settings.flow_type == "raft":
+            (flow,) = raft.Raft(raft.Settings(weights=file), resize).get_streams()
+            return flow.changed(postprocess=identity)  # the center crop is taken from the padded flow
+        model = pwc.PwcNet(pwc.Settings(weights=file), resize)
+        model.align_corners = settings.preprocessing == "ffmpeg"  # the reference tool first ran on PyTorch 1.2
+        return model.get_streams()[0]
 
 
 def get_rgb_window(settings: Settings) -> Window:
@@ -222,35 +253,6 @@ def get_rgb_window(settings: Settings) -> Window:
         return Window(settings.stack_size, settings.step_size, settings.tail)
     spare = 1 if is_rgb_only and settings.tail == "drop" else 0
     return Window(settings.stack_size + 1, settings.step_size, settings.tail, spare)
-
-
-def build_i3d_flow_stream(
-    settings: Settings, custom_weights: Mapping[str, Path], labels: Sequence[str] | None
-) -> Stream:
-    resize, flow_weights = settings.effective_resize, custom_weights.get(settings.flow_type)
-    if settings.flow_type == "tvl1":
-        flow = tvl1_stream.build_frame_pair_stream(resize)
-    elif settings.flow_type == "raft":  # the center crop is taken from the padded flow
-        flow = raft.build_raft_stream(
-            RAFT_WEIGHTS, flow_weights, resize, keep_padding=True, weights_setting="weights.raft"
-        )
-    else:
-        align_corners = settings.preprocessing == "ffmpeg"  # the reference tool's first version ran on PyTorch 1.2
-        flow = pwc.build_pwc_stream(flow_weights, resize, weights_setting="weights.pwc", align_corners=align_corners)
-    return Stream(
-        key="flow",
-        model="i3d_flow",
-        weights=select_weights(custom_weights.get("flow"), published_weights("i3d_flow")),
-        weights_setting="weights.flow",
-        build_model=partial(_load_model, 2, settings),
-        embedding_shape=(400 if settings.logits else 1024,),
-        preprocess=partial(preprocess_pair if settings.flow_type == "tvl1" else preprocess_flow, crops=settings.crops),
-        crops=settings.crops,
-        window=Window(settings.stack_size, settings.step_size, settings.tail),
-        collate=as_clip,
-        over=flow,
-        labels=labels,
-    )
 
 
 def preprocess_pair(pair: npt.NDArray[Any], crops: int = 1) -> npt.NDArray[np.float32]:
@@ -270,9 +272,3 @@ def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128) -> Any:
         clipped[crops // 2 :, 0] *= -1  # a horizontal flip reverses horizontal motion
     levels = (zero + 255 / (2 * MAX_FLOW_PIXELS) * clipped).round()
     return normalize_pixels(levels, preprocess_rgb.mean, preprocess_rgb.std)
-
-
-def _load_model(channels: int, settings: Settings, path: Path, *, tf_padding: bool = False) -> nn.Module:
-    from .modeling_i3d import load
-
-    return load(channels, settings.epsilon, path, logits=settings.logits, tf_padding=tf_padding)

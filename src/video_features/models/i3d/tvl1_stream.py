@@ -51,8 +51,8 @@ def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
     return Stream(
         key="tvl1",
         model="tvl1",
-        weights=Weights(path=Path(tvl1.__file__), licence="apache-2.0", paper=PAPER.url),
-        build_model=_load_model,
+        weights=Weights(path=Path(tvl1.__file__), license="apache-2.0", paper=PAPER.url),
+        build_model=_build_identity,
         embedding_shape=lambda height, width: (2, *transform.size(height, width)),
         preprocess=preprocess,
         window=FRAME_PAIRS,
@@ -60,7 +60,7 @@ def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
     )
 
 
-def _load_model(path: Path) -> nn.Module:
+def _build_identity(path: Path) -> nn.Module:
     from torch import nn
 
     from ...extraction.heads import WithHead

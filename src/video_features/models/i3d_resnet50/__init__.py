@@ -37,7 +37,7 @@ WEIGHTS = {
     name: Weights(
         url=f"https://dl.fbaipublicfiles.com/video-nonlocal/i3d_{name}_32x2_IN_pretrain_400k.pkl",
         has_unique_name=True,
-        licence="cc-by-nc-4.0",
+        license="cc-by-nc-4.0",
         paper=PAPER.url,
         trained_on="ImageNet-1k, then Kinetics-400",
     )
@@ -54,7 +54,7 @@ class I3DResNet50(ClipModel):
     )
     weights = WEIGHTS
     card = ModelCard(
-        row="One clip: the last feature map, averaged over time and space.",
+        embedding="One clip: the last feature map, averaged over time and space.",
         papers=(PAPER, i3d.PAPER),
         colours={
             "bt601": "The [authors' code](https://github.com/facebookresearch/video-nonlocal-net/blob/c253ed5eb004/"

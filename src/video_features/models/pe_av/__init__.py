@@ -18,15 +18,15 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Window
+from ...extraction import AudioWindow, ModelCard, Paper, Window
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
-from ...extraction.zero_shot import ZeroShotPrompts
 from ...media.timeline.frame_rates import as_fraction
 from ...settings import AudioSettings, ClipSettings, setting
 from ...weights import Weights
-from .._text.text_encoder import TextEncoder, build_zero_shot_head
-from .._transformers.checkpoint import TransformersCheckpoint, locate_weights, open_checkpoint
+from .._text.text_encoder import TextEncoder
+from .._transformers.checkpoint import TransformersCheckpoint, TransformersModel, locate_weights
 from .._transformers.image_processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
+from ..base import ClipModel
 
 if TYPE_CHECKING:
     from torch import nn
@@ -45,7 +45,7 @@ PAPER = Paper(
 )
 MODEL_TYPE = "pe_audio_video"
 CARD = ModelCard(
-    row="One clip: the joint embedding of its frames and audio, or of only one of them.",
+    embedding="One clip: the joint embedding of its frames and audio, or of only one of them.",
     papers=(PAPER,),
     shapes_are_known=False,
     colours={
@@ -54,14 +54,15 @@ CARD = ModelCard(
     },
 )
 SIZES = ("small", "base", "large")
-CHECKPOINTS = tuple(f"facebook/pe-av-{size}{frames}" for frames in ("-16-frame", "") for size in SIZES)
+PUBLISHED = Weights(license="apache-2.0", paper=PAPER.url)
+CHECKPOINTS = {f"facebook/pe-av-{size}{frames}": PUBLISHED for frames in ("-16-frame", "") for size in SIZES}
 FPS = 1.6  # 16 frames in 10 s
 
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(ClipSettings, AudioSettings):
     model_name: str = setting(
-        CHECKPOINTS[1],
+        "facebook/pe-av-base-16-frame",
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. `video-features models pe_av` lists "
         "the published ones.",
         metavar="NAME|DIR",
@@ -71,7 +72,7 @@ class Settings(ClipSettings, AudioSettings):
         None,
         f"Frames sampled per second, as by FFmpeg's fps filter.  [default: {FPS}]",
         metavar="FPS",
-        changes_network=False,
+        changes_model=False,
     )
     stack_size: int | None = setting(16, "Frames per clip. Each clip yields one embedding.", metavar="N")
     step_size: int | None = setting(None, "Stride between clips, in frames.  [default: stack_size]", metavar="N")
@@ -79,54 +80,59 @@ class Settings(ClipSettings, AudioSettings):
         None,
         'With show_pred: zero-shot prompts, such as "[a dog barks, applause]".',
         metavar="TEXTS",
-        changes_network=False,
+        changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_network=False)
+    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
-def list_models() -> list[str]:
-    return list(CHECKPOINTS)
+class PeAudioVideo(TransformersModel, ClipModel):
+    name = "pe_av"
+    card = CARD
+    weights = CHECKPOINTS
+    Settings = Settings
+    has_text_encoder = True
 
+    @classmethod
+    def published_weights(cls, model_name: str) -> Weights:
+        return locate_weights(model_name, PUBLISHED)
 
-def published_weights(model_name: str) -> Weights:
-    return locate_weights(model_name, Weights(licence="apache-2.0", paper=PAPER.url))
+    def configure(self, settings: Any) -> Any:
+        self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
+        size, fps = settings.stack_size or 1, settings.extraction_fps or FPS
+        self.samples_per_frame = info["rate"] / as_fraction(fps)
+        if settings.modality == "video":  # `channels` then has no effect, so it must not change the metadata
+            settings = replace(settings, channels="mean")
+        elif self.samples_per_frame.denominator != 1:
+            raise SettingsError(
+                f"extraction_fps={fps:g} does not divide the audio sample rate, {info['rate']} Hz; "
+                "give a rate such as 1.6, 2, 5, 12.5 or 25"
+            )
+        self.dimension = info["width"]
+        self.transform, self.collate = _get_input_functions(self.checkpoint, info, settings.modality)
+        return replace(settings, extraction_fps=fps, stack_size=size, step_size=settings.step_size or size)
 
+    def get_stream_fields(self) -> dict[str, Any]:
+        fields = {**super().get_stream_fields(), "collate": self.collate}
+        return {**fields, "window": Window()} if self.settings.modality == "audio" else fields
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name, modality = settings.model_name, settings.modality
-    checkpoint = open_checkpoint("pe_av", settings, published_weights(name))
-    info = checkpoint.inspect(_inspect_checkpoint)
-    texts, labels = checkpoint.resolve_classes(settings.pred_texts, None, has_text_encoder=True, predict=predict)
-    size, fps = settings.stack_size or 1, settings.extraction_fps or FPS
-    window = Window(size, settings.step_size or size, settings.tail)
-    settings = replace(settings, extraction_fps=fps, step_size=window.step, model_name=checkpoint.display_name)
-    if modality == "video":  # `channels` then has no effect, so it must not change the metadata of the outputs
-        settings = replace(settings, channels="mean")
-    samples = info["rate"] / as_fraction(fps)  # per frame
-    if samples.denominator != 1 and modality != "video":
-        raise SettingsError(
-            f"extraction_fps={fps:g} does not divide the audio sample rate, {info['rate']} Hz; "
-            "give a rate such as 1.6, 2, 5, 12.5 or 25"
-        )
-    preprocess, collate = _get_input_functions(checkpoint, info, modality)
-    load_text_encoder = partial(_load_text_encoder, checkpoint, modality)
-    stream = checkpoint.build_stream(
-        settings,
-        build_model=partial(_load_model, checkpoint, modality, predict),
-        embedding_shape=(info["width"],),
-        preprocess=preprocess,
-        window=Window() if modality == "audio" else window,
-        collate=collate,
-        load_text_encoder=load_text_encoder,
-        labels=labels,
-        prompts=ZeroShotPrompts(texts, partial(build_zero_shot_head, load_text_encoder)) if texts else None,
-    )
-    audio = None
-    if modality == "audio":  # windows that cover the same time as the clips would
-        frame = Window(int(samples), int(samples))
-        audio = AudioWindow(info["rate"], frame, size, window.step / as_fraction(fps), settings.tail)
-    audio_rate = info["rate"] if modality == "both" else None
-    return Extractor(feature="pe_av", settings=settings, streams=[stream], audio=audio, audio_rate=audio_rate)
+    def get_audio_window(self) -> AudioWindow | None:
+        """For audio alone, return windows that cover the same time as the clips would."""
+        settings, samples = self.settings, int(self.samples_per_frame)
+        if settings.modality != "audio":
+            return None
+        step = settings.step_size / as_fraction(settings.extraction_fps)
+        return AudioWindow(self.info["rate"], Window(samples, samples), settings.stack_size, step, settings.tail)
+
+    def get_audio_rate(self) -> int | None:
+        return self.info["rate"] if self.settings.modality == "both" else None
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_pe_av import PeAv, load
+
+        return PeAv(load(checkpoint, self.checkpoint.folder), self.settings.modality, predict=self.predicts)
+
+    def load_text_encoder(self, path: Path) -> TextEncoder:
+        return self.checkpoint.wrap_text_tower(_load_text_tower, path, self.settings.modality)
 
 
 def _get_input_functions(
@@ -175,16 +181,6 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         "hop": audio_processor.hop_length,
         **inspect_image_processor(checkpoint.load_processor(*VIDEO_PROCESSORS)),
     }
-
-
-def _load_model(checkpoint: TransformersCheckpoint, modality: str, predict: bool, path: Path) -> nn.Module:
-    from .modeling_pe_av import PeAv, load
-
-    return PeAv(load(path, checkpoint.folder), modality, predict=predict)
-
-
-def _load_text_encoder(checkpoint: TransformersCheckpoint, modality: str, path: Path) -> TextEncoder:
-    return checkpoint.wrap_text_tower(_load_text_tower, path, modality)
 
 
 def _load_text_tower(path: Path, folder: Path, modality: str) -> TextTower:

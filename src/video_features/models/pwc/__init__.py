@@ -10,18 +10,15 @@ runs on any device.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import SettingsError
-from ...extraction import Extractor, ImageTransform, ModelCard, Paper, Stream, resize_bilinear
-from ...settings import unknown_name_message
-from ...weights import Weights, select_weights
-from .._flow import FLOW_DESCRIPTION, FlowSettings, build_flow_stream
+from ...extraction import ModelCard, Paper, resize_bilinear
+from ...weights import Weights
+from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
 from .input_size import FLOW_SCALE, round_up_side
 
 if TYPE_CHECKING:
@@ -43,7 +40,8 @@ IMPLEMENTATION = Paper(
     url="https://github.com/sniklaus/pytorch-pwc",
 )
 CARD = ModelCard(
-    row=f"{FLOW_DESCRIPTION} The model upscales both sides to multiples of 64, and scales pixel values to [0, 1].",
+    embedding=f"{FLOW_DESCRIPTION} The model upscales both sides to multiples of 64, and scales pixel values "
+    "to [0, 1].",
     papers=(PAPER, IMPLEMENTATION),
     colours={"tagged": "The model was trained on still images"},
 )
@@ -51,7 +49,13 @@ URL = (  # an older commit, because the reference tool has since removed the fil
     "https://github.com/v-iashin/video_features/raw/bd827df5e543ef3270946bcf63e47e18abcdd9ab/"
     "models/pwc/checkpoints/pwc_net_sintel.pt"
 )
-MODEL_NAME = "pwc_net_sintel"
+WEIGHTS = Weights(
+    url=URL,
+    git_blob="003fc9d54635881f84758edb5c3fea5918e54f83",
+    license="cc-by-nc-sa-4.0",  # of the authors' release, https://github.com/NVlabs/PWC-Net
+    paper=PAPER.url,
+    trained_on="Sintel",
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,45 +63,21 @@ class Settings(FlowSettings):
     pass
 
 
-def list_models() -> list[str]:
-    return [MODEL_NAME]
+class PwcNet(FlowModel):
+    name = "pwc"
+    card = CARD
+    weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
+    selects_model = False
+    align_corners = False  # see `modeling_pwc.warp`
+    Settings = Settings
 
+    def get_stream_fields(self) -> dict[str, Any]:
+        return {**super().get_stream_fields(), "postprocess": rescale_to_frame}
 
-def published_weights(model_name: str) -> Weights:
-    if model_name not in list_models():
-        raise SettingsError(unknown_name_message("pwc model", model_name, list_models()))
-    return Weights(
-        url=URL,
-        git_blob="003fc9d54635881f84758edb5c3fea5918e54f83",
-        licence="cc-by-nc-sa-4.0",  # of the authors' release, https://github.com/NVlabs/PWC-Net
-        paper=PAPER.url,
-        trained_on="Sintel",
-    )
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_pwc import load
 
-
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    flow = build_pwc_stream(settings.weights, *settings.resized, dtype=settings.saved_dtype)
-    return Extractor(feature="pwc", settings=settings, streams=[flow])
-
-
-def build_pwc_stream(
-    custom_weights: Path | None,
-    resize: tuple[int, ...],
-    longest: float | None = None,
-    *,
-    align_corners: bool = False,
-    **fields: Any,
-) -> Stream:
-    """Build the flow stream. See `ImageTransform` for `resize` and `longest`, and `warp` for `align_corners`."""
-    return build_flow_stream(
-        ImageTransform(resize=resize, longest=longest, keeps_levels=True),  # uint8 (H, W, 3) → uint8 (3, h, w)
-        key="pwc",
-        model=MODEL_NAME,
-        weights=select_weights(custom_weights, published_weights(MODEL_NAME)),
-        build_model=partial(_load_model, align_corners),
-        postprocess=rescale_to_frame,
-        **fields,
-    )
+        return load(checkpoint, align_corners=self.align_corners)
 
 
 def rescale_to_frame(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]) -> npt.NDArray[np.float32]:
@@ -107,9 +87,3 @@ def rescale_to_frame(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]
     resized = resize_bilinear(np.float32(FLOW_SCALE) * flow, (height, width))
     resized *= scale[:, None, None]
     return resized
-
-
-def _load_model(align_corners: bool, path: Path) -> nn.Module:
-    from .modeling_pwc import load
-
-    return load(path, align_corners=align_corners)

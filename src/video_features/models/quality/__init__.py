@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from importlib.util import find_spec
-from typing import ClassVar
+from pathlib import Path
+from typing import ClassVar, NoReturn
 
 from ...errors import NotApplicableError, SettingsError
 from ...extraction import Extractor, ModelCard, Paper
-from ...extraction.algorithm_stream import AlgorithmStream
 from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timestamps import FrameTimes
@@ -27,6 +27,7 @@ from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
 from ...weights import Weights
+from ..base import ModelFamily
 from .quality_sampler import STEPS_PER_SECOND, QualitySampler
 
 PAPER = Paper(
@@ -38,7 +39,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/1603.03590",
 )
 CARD = ModelCard(
-    row="0.2 s of video, with one column per [measure](../training-set.md#measures).",
+    embedding="0.2 s of video, with one column per [measure](../training-set.md#measures).",
     papers=(PAPER,),
     colours={"bt601": "The measures are defined on the luma that the video stores"},
 )
@@ -54,7 +55,7 @@ class Settings(VisualSettings):
         "Audio stream to measure: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: "
         "the default stream, then the one with the most channels]",
         metavar="INDEX|LANGUAGE",
-        changes_network=False,
+        changes_model=False,
     )
     # Not settings of this feature: in a run with several features, they only apply to the others. The rate is fixed so
     # that thresholds carry over between runs.
@@ -91,31 +92,43 @@ class QualityExtractor(Extractor):
         return QualitySampler(self.settings, video, audio, segment, lambda: read_frame_times(options), has_own_grid)
 
 
-def list_models() -> list[str]:
-    return []
-
-
-def published_weights(model_name: str) -> Weights:
-    raise SettingsError(f"{QUALITY} has no models and needs no weights")
-
-
 def has_opencv() -> bool:
     """Return whether one of OpenCV's packages is installed. Any of them will do."""
     return find_spec("cv2") is not None
 
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    if not has_opencv():
-        raise SettingsError(f'{QUALITY} needs an extra: pip install "video_features[quality]"')
-    from .gray_frames import to_small_gray
-    from .quality_chain import QualityChain
+class Quality(ModelFamily):
+    name = QUALITY
+    card = CARD
+    dimension = len(MEASURE_UNITS)
+    weights = Weights()
+    accepts_unlisted_models = True
+    Settings = Settings
 
-    stream = AlgorithmStream(
-        key=QUALITY,
-        model=QUALITY,
-        configuration=MEASURES_VERSION,
-        embedding_shape=(len(MEASURE_UNITS),),
-        preprocess=single_threaded_opencv()(to_small_gray),
-        create_chain=QualityChain,
-    )
-    return QualityExtractor(feature=QUALITY, settings=settings, streams=[stream])
+    @classmethod
+    def list_models(cls) -> list[str]:
+        return []
+
+    @classmethod
+    def published_weights(cls, model_name: str) -> Weights:
+        raise SettingsError(f"{QUALITY} has no models and needs no weights")
+
+    def create_extractor(self) -> Extractor:
+        if not has_opencv():
+            raise SettingsError(f'{QUALITY} needs an extra: pip install "video_features[quality]"')
+        from .gray_frames import to_small_gray
+        from .quality_chain import QualityStream
+
+        stream = QualityStream(
+            key=QUALITY,
+            model=QUALITY,
+            weights=self.weights,
+            build_model=self.build_model,
+            configuration=MEASURES_VERSION,
+            embedding_shape=(self.dimension,),
+            preprocess=single_threaded_opencv()(to_small_gray),
+        )
+        return QualityExtractor(feature=QUALITY, settings=self.settings, streams=[stream])
+
+    def build_model(self, checkpoint: Path) -> NoReturn:
+        raise TypeError(f"{QUALITY} has no model")

@@ -38,6 +38,15 @@ class _MeasuredFrame:
     change: Change | None = None  # since the previous frame
 
 
+class QualityStream(Stream):
+    def chain(self) -> list[Stream]:
+        """Return no streams, as there is no model to download, load or record."""
+        return []
+
+    def create_chain(self, sampler: QualitySampler) -> QualityChain:
+        return QualityChain(self, sampler)
+
+
 class QualityChain:
     """Implements `Chain`. All time steps come from `drain`, because the audio may be read after the last frame."""
 

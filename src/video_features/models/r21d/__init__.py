@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
 from ...extraction import ImageTransform, ModelCard, Paper
 from ...settings import ClipSettings, ResizeSettings, setting
@@ -56,8 +56,19 @@ class R2Plus1D(ClipModel):
         mean=(0.43216, 0.394666, 0.37645),
         std=(0.22803, 0.22145, 0.216989),
     )
+    weights: ClassVar = {
+        name: Weights(
+            url=url,
+            sha256=sha256_prefix_from_url(url),
+            # The license of https://github.com/facebookresearch/VMZ. torchvision declares none for its own weights.
+            license="apache-2.0" if "ig65m" in name else "",
+            paper=(IG65M_PAPER if "ig65m" in name else PAPER).url,
+            trained_on="IG-65M, then Kinetics-400" if "ig65m" in name else "Kinetics-400",
+        )
+        for name, url in URLS.items()
+    }
     card = ModelCard(
-        row="One clip: the pooled features before the classifier.",
+        embedding="One clip: the pooled features before the classifier.",
         papers=(PAPER, IG65M_PAPER),
         colours={
             "bt601": "The authors' code reads videos with PyAV before version 17 ([torchvision](https://github.com/pytorch/"
@@ -75,23 +86,6 @@ class R2Plus1D(ClipModel):
         )
         step_size: int | None = setting(
             None, "Stride between consecutive clips, in frames.  [default: as in the model's name]", metavar="N"
-        )
-
-    @classmethod
-    def list_models(cls) -> list[str]:
-        return list(URLS)
-
-    @classmethod
-    def published_weights(cls, model_name: str) -> Weights:
-        cls.check_model_name(model_name)
-        is_ig65m = "ig65m" in model_name
-        return Weights(
-            url=URLS[model_name],
-            sha256=sha256_prefix_from_url(URLS[model_name]),
-            # The license of https://github.com/facebookresearch/VMZ. torchvision declares none for its own weights.
-            licence="apache-2.0" if is_ig65m else "unknown",
-            paper=(IG65M_PAPER if is_ig65m else PAPER).url,
-            trained_on="IG-65M, then Kinetics-400" if is_ig65m else "Kinetics-400",
         )
 
     @property

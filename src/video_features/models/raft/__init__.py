@@ -11,18 +11,17 @@ v-iashin/video_features at a2f61b7a4cf0.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import MediaError, SettingsError
-from ...extraction import Extractor, ImageTransform, ModelCard, Paper, Stream, identity
-from ...settings import Bounds, setting, unknown_name_message
-from ...weights import Weights, select_weights, sha256_prefix_from_url
-from .._flow import FLOW_DESCRIPTION, FlowSettings, build_flow_stream
+from ...errors import MediaError
+from ...extraction import ImageTransform, ModelCard, Paper
+from ...settings import Bounds, setting
+from ...weights import Weights, sha256_prefix_from_url
+from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
 from .input_padding import STRIDE, compute_padding
 
 if TYPE_CHECKING:
@@ -37,7 +36,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/2003.12039",
 )
 CARD = ModelCard(
-    row=f"{FLOW_DESCRIPTION} The model pads both sides to multiples of 8, and scales pixel values to [-1, 1].",
+    embedding=f"{FLOW_DESCRIPTION} The model pads both sides to multiples of 8, and scales pixel values to [-1, 1].",
     papers=(PAPER,),
     colours={"tagged": "The models were trained on still images"},
 )
@@ -58,7 +57,6 @@ TRAINED_ON = {
     "things": "FlyingChairs, FlyingThings3D",
     "raft_small": "FlyingChairs, FlyingThings3D",
 }
-DEFAULT_UPDATES = 20
 # At 128 pixels the coarsest correlation map is 2×2. In a map with a single row or column, bilinear sampling gives NaN.
 MIN_PADDED_SIDE = 128
 MIN_SIDE = MIN_PADDED_SIDE - STRIDE + 1  # the smallest side that is padded to MIN_PADDED_SIDE
@@ -87,61 +85,43 @@ class Settings(FlowSettings):
         "torchvision); raft_small or raft_small_v2 (the small model, trained on things). With --weights, this only "
         "selects the large or the small model.",
         metavar="NAME",
-        names_network=True,
+        names_model=True,
     )
     num_flow_updates: int = setting(
-        DEFAULT_UPDATES,
+        20,
         "Iterative updates of the flow; more updates are slower and more accurate.",
         metavar="N",
         bounds=Bounds(1, 1000, "the authors use at most 32"),
     )
 
 
-def list_models() -> list[str]:
-    return list(URLS)
+class Raft(FlowModel):
+    name = "raft"
+    card = CARD
+    weights: ClassVar = {
+        name: Weights(
+            url=url,
+            sha256=sha256_prefix_from_url(url),
+            # The license of the authors' release. torchvision declares none for the weights that it trained.
+            license="" if name.endswith("_v2") else "bsd-3-clause",
+            paper=PAPER.url,
+            trained_on=TRAINED_ON[name.removesuffix("_v2")],
+        )
+        for name, url in URLS.items()
+    }
+    transform_class = RaftTransform
+    Settings = Settings
 
+    def get_stream_fields(self) -> dict[str, Any]:
+        return {**super().get_stream_fields(), "model": f"raft {self.model_name}", "postprocess": crop_padding}
 
-def published_weights(model_name: str) -> Weights:
-    if model_name not in URLS:
-        raise SettingsError(unknown_name_message("raft finetuned_on", model_name, URLS))
-    return Weights(
-        url=URLS[model_name],
-        sha256=sha256_prefix_from_url(URLS[model_name]),
-        # The license of the authors' release. torchvision declares none for the weights that it trained.
-        licence="unknown" if model_name.endswith("_v2") else "bsd-3-clause",
-        paper=PAPER.url,
-        trained_on=TRAINED_ON[model_name.removesuffix("_v2")],
-    )
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_raft import load
 
-
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name, updates = settings.finetuned_on, settings.num_flow_updates
-    flow = build_raft_stream(name, settings.weights, *settings.resized, updates=updates, dtype=settings.saved_dtype)
-    return Extractor(feature="raft", settings=settings, streams=[flow])
-
-
-def build_raft_stream(
-    name: str,
-    custom_weights: Path | None,
-    resize: tuple[int, ...],
-    longest: float | None = None,
-    *,
-    updates: int = DEFAULT_UPDATES,
-    keep_padding: bool = False,
-    weights_setting: str = "weights",
-    **fields: Any,
-) -> Stream:
-    """Build the flow stream. See `ImageTransform` for `resize` and `longest`; `keep_padding` skips `crop_padding`."""
-    return build_flow_stream(
-        RaftTransform(resize=resize, longest=longest, keeps_levels=True),
-        key="raft",
-        model=f"raft {name}",
-        weights=select_weights(custom_weights, published_weights(name)),
-        weights_setting=weights_setting,
-        build_model=partial(_load_model, name, updates, weights_setting == "weights"),
-        postprocess=identity if keep_padding else crop_padding,
-        **fields,
-    )
+        # i3d has no `finetuned_on` setting to suggest
+        others = {"sintel": False, "raft_small": True} if self.weights_setting == "weights" else {}
+        is_small = self.model_name.startswith("raft_small")
+        return load(checkpoint, is_small=is_small, updates=self.settings.num_flow_updates, others=others)
 
 
 def crop_padding(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]) -> npt.NDArray[np.float32]:
@@ -149,10 +129,3 @@ def crop_padding(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]) ->
     _, height, width = frame_shape
     left, _, top, _ = compute_padding(height, width)
     return flow[:, :, top : top + height, left : left + width]
-
-
-def _load_model(name: str, updates: int, suggest_variants: bool, path: Path) -> nn.Module:
-    from .modeling_raft import load
-
-    others = {"sintel": False, "raft_small": True} if suggest_variants else {}  # i3d has no `finetuned_on` setting
-    return load(path, is_small=name.startswith("raft_small"), updates=updates, others=others)

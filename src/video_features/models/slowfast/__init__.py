@@ -12,7 +12,7 @@ for the QVHighlights, Charades-STA and TVSum features that Moment-DETR and its s
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import partial
@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper, as_clip
+from ...extraction import ImageTransform, ModelCard, Paper, Stream, as_clip
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...settings import ClipSettings, CropSettings, setting
 from ...weights import Weights
@@ -42,7 +42,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/1812.03982",
 )
 CARD = ModelCard(
-    row="One clip: the last feature maps of the slow and the fast pathway, averaged over time and space.",
+    embedding="One clip: the last feature maps of the slow and the fast pathway, averaged over time and space.",
     papers=(PAPER,),
     colours={
         "bt601": "The [authors' code](https://github.com/facebookresearch/pytorchvideo/blob/f3142bb05cdb/pytorchvideo/"
@@ -79,12 +79,26 @@ preprocess_hero = replace(
 )
 
 
+@dataclass(frozen=True, kw_only=True, eq=False)
+class HeroStream(Stream):
+    """Samples clips as HERO does, which decodes at 30 fps, but spaces their frames by the native rate, rounded down.
+
+    At 25 fps they cover only the first 1.8 of 2 seconds; at 60 fps, half of them repeat the last frame.
+    """
+
+    frames: int
+
+    def at(self, fps: Fraction) -> Stream:
+        ratio = Fraction(math.floor(fps), HERO_FPS)
+        return self.changed(collate=partial(sample_clip, frames=self.frames, rate_ratio=ratio))
+
+
 class SlowFastFamily(ClipModel):
     name = "slowfast"
     dimension = 2304
     card = CARD
     weights: ClassVar = {  # both pytorchvideo and PySlowFast release them under Apache 2.0
-        name: Weights(url=url, has_unique_name=True, licence="apache-2.0", paper=PAPER.url, trained_on="Kinetics-400")
+        name: Weights(url=url, has_unique_name=True, license="apache-2.0", paper=PAPER.url, trained_on="Kinetics-400")
         for name, url in URLS.items()
     }
 
@@ -119,6 +133,7 @@ class SlowFastFamily(ClipModel):
         self.frames = ARCHITECTURES[self.architecture].get("frames", FRAMES)
         self.clip_length = self.frames * SAMPLING_RATE
         self.transform = preprocess_hero if settings.preprocessing == HERO else preprocess
+        self.stream_class = HeroStream if settings.preprocessing == HERO else Stream
         super().__init__(settings)
         if self.settings.stack_size > self.clip_length:
             raise SettingsError(
@@ -129,7 +144,7 @@ class SlowFastFamily(ClipModel):
     def get_stream_fields(self) -> dict[str, Any]:
         fields = {**super().get_stream_fields(), "collate": partial(sample_clip, frames=self.frames)}
         if self.settings.preprocessing == HERO:
-            fields.update(collate_at=partial(_make_hero_sampler, self.frames), pad=pad_like_hero)
+            fields.update(frames=self.frames, pad=pad_like_hero)
         return fields
 
     def get_labels(self) -> list[str]:
@@ -148,15 +163,6 @@ def sample_clip(window: Sequence[Any], *, frames: int, rate_ratio: Fraction = Fr
     """
     last = max(Fraction(0), frames * SAMPLING_RATE * rate_ratio - 1)
     return as_clip([window[min(int(k * last / (frames - 1)), len(window) - 1)] for k in range(frames)])
-
-
-def _make_hero_sampler(frames: int, fps: Fraction) -> Callable[[Sequence[Any]], npt.NDArray[Any]]:
-    """Return `sample_clip` for a video whose native rate is `fps`.
-
-    HERO decodes at 30 fps, but still spaces a clip's frames by the native rate, rounded down. At 25 fps they cover
-    only the first 1.8 of 2 seconds; at 60 fps, half of them repeat the last frame.
-    """
-    return partial(sample_clip, frames=frames, rate_ratio=Fraction(math.floor(fps), HERO_FPS))
 
 
 def pad_like_hero(items: Sequence[Any], size: int) -> list[Any]:

@@ -12,23 +12,25 @@ from __future__ import annotations
 import hashlib
 import logging
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ...errors import SettingsError
 from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
+from ...extraction.time_steps import TimedEmbedding
+from ...runtimes.session import Session
 from ...settings import AudioSettings, setting
 from ...weights import LocalWeights, Weights
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import find_packaged_file
 from .. import hf_audio
 from .._transformers.audio_processors import build_audio_transform
-from .._transformers.checkpoint import VOCABULARY_FILES, TransformersCheckpoint, get_catalog_weights, open_checkpoint
+from .._transformers.checkpoint import VOCABULARY_FILES, TransformersCheckpoint, TransformersModel
+from ..base import AudioModel
 from .alignment import FRAME
 from .transcriber import Transcriber
 from .vocabulary import (
@@ -58,7 +60,7 @@ SILERO = Paper(
     url="https://github.com/snakers4/silero-vad",
 )
 CARD = ModelCard(
-    row="One word, with its text and probability.",
+    embedding="One word, with its text and probability.",
     papers=(hf_audio.WHISPER, SILERO),
     shapes_are_known=False,
     step_shape=(1,),
@@ -84,16 +86,16 @@ class Settings(AudioSettings):
         "Spoken language, as a code or an English name, such as fr or French.  "
         "[default: that of a fine-tuned model, or else detected]",
         metavar="LANGUAGE",
-        changes_network=False,
+        changes_model=False,
     )
     prompt: str | None = setting(
         None,
         "Text that shows how to spell names and terms. It precedes every window.",
         metavar="TEXT",
-        changes_network=False,
+        changes_model=False,
     )
     translate: bool = setting(
-        False, "Translate the speech into English. Word times are then approximate.", changes_network=False
+        False, "Translate the speech into English. Word times are then approximate.", changes_model=False
     )
     batch_size: int | None = setting(
         8, "Windows of 30 s that are decoded together; at most 4 with OpenVINO.", metavar="N", changes_values=False
@@ -103,62 +105,78 @@ class Settings(AudioSettings):
     dtype: ClassVar[str] = "float32"  # type: ignore[misc]
 
 
-def list_models() -> list[str]:
-    return list(CHECKPOINTS)
+@dataclass(frozen=True, kw_only=True, eq=False)
+class SpeechStream(Stream):
+    transcriber: Transcriber
+
+    def generate_embeddings(self, session: Session, batch: Sequence[Any]) -> Sequence[TimedEmbedding]:
+        return self.transcriber(session, batch)
 
 
-def published_weights(model_name: str) -> Weights:
-    if (size := OPENAI_SIZE.fullmatch(model_name)) and not Path(model_name).is_dir():
-        raise SettingsError(f"unknown speech model {model_name!r}: did you mean {OPENAI_PREFIX}{size[1]}?")
-    weights = get_catalog_weights("speech", model_name, CHECKPOINTS)
-    return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
+class Speech(TransformersModel, AudioModel):
+    name = "speech"
+    card = CARD
+    weights = CHECKPOINTS
+    Settings = Settings
+    dimension = 1
+    stream_class = SpeechStream
 
+    def __init__(self, settings: Any) -> None:
+        self.vad_weights = _locate_vad_weights()  # a missing extra is reported before any download
+        super().__init__(settings)
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    vad_weights = _locate_vad_weights()
-    checkpoint = _open_whisper(settings)
-    name, info = checkpoint.display_name, checkpoint.inspect(inspect_whisper)
-    if not info["has_alignment_heads"]:
-        log.warning("%s: %s lists no usable alignment_heads, so word times are less accurate", name, GENERATION_CONFIG)
-    vocabulary = Vocabulary(**info["vocabulary"])
-    language = None if settings.language is None else vocabulary.resolve_language(settings.language)
-    defaults = TaskDefaults(**info["task_defaults"])
-    language_token, translate = choose_task(vocabulary, defaults, name, language, translate=settings.translate)
-    compute_spectrogram = build_audio_transform(**info["transform"])
-    prompt = _encode_prompt(checkpoint, settings.prompt, vocabulary)
-    stream = Stream(
-        key="speech",
-        model=name,
-        weights=checkpoint.weights,
-        configuration=checkpoint.digest,
-        build_model=partial(_load_model, checkpoint.folder, info["alignment_heads"]),
-        embedding_shape=(1,),
-        preprocess=compute_spectrogram,
-        generate=Transcriber(vocabulary, compute_spectrogram, language_token, translate, prompt),
-        join=WordJoiner,
-        has_texts=True,
-    )
-    # Two translations of the same audio need not share a word, so their windows could not be joined.
-    create_splitter = partial(_create_splitter, overlap=not translate)
-    return Extractor(
-        feature="speech",
-        settings=replace(settings, model_name=name, language=language),
-        streams=[stream],
-        audio=AudioWindow(SAMPLE_RATE, Window(FRAME, FRAME), WINDOW // FRAME, Fraction(WINDOW, SAMPLE_RATE), "pad"),
-        splitting=AudioSplitting(create_splitter, {VAD_KEY: vad_weights}, WORDS_PER_SECOND),
-    )
+    @classmethod
+    def published_weights(cls, model_name: str) -> Weights:
+        if (size := OPENAI_SIZE.fullmatch(model_name)) and not Path(model_name).is_dir():
+            raise SettingsError(f"unknown speech model {model_name!r}: did you mean {OPENAI_PREFIX}{size[1]}?")
+        weights = super().published_weights(model_name)
+        return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
+
+    def configure(self, settings: Any) -> Any:
+        self.checkpoint = checkpoint = _add_text_files(self.checkpoint, self.published_weights(settings.model_name))
+        name, info = checkpoint.display_name, checkpoint.inspect(inspect_whisper)
+        if not info["has_alignment_heads"]:
+            message = "%s: %s lists no usable alignment_heads, so word times are less accurate"
+            log.warning(message, name, GENERATION_CONFIG)
+        vocabulary = Vocabulary(**info["vocabulary"])
+        language = None if settings.language is None else vocabulary.resolve_language(settings.language)
+        defaults = TaskDefaults(**info["task_defaults"])
+        language_token, translate = choose_task(vocabulary, defaults, name, language, translate=settings.translate)
+        prompt = _encode_prompt(checkpoint, settings.prompt, vocabulary)
+        self.alignment_heads = info["alignment_heads"]
+        self.transform = build_audio_transform(**info["transform"])  # type: ignore[assignment]
+        self.transcriber = Transcriber(vocabulary, self.transform, language_token, translate, prompt)
+        return replace(settings, language=language)
+
+    def get_stream_fields(self) -> dict[str, Any]:
+        return {**super().get_stream_fields(), "transcriber": self.transcriber, "join": WordJoiner, "has_texts": True}
+
+    def get_audio_window(self) -> AudioWindow:
+        return AudioWindow(SAMPLE_RATE, Window(FRAME, FRAME), WINDOW // FRAME, Fraction(WINDOW, SAMPLE_RATE), "pad")
+
+    def create_extractor(self) -> Extractor:
+        splitting = AudioSplitting(self._create_splitter, {VAD_KEY: self.vad_weights}, WORDS_PER_SECOND)
+        return replace(super().create_extractor(), splitting=splitting)
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .._transformers.modeling_transformers import load
+        from .modeling_speech import Whisper
+
+        return Whisper(load(checkpoint, self.checkpoint.folder), self.alignment_heads)
+
+    def _create_splitter(self, weights: Mapping[str, LocalWeights]) -> SpeechSplitter:
+        # Two translations of the same audio need not share a word, so their windows could not be joined.
+        return SpeechSplitter(load_vad_weights(weights[VAD_KEY].path), overlap=not self.transcriber.translate)
 
 
 def _locate_vad_weights() -> Weights:
     if (path := find_packaged_file(VAD_PACKAGE, VAD_FILE)) is None:
         raise SettingsError('speech needs an extra: pip install "video_features[speech]"')
-    return Weights(path=path, licence="mit", paper=SILERO.url)
+    return Weights(path=path, license="mit", paper=SILERO.url)
 
 
-def _open_whisper(settings: Settings) -> TransformersCheckpoint:
-    """Open the checkpoint with its tokenizer and generation config, and extend its digest to them."""
-    published = published_weights(settings.model_name)
-    checkpoint = open_checkpoint("speech", settings, published)
+def _add_text_files(checkpoint: TransformersCheckpoint, published: Weights) -> TransformersCheckpoint:
+    """Fetch the tokenizer and the generation config, and extend the checkpoint's digest to them."""
     folder = checkpoint.folder
     if (architecture := checkpoint.inspect(get_architecture)) != ARCHITECTURE:
         raise SettingsError(
@@ -179,14 +197,3 @@ def _encode_prompt(checkpoint: TransformersCheckpoint, prompt: str | None, vocab
     if len(tokens) > (limit := vocabulary.max_tokens // 2 - 1):
         raise SettingsError(f"prompt has {len(tokens)} tokens, and Whisper takes at most {limit}: shorten it")
     return tokens
-
-
-def _create_splitter(weights: Mapping[str, LocalWeights], *, overlap: bool) -> SpeechSplitter:
-    return SpeechSplitter(load_vad_weights(weights[VAD_KEY].path), overlap=overlap)
-
-
-def _load_model(folder: Path, alignment_heads: Any, path: Path) -> nn.Module:
-    from .._transformers.modeling_transformers import load
-    from .modeling_speech import Whisper
-
-    return Whisper(load(path, folder), alignment_heads)

@@ -61,7 +61,7 @@ class _Attempt:
 
 @dataclass(frozen=True)
 class Transcriber:
-    """See `Stream.generate`. A window's result has one step per word, and their probabilities (words, 1).
+    """See `Stream.generate_embeddings`. A window's result has one step per word, and their probabilities (words, 1).
 
     Attributes:
         compute_spectrogram: Maps samples to the model's input.

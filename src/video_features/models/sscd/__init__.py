@@ -30,7 +30,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/2202.10261",
 )
 URL = "https://dl.fbaipublicfiles.com/sscd-copy-detection/sscd_disc_mixup.torchvision.pt"
-WEIGHTS = {"disc_mixup": Weights(url=URL, has_unique_name=True, licence="mit", paper=PAPER.url, trained_on="DISC")}
+WEIGHTS = {"disc_mixup": Weights(url=URL, has_unique_name=True, license="mit", paper=PAPER.url, trained_on="DISC")}
 
 
 class SSCD(FrameModel):
@@ -40,7 +40,7 @@ class SSCD(FrameModel):
     is_normalized = True
     weights = WEIGHTS
     card = ModelCard(
-        row="One frame: a unit vector that changes little when the image is edited.",
+        embedding="One frame: a unit vector that changes little when the image is edited.",
         papers=(PAPER,),
         colours={"tagged": "The model was trained on still images"},
     )

@@ -53,13 +53,13 @@ class Synchformer(ClipModel):
     weights = Weights(
         url="https://github.com/hkchengrex/MMAudio/releases/download/v0.1/synchformer_state_dict.pth",
         has_unique_name=True,
-        licence="cc-by-nc-4.0",  # of all MMAudio checkpoints, according to its README
+        license="cc-by-nc-4.0",  # of all MMAudio checkpoints, according to its README
         paper=PAPER.url,
         trained_on="Something-Something v2, then AudioSet",
         size_bytes=950_000_000,
     )
     card = ModelCard(
-        row="One clip of 16 frames: a vector for each pair of frames, in temporal order.",
+        embedding="One clip of 16 frames: a vector for each pair of frames, in temporal order.",
         papers=(PAPER, MMAUDIO),
         colours={
             "tagged": "[MMAudio](https://github.com/hkchengrex/MMAudio/blob/974010a026c7/mmaudio/data/extraction/"

@@ -13,18 +13,20 @@ from __future__ import annotations
 import logging
 import re
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ...errors import SettingsError
-from ...extraction import Extractor, ModelCard, Paper, Stream, from_pil
+from ...extraction import ModelCard, Paper, from_pil
 from ...settings import setting, unknown_name_message
-from ...weights import Weights, disk_cached, select_weights
+from ...weights import Weights, disk_cached
 from ...weights.resolve import find_packaged_file
 from .._library_transforms import build_image_transform, describe_transform
 from .._patches import PatchSettings
+from ..base import FrameModel
 from . import hub_models, lite0
 
 if TYPE_CHECKING:
@@ -43,7 +45,7 @@ PAPER = Paper(
     url="https://github.com/huggingface/pytorch-image-models",
 )
 CARD = ModelCard(
-    row="One frame: the pooled features before the classifier.",
+    embedding="One frame: the pooled features before the classifier.",
     papers=(PAPER,),
     shown=(
         "resnet50.a1_in1k",
@@ -70,12 +72,6 @@ class Settings(PatchSettings):
         return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None
 
 
-@disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
-def list_models() -> list[str]:
-    """Return all architectures, and `architecture.tag` for each of their published weights."""
-    return _list_names()
-
-
 @cache
 def _list_names() -> list[str]:
     import timm
@@ -83,47 +79,67 @@ def _list_names() -> list[str]:
     return sorted({*timm.list_models(), *timm.list_pretrained()})
 
 
-def published_weights(model_name: str) -> Weights:
-    if not model_name:
-        raise SettingsError(
-            "timm needs a model_name (--model), such as resnet50.a1_in1k; `video-features models timm` lists all models"
-        )
-    if model_name.startswith(hub_models.PREFIX):
-        return hub_models.published_weights(model_name)
-    info = _inspect_weights(model_name)
-    weights = Weights(licence=info["licence"], paper=info["paper"], trained_on=info["tag"])
-    if info["architecture"] == "tf_efficientnet_lite0" and (path := find_packaged_file(lite0.PACKAGE, lite0.FILE)):
-        return replace(weights, path=path, sha256=lite0.SHA256)
-    if info["repository"]:
-        return replace(weights, repository=info["repository"], filenames=tuple(info["filenames"]))
-    return replace(weights, url=info["url"], has_unique_name=not _is_user_registered(model_name))
+class Timm(FrameModel):
+    name = "timm"
+    card = CARD
+    accepts_unlisted_models = True
+    returns_logits = True
+    Settings = Settings
 
+    def __init__(self, settings: Any) -> None:
+        super().__init__(settings)
+        name, pool = settings.model_name, settings.pool
+        if self.published_weights(name).path and settings.weights is None:
+            log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
+        self.timm_name, self.configuration = name, ""
+        if name.startswith(hub_models.PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
+            config = hub_models.fetch_hub_config(name)
+            self.timm_name, self.configuration = f"local-dir:{config.path.parent}", config.sha256
+        self.info = _inspect_model(self.timm_name)
+        shape = self.info["shape"] if pool is None else _infer_patch_shape(self.timm_name, pool, settings.layer)
+        self.dimension = tuple(shape)
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name = settings.model_name
-    published = published_weights(name)
-    timm_name, configuration = name, ""
-    if name.startswith(hub_models.PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
-        config = hub_models.fetch_hub_config(name)
-        timm_name, configuration = f"local-dir:{config.path.parent}", config.sha256
-    info = _inspect_model(timm_name)
-    if predict and not info["classes"]:
-        raise SettingsError(f"show_pred: {name} has no classifier, so there is nothing to predict")
-    pool, layer = settings.pool, settings.layer
-    stream = Stream(
-        key="timm",
-        model=name,
-        weights=select_weights(settings.weights, published),
-        build_model=partial(_load_model, timm_name, pool, layer, predict),
-        embedding_shape=tuple(info["shape"] if pool is None else _infer_patch_shape(timm_name, pool, layer)),
-        preprocess=build_image_transform(info["transform"], lambda: from_pil(_build_transform(info["data"])), settings),
-        crops=settings.crops,
-        labels=_get_labels(timm_name) if predict else None,
-        configuration=configuration,
-    )
-    if stream.weights is published and published.path:
-        log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
-    return Extractor(feature="timm", settings=settings, streams=[stream])
+    @staticmethod
+    @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
+    def list_models() -> list[str]:
+        """Return all architectures, and `architecture.tag` for each of their published weights."""
+        return _list_names()
+
+    @classmethod
+    def published_weights(cls, model_name: str) -> Weights:
+        if not model_name:
+            raise SettingsError(
+                "timm needs a model_name (--model), such as resnet50.a1_in1k; `video-features models timm` lists all "
+                "models"
+            )
+        if model_name.startswith(hub_models.PREFIX):
+            return hub_models.published_weights(model_name)
+        info = _inspect_weights(model_name)
+        weights = Weights(license=info["license"], paper=info["paper"], trained_on=info["tag"])
+        if info["architecture"] == "tf_efficientnet_lite0" and (path := find_packaged_file(lite0.PACKAGE, lite0.FILE)):
+            return replace(weights, path=path, sha256=lite0.SHA256)
+        if info["repository"]:
+            return replace(weights, repository=info["repository"], filenames=tuple(info["filenames"]))
+        return replace(weights, url=info["url"], has_unique_name=not _is_user_registered(model_name))
+
+    def get_transform(self) -> Callable[[Any], Any]:
+        info = self.info
+        return build_image_transform(info["transform"], lambda: from_pil(_build_transform(info["data"])), self.settings)
+
+    def get_labels(self) -> list[str]:
+        if not self.info["classes"]:
+            raise SettingsError(f"show_pred: {self.model_name} has no classifier, so there is nothing to predict")
+        return _get_labels(self.timm_name)
+
+    def get_stream_fields(self) -> dict[str, Any]:
+        return {**super().get_stream_fields(), "configuration": self.configuration}
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_timm import build_feature_model, build_timm_patch_encoder, load
+
+        model, pool = load(self.timm_name, checkpoint, packaged_name=lite0.to_package_name), self.settings.pool
+        patches = None if pool is None else build_timm_patch_encoder(model, pool, self.settings.layer)
+        return build_feature_model(model, predict=self.predicts, patches=patches)
 
 
 def _is_user_registered(name: str) -> bool:
@@ -144,7 +160,7 @@ def _inspect_weights(name: str) -> dict[str, Any]:
     return {
         "architecture": config.architecture,
         "tag": config.tag or "",
-        "licence": config.license or "unknown",
+        "license": config.license or "",
         "paper": papers if isinstance(papers, str) else ", ".join(papers),
         "repository": config.hf_hub_id or "",
         "filenames": [config.hf_hub_filename] if config.hf_hub_filename else list(hub_models.FILENAMES),
@@ -188,11 +204,3 @@ def _build_transform(data_config: dict[str, Any]) -> Any:
     import timm.data
 
     return timm.data.create_transform(**data_config, is_training=False)
-
-
-def _load_model(name: str, pool: str | None, layer: int | None, predict: bool, path: Path) -> nn.Module:
-    from .modeling_timm import build_feature_model, build_timm_patch_encoder, load
-
-    model = load(name, path, packaged_name=lite0.to_package_name)
-    patches = None if pool is None else build_timm_patch_encoder(model, pool, layer)
-    return build_feature_model(model, predict=predict, patches=patches)

@@ -14,19 +14,20 @@ With `before_relu`, the last ReLU is left out, as for FAD: see the recipe `fad-v
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Literal
+from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import SettingsError
-from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, Window
+from ...extraction import AudioWindow, ModelCard, Paper, Stream, Window
 from ...media.timeline.frame_rates import as_fraction
-from ...settings import AudioSettings, Bounds, setting, unknown_name_message
+from ...settings import AudioSettings, Bounds, setting
 from ...weights import Weights, select_weights, sha256_prefix_from_url
+from ..base import AudioModel
 
 if TYPE_CHECKING:
     from torch import nn
@@ -43,7 +44,7 @@ PAPER = Paper(
     year=2017,
     url="https://arxiv.org/abs/1609.09430",
 )
-CARD = ModelCard(row="0.96 s of audio: the output of the last layer, after its ReLU.", papers=(PAPER,))
+CARD = ModelCard(embedding="0.96 s of audio: the output of the last layer, after its ReLU.", papers=(PAPER,))
 RELEASE = "https://github.com/harritaylor/torchvggish/releases/download/v0.1/"
 URLS = {"vggish": f"{RELEASE}vggish-10086976.pth", "pca": f"{RELEASE}vggish_pca_params-970ea276.pth"}
 
@@ -85,52 +86,60 @@ class Settings(AudioSettings):
     )
 
 
-def list_models() -> list[str]:
-    return list(URLS)
+class VGGish(AudioModel):
+    name = "vggish"
+    card = CARD
+    dimension = 128
+    weights: ClassVar = {
+        name: Weights(
+            url=url,
+            sha256=sha256_prefix_from_url(url),
+            license="apache-2.0",  # of the authors' release, https://github.com/tensorflow/models
+            paper=PAPER.url,
+            trained_on="a preliminary version of YouTube-8M",
+        )
+        for name, url in URLS.items()
+    }
+    selects_model = False
+    Settings = Settings
 
+    def select_checkpoint(self, part: str = "vggish") -> Weights:
+        return select_weights((self.settings.weights or {}).get(part), self.published_weights(part))
 
-def published_weights(model_name: str) -> Weights:
-    if model_name not in URLS:
-        raise SettingsError(unknown_name_message("vggish model_name", model_name, URLS))
-    return Weights(
-        url=URLS[model_name],
-        sha256=sha256_prefix_from_url(URLS[model_name]),
-        licence="apache-2.0",  # of the authors' release, https://github.com/tensorflow/models
-        paper=PAPER.url,
-        trained_on="a preliminary version of YouTube-8M",
-    )
+    def get_transform(self) -> Callable[[Any], Any]:
+        return log_mel
 
+    def get_audio_window(self) -> AudioWindow:
+        hop = as_fraction(self.settings.hop_seconds)
+        return AudioWindow(SAMPLE_RATE_HZ, STFT_WINDOW, FRAMES_PER_WINDOW, hop, self.settings.tail)
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    user_weights = settings.weights or {}
-    if "pca" in user_weights and not settings.post_process:
-        log.warning("vggish does not use weights.pca without post_process")
-    embeddings = Stream(
-        key="embeddings" if settings.post_process else "vggish",
-        model="vggish",
-        weights=select_weights(user_weights.get("vggish"), published_weights("vggish")),
-        build_model=partial(_load_model, settings.before_relu),
-        embedding_shape=(128,),
-        preprocess=log_mel,
-    )
-    quantized = Stream(
-        key="vggish",
-        model="vggish pca",
-        weights=select_weights(user_weights.get("pca"), published_weights("pca")),
-        weights_setting="weights.pca",
-        build_model=_load_pca,
-        embedding_shape=(128,),
-        preprocess=lambda embedding: embedding,
-        over=embeddings,
-    )
-    return Extractor(
-        feature="vggish",
-        settings=settings,
-        streams=[quantized if settings.post_process else embeddings],
-        audio=AudioWindow(
-            SAMPLE_RATE_HZ, STFT_WINDOW, FRAMES_PER_WINDOW, as_fraction(settings.hop_seconds), settings.tail
-        ),
-    )
+    def get_streams(self) -> list[Stream]:
+        (embeddings,) = super().get_streams()
+        if not self.settings.post_process:
+            if "pca" in (self.settings.weights or {}):
+                log.warning("vggish does not use weights.pca without post_process")
+            return [embeddings]
+        quantized = Stream(
+            key="vggish",
+            model="vggish pca",
+            weights=self.select_checkpoint("pca"),
+            weights_setting="weights.pca",
+            build_model=self.build_pca,
+            embedding_shape=embeddings.embedding_shape,
+            preprocess=lambda embedding: embedding,
+            over=embeddings.changed(key="embeddings"),
+        )
+        return [quantized]
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_vggish import load
+
+        return load(checkpoint, before_relu=self.settings.before_relu)
+
+    def build_pca(self, checkpoint: Path) -> nn.Module:
+        from .modeling_vggish import load_pca
+
+        return load_pca(checkpoint)
 
 
 def log_mel(samples: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
@@ -173,15 +182,3 @@ def mel_filter_bank() -> npt.NDArray[np.float64]:
 def hz_to_mel(hertz: npt.ArrayLike) -> npt.NDArray[np.float64]:
     """Convert Hz to mel, with HTK's formula."""
     return 1127 * np.log1p(np.asarray(hertz) / 700)
-
-
-def _load_model(before_relu: bool, path: Path) -> nn.Module:
-    from .modeling_vggish import load
-
-    return load(path, before_relu=before_relu)
-
-
-def _load_pca(path: Path) -> nn.Module:
-    from .modeling_vggish import load_pca
-
-    return load_pca(path)

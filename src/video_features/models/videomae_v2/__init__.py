@@ -13,16 +13,16 @@ fine-tuned on Something-Something V2.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
 from ...errors import SettingsError
-from ...extraction import Extractor, ImageTransform, ModelCard, Paper, Stream, Window, as_clip
-from ...settings import setting, unknown_name_message
+from ...extraction import ImageTransform, ModelCard, Paper
+from ...settings import setting
 from ...settings.visual_settings import FirstClipSettings
-from ...weights import Weights, select_weights
+from ...weights import Weights
 from .._kinetics import KINETICS_710_LABELS, get_kinetics_710_labels
+from ..base import ClipModel
 
 if TYPE_CHECKING:
     from torch import nn
@@ -37,7 +37,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/2303.16727",
 )
 CARD = ModelCard(
-    row="One clip of 16 frames: the layer-normalized mean of the encoder's tokens.",
+    embedding="One clip of 16 frames: the layer-normalized mean of the encoder's tokens.",
     papers=(PAPER,),
     colours={
         "tagged": "The [authors' code](https://github.com/OpenGVLab/VideoMAEv2/blob/29eab1e8a588/dataset/loader.py) "
@@ -46,8 +46,6 @@ CARD = ModelCard(
 )
 GIANT = "vit_giant_patch14_224"
 SSV2 = "_ssv2"  # suffix of the models fine-tuned on Something-Something V2
-# uint8 (H, W, 3) → float32 (3, 224, 224) in [0, 1], ignoring the aspect ratio
-preprocess = ImageTransform(resize=(224, 224), interpolation="")
 
 
 @dataclass(frozen=True)
@@ -87,45 +85,35 @@ class Settings(FirstClipSettings):
             raise SettingsError(f"videomae_v2 takes frames in pairs: stack_size must be even, got {self.stack_size}")
 
 
-def list_models() -> list[str]:
-    return list(VARIANTS)
+class VideoMaeV2(ClipModel):
+    name = "videomae_v2"
+    card = CARD
+    transform = ImageTransform(resize=(224, 224), interpolation="")  # to [0, 1], ignoring the aspect ratio
+    weights: ClassVar = {
+        name: Weights(
+            repository="OpenGVLab/VideoMAE2",
+            filenames=(variant.file,),
+            labels=None if name.endswith(SSV2) else KINETICS_710_LABELS,
+            sha256=variant.sha256,
+            license="apache-2.0",
+            paper=PAPER.url,
+            trained_on=variant.trained_on,
+            size_bytes=variant.size_bytes,
+        )
+        for name, variant in VARIANTS.items()
+    }
+    Settings = Settings
 
+    @property
+    def dimension(self) -> int:  # type: ignore[override]
+        return VARIANTS[self.model_name].width
 
-def published_weights(model_name: str) -> Weights:
-    if model_name not in VARIANTS:
-        raise SettingsError(unknown_name_message("videomae_v2 model_name", model_name, VARIANTS))
-    variant = VARIANTS[model_name]
-    return Weights(
-        repository="OpenGVLab/VideoMAE2",
-        filenames=(variant.file,),
-        labels=None if model_name.endswith(SSV2) else KINETICS_710_LABELS,
-        sha256=variant.sha256,
-        licence="apache-2.0",
-        paper=PAPER.url,
-        trained_on=variant.trained_on,
-        size_bytes=variant.size_bytes,
-    )
+    def get_labels(self) -> list[str]:
+        if self.model_name.endswith(SSV2):
+            raise SettingsError(f"show_pred: the class names of {self.model_name} are not known; leave show_pred out")
+        return get_kinetics_710_labels(self.name, self.model_name)
 
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_videomae_v2 import load
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    name = settings.model_name
-    if predict and name.endswith(SSV2):
-        raise SettingsError(f"show_pred: the class names of {name} are not known; leave show_pred out")
-    stream = Stream(
-        key="videomae_v2",
-        model=name,
-        weights=select_weights(settings.weights, published_weights(name)),
-        build_model=partial(_load_model, name.removesuffix(SSV2), settings.stack_size, predict),
-        embedding_shape=(VARIANTS[name].width,),
-        preprocess=preprocess,
-        window=Window(settings.stack_size, settings.step_size, settings.tail),
-        collate=as_clip,
-        labels=get_kinetics_710_labels("videomae_v2", name) if predict else None,
-    )
-    return Extractor(feature="videomae_v2", settings=settings, streams=[stream])
-
-
-def _load_model(name: str, frames: int, predict: bool, path: Path) -> nn.Module:
-    from .modeling_videomae_v2 import load
-
-    return load(name, frames, path, predict=predict)
+        return load(self.model_name.removesuffix(SSV2), self.settings.stack_size, checkpoint, predict=self.predicts)

@@ -7,7 +7,6 @@ import posixpath
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 
-from ..._compat.aliases import add_legacy_names
 from ...errors import DamagedError
 from ...results import Features
 from ...storage import FileStat, Storage
@@ -140,6 +139,3 @@ class ShardedDataset:
             return self.shards.read(video, verify=verify)
         with closing(ShardFiles(self.storage, "", UNPACKED_FORMAT)) as files:
             return files.read(video, verify=verify)
-
-
-add_legacy_names(__name__)

@@ -1,6 +1,5 @@
 """File formats, one module each: `on_extraction=save_NAME` writes with the module `NAME`."""
 
-from ..._compat.aliases import add_legacy_names
 from ._base import (
     DATASET_FORMAT_SUFFIXES,
     SIDECAR_SUFFIX,
@@ -34,6 +33,3 @@ __all__ = [
     "list_short_format_names",
     "normalize_format",
 ]
-
-
-add_legacy_names(__name__)

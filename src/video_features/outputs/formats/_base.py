@@ -17,7 +17,6 @@ from typing import IO, Any
 import numpy as np
 import numpy.typing as npt
 
-from ..._compat.aliases import add_legacy_names
 from ..._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from ...errors import SettingsError, one_line_message
 from ...settings import unknown_name_message
@@ -162,6 +161,3 @@ def _reduce_format(format: Format | DatasetFormat) -> tuple[Callable[[str, str],
 
 copyreg.pickle(Format, _reduce_format)
 copyreg.pickle(DatasetFormat, _reduce_format)
-
-
-add_legacy_names(__name__)

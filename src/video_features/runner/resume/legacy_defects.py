@@ -185,7 +185,7 @@ def _takes_task_from_checkpoint(extractor: Extractor) -> bool:
         return False
     from ...models.speech.transcriber import Transcriber  # other runs need not load this family
 
-    transcriber, settings = extractor.streams[0].generate, vars(extractor.settings)
+    transcriber, settings = getattr(extractor.streams[0], "transcriber", None), vars(extractor.settings)
     if not isinstance(transcriber, Transcriber):  # a plug-in
         return False
     declares_language = transcriber.language is not None and settings["language"] is None
@@ -193,7 +193,7 @@ def _takes_task_from_checkpoint(extractor: Extractor) -> bool:
 
 
 def _had_other_task(probe: VideoProbe, features: Features) -> bool:
-    transcriber: Any = probe.extractor.streams[0].generate
+    transcriber = vars(probe.extractor.streams[0])["transcriber"]
     languages = set(features.record["source"].get("languages", ()))
     if transcriber.translate != vars(probe.extractor.settings)["translate"] and languages - {"en"}:
         return True

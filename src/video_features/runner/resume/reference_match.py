@@ -23,8 +23,8 @@ def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
         if stream.key not in stored.values:
             return f"there is no {stream.key}"
         shape = stored.shapes[stream.key][1:]
-        if not callable(stream.row_shape) and shape != stream.row_shape:
-            return f"the embeddings of {stream.key} have shape {shape}, and this run gives {stream.row_shape}"
+        if not callable(stream.output_shape) and shape != stream.output_shape:
+            return f"the embeddings of {stream.key} have shape {shape}, and this run gives {stream.output_shape}"
     with probe.task.open(probe.source_fps) as source:
         sampler = extractor.sampler(source)
         fps, expected = float(sampler.fps), count_embeddings(extractor.streams, sampler, sampler.expected_count())

@@ -1,0 +1,82 @@
+"""`StreamRunner`: the weights and the loaded model of a `Stream`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from ..errors import WeightsError
+from ..media import Frame
+from ..media.timeline.windows import Window
+from ..runtimes.base import ModelSpec, Placement, iter_leaves
+from ..runtimes.devices import default_batch_size
+from ..runtimes.model_runner import ModelRunner
+from ..weights import LocalWeights
+from ..weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
+from .stream import Stream
+
+if TYPE_CHECKING:
+    from torch import nn
+
+DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
+
+
+class StreamRunner:
+    """Obtains the weights of a stream, and loads its model. Error messages suggest `fetch_command`."""
+
+    model: ModelRunner  # set by `load`
+    device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
+    chunk_size = 4  # items per preprocessing task; more gain little, and wait in memory at full size
+
+    def __init__(self, stream: Stream, fetch_command: str = FETCH_COMMAND) -> None:
+        self.stream = stream
+        self.fetch_command = fetch_command
+
+    @cached_property
+    def local_weights(self) -> LocalWeights:
+        """The verified local weights, downloaded if missing. Raises WeightsError."""
+        weights, name, setting = self.stream.weights, self.stream.model, self.stream.weights_setting
+        return resolve_weights(weights, model=name, setting=setting, command=self.fetch_command)
+
+    def load(self, placement: Placement, cache_key: str) -> None:
+        """Load the model. `cache_key` and the weights together identify it in the cache of converted models."""
+        stream, weights = self.stream, self.local_weights
+        classes = "zero-shot" if stream.prompts else stream.labels
+        key = f"{stream.key} {stream.model} {weights.sha256}{stream.configuration} {classes} {cache_key}"
+        head = None if stream.prompts is None else stream.prompts.load_head(weights.path, key)
+        passes_are_long = stream.window != Window() or stream.steps is not None or stream.is_autoregressive
+        spec = ModelSpec(stream.model, self._build_model, key, passes_are_long, stream.get_usual_length())
+        self.model = ModelRunner(spec, placement, head)
+        if (device := getattr(self.model.runtime, "preprocessing_device", None)) is not None:
+            from .preprocessing.device_transform import DeviceTransform, can_transform_on_device
+
+            transform: Any = stream.preprocess
+            if can_transform_on_device(transform, device) and _collates_tensors(stream):
+                self.device_transform = DeviceTransform(transform, device)
+                self.chunk_size = DEVICE_CHUNK_SIZE
+
+    def _build_model(self) -> nn.Module:
+        weights = self.local_weights
+        model = self.stream.build_model(weights.path)
+        if verify_weights(weights.path, weights.record) != weights.sha256:  # the metadata has this digest
+            raise WeightsError(f"{weights.path}: the file changed during the run; rerun the command")
+        return model
+
+
+def choose_batch_size(stream: Stream, model: ModelRunner, requested: int | None) -> int:
+    """Return the number of windows per forward pass, given the user's batch size or None for the default."""
+    if requested is not None:
+        return min(requested, model.runtime.max_rows or requested)
+    return default_batch_size(stream.window.size, model.device, outputs_are_images=stream.is_frame_sized)
+
+
+def _collates_tensors(stream: Stream) -> bool:
+    """Whether `collate` accepts tensors: a plug-in's may support only arrays."""
+    import torch
+
+    window = [torch.zeros(3, 2, 2)] * stream.window.size
+    try:
+        return all(isinstance(leaf, torch.Tensor) for leaf in iter_leaves(stream.collate(window)))
+    except (TypeError, ValueError, AttributeError, RuntimeError):
+        return False
