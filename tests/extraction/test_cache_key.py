@@ -18,7 +18,7 @@ def test_key_covers_the_package_and_the_family_source(installed_families: None) 
     files = code_files(registry.family("raft").__module__)
     assert set(files) == set(PACKAGE.rglob("*.py")) and len(files) > 90
     family = registry.family("colour")
-    others = code_files(family.__module__)
+    others = code_files(family.__name__)  # type: ignore[attr-defined]
     own = Path(str(family.__file__)).parent  # type: ignore[attr-defined]
     assert {*files, *own.glob("*.py")} == set(others), "also the modules beside it, which it may import"
 

@@ -286,7 +286,8 @@ def test_fetch_then_extract_without_a_network_then_verify(
 ) -> None:
     server.content = synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics").read_bytes()
     name = f"r2plus1d_18-{hashlib.sha256(server.content).hexdigest()[:8]}.pth"
-    monkeypatch.setitem(r21d.URLS, "r2plus1d_18_16_kinetics", f"{server.url}/{name}")
+    weights = Weights(url=f"{server.url}/{name}", sha256=hashlib.sha256(server.content).hexdigest()[:8])
+    monkeypatch.setitem(r21d.R2Plus1D.weights, "r2plus1d_18_16_kinetics", weights)
     assert listed("r21d", "r2plus1d_18_16_kinetics")["path"] is None
     missing = invoke("weights", "verify", "r21d")
     assert missing.exit_code == 1

@@ -98,11 +98,11 @@ def _complete_stream(stream: Stream, overrides: Mapping[str, Any]) -> None:
 
 
 def _get_runner(stream: Stream) -> StreamRunner:
-    return vars(stream.identity).get("runner") or StreamRunner(stream)
+    return vars(stream.identity).setdefault("runner", StreamRunner(stream))
 
 
 def _load(stream: Stream, placement: Any, cache_key: str) -> None:
-    runner = vars(stream.identity).setdefault("runner", StreamRunner(stream))
+    runner = _get_runner(stream)
     runner.stream = stream
     runner.load(placement, cache_key)
 
@@ -112,7 +112,10 @@ def _adapt_extractor(cls: Any) -> None:
 
     def get_runner(self: Extractor, stream: Stream) -> StreamRunner:
         """Also attach the runner to the stream, so that it can be reached from there and from other extractors."""
-        return vars(stream.identity).setdefault("runner", get_own_runner(self, stream))
+        own = get_own_runner(self, stream)
+        runner = vars(stream.identity).setdefault("runner", own)
+        runner.fetch_command = own.fetch_command
+        return runner
 
     adapt_class(cls, {"sound": "audio", "sound_rate": "audio_rate"}, {"previews": False}, _initialize_extractor)
     add_attribute_aliases(cls, {"line": "create_pipeline", "shots": "segmenter"})

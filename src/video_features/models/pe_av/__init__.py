@@ -26,7 +26,6 @@ from ...weights import Weights
 from .._text.text_encoder import TextEncoder
 from .._transformers.checkpoint import TransformersCheckpoint, TransformersModel, locate_weights
 from .._transformers.image_processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
-from ..base import ClipModel
 
 if TYPE_CHECKING:
     from torch import nn
@@ -85,7 +84,7 @@ class Settings(ClipSettings, AudioSettings):
     normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
-class PeAudioVideo(TransformersModel, ClipModel):
+class PeAudioVideo(TransformersModel):
     name = "pe_av"
     card = CARD
     weights = CHECKPOINTS
@@ -99,6 +98,7 @@ class PeAudioVideo(TransformersModel, ClipModel):
     def configure(self, settings: Any) -> Any:
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
         size, fps = settings.stack_size or 1, settings.extraction_fps or FPS
+        self.window = Window(size, settings.step_size or size, settings.tail)
         self.samples_per_frame = info["rate"] / as_fraction(fps)
         if settings.modality == "video":  # `channels` then has no effect, so it must not change the metadata
             settings = replace(settings, channels="mean")
@@ -109,11 +109,11 @@ class PeAudioVideo(TransformersModel, ClipModel):
             )
         self.dimension = info["width"]
         self.transform, self.collate = _get_input_functions(self.checkpoint, info, settings.modality)
-        return replace(settings, extraction_fps=fps, stack_size=size, step_size=settings.step_size or size)
+        return replace(settings, extraction_fps=fps, step_size=self.window.step)
 
     def get_stream_fields(self) -> dict[str, Any]:
-        fields = {**super().get_stream_fields(), "collate": self.collate}
-        return {**fields, "window": Window()} if self.settings.modality == "audio" else fields
+        window = Window() if self.settings.modality == "audio" else self.window
+        return {**super().get_stream_fields(), "window": window, "collate": self.collate}
 
     def get_audio_window(self) -> AudioWindow | None:
         """For audio alone, return windows that cover the same time as the clips would."""
@@ -121,7 +121,7 @@ class PeAudioVideo(TransformersModel, ClipModel):
         if settings.modality != "audio":
             return None
         step = settings.step_size / as_fraction(settings.extraction_fps)
-        return AudioWindow(self.info["rate"], Window(samples, samples), settings.stack_size, step, settings.tail)
+        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.tail)
 
     def get_audio_rate(self) -> int | None:
         return self.info["rate"] if self.settings.modality == "both" else None
