@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ..extraction.batching import Batcher
+from ..extraction.batching import Batcher, collate_crop
 from ..extraction.extractor import Extractor
 from ..extraction.model_card import ModelCard
 from ..extraction.stream import Stream, normalize_embeddings
@@ -65,6 +65,7 @@ def _adapt_stream(cls: Any) -> None:
     cls.fetch_command = property(lambda self: _get_runner(self).fetch_command)
     cls.batch_size = lambda self, requested: choose_batch_size(self, self.run, requested)
     cls.on = _load
+    cls.input = collate_crop
 
 
 def _initialize_stream(stream: Stream, construct: Callable[..., None], keywords: dict[str, Any]) -> None:

@@ -248,7 +248,7 @@ def compute_embeddings(
     passes = []
     for start in range(0, len(crops), size):
         with _hint_numpy_inputs(f"collate of {stream.key}"):
-            inputs = [retry_on_oom(partial(stream.input, window, crop)) for window, crop in crops[start : start + size]]
+            inputs = [retry_on_oom(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
         passes.append(model(inputs, size))
         del inputs  # free these clips before the next ones are built
     features, logits = concatenate_outputs(passes)
@@ -263,6 +263,11 @@ def compute_embeddings(
         classes = top_classes(logits, stream.labels, sigmoid=isinstance(head, ZeroShotHead) and head.bias is not None)
     results = zip(windows, values, classes, strict=True)
     return [window.to_embedding(stream, value, top) for window, value, top in results]
+
+
+def collate_crop(stream: Stream, items: Sequence[Any], crop: int) -> Any:
+    """Return the model input for one crop of a window."""
+    return stream.collate(items if stream.crops == 1 else [item[crop] for item in items])
 
 
 @contextmanager

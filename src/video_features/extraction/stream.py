@@ -211,10 +211,6 @@ class Stream:
         """Return what computes a time range without a model, or None to run the models of `chain`."""
         return None
 
-    def input(self, items: Sequence[Any], crop: int) -> Any:
-        """Return the model input for one crop of a window."""
-        return self.collate(items if self.crops == 1 else [item[crop] for item in items])
-
     def get_max_batch_size(self, window_bytes: int) -> int:
         """Return the largest batch size, at least 1, that fits in memory, given a preprocessed window's bytes."""
         return max(1, int(get_memory_budget().limit // max(1, window_bytes * self._memory_factor)))
