@@ -278,8 +278,8 @@ FAULTS = [
     Fault(
         "embeddings of a batch are swapped",
         "extraction/batching.py",
-        "for window, crop in crops[start : start + size]]",
-        "for window, crop in reversed(crops[start : start + size])]",
+        "for crop in crops[start : start + size]]",
+        "for crop in reversed(crops[start : start + size])]",
         "models/test_plugin.py",
     ),
     Fault(
