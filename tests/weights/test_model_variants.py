@@ -35,7 +35,9 @@ def published(family: str, checkpoint: str) -> dict[str, Any]:
 
 
 def build_model(family: Any, model_name: str, path: Path) -> Any:
-    return family(family.Settings(model_name=model_name)).build_model(path)
+    with torch.device("cpu"):  # a family inspects its transform, and caches the result
+        model = family(family.Settings(model_name=model_name, weights=path))
+    return model.build_model(path)
 
 
 def build_raft(name: str, resize: tuple[int, ...] | None, path: Path) -> Any:
@@ -43,7 +45,7 @@ def build_raft(name: str, resize: tuple[int, ...] | None, path: Path) -> Any:
 
 
 def build_clip(name: str, path: Path) -> Any:
-    return clip.Clip(clip.Settings(model_name=name, weights=path)).build_model(path)
+    return build_model(clip.Clip, name, path)
 
 
 def load_error(monkeypatch: pytest.MonkeyPatch, modeling: Any, state: dict[str, Any], load: Any, *args: Any) -> str:

@@ -76,7 +76,7 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
         extractor = load("i3d", weights=weights, flow_type="pwc", stack_size=10, crops=crops, device="cpu")
         rows[crops] = Counter()
         for stream in extractor.all_streams():
-            _count(stream, rows[crops], monkeypatch)
+            _count(extractor.get_runner(stream), rows[crops], monkeypatch)
         features = extractor.extract(video)
         if crops == 10:
             assert {key: array.shape for key, array in features.values.items()} == dict.fromkeys(
@@ -93,9 +93,9 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
         assert errors[4] < 1e-5 < np.delete(errors, 4).min()
 
 
-def _count(stream: Any, rows: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def _count(runner: Any, rows: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Count the inputs that a stream's model receives."""
-    run = stream.run
+    stream, run = runner.stream, runner.model
 
     class Counted:
         def __getattr__(self, name: str) -> Any:
@@ -105,7 +105,7 @@ def _count(stream: Any, rows: Counter[str], monkeypatch: pytest.MonkeyPatch) -> 
             rows[stream.key] += len(inputs)
             return run(inputs, size)
 
-    monkeypatch.setattr(stream.state, "runner", Counted())
+    monkeypatch.setattr(runner, "model", Counted())
 
 
 def test_mirrored_crop_negates_horizontal_flow() -> None:
