@@ -64,8 +64,15 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
 
 
 def _as_json(feature: str, model: str, spec: Weights, path: Path | None) -> dict[str, Any]:
-    details = {**asdict(spec), "path": path and str(path), "size_bytes": _size_bytes(spec, path)}
+    details = {**asdict(spec, dict_factory=_with_json_keys), "path": path and str(path), "size_bytes": _size_bytes(spec, path)}
     return {"feature": feature, "model": model, "source": spec.source, **details}
+
+
+def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Spell the license as sidecar files do."""
+    details = dict(fields)
+    details["licence"] = details.pop("license") or "unknown"
+    return details
 
 
 def _table_row(model: str, spec: Weights, path: Path | None) -> list[str]:
