@@ -64,7 +64,11 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
 
 
 def _as_json(feature: str, model: str, spec: Weights, path: Path | None) -> dict[str, Any]:
-    details = {**asdict(spec, dict_factory=_with_json_keys), "path": path and str(path), "size_bytes": _size_bytes(spec, path)}
+    details = {
+        **asdict(spec, dict_factory=_with_json_keys),
+        "path": path and str(path),
+        "size_bytes": _size_bytes(spec, path),
+    }
     return {"feature": feature, "model": model, "source": spec.source, **details}
 
 

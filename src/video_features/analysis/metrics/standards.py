@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from importlib import import_module
 from typing import Any
 
+from ...models import registry
 from ...outputs.provenance import Provenance, get_recorded_settings
 from ...settings.parsing import parse_settings
 from ...settings.recipes.recipe import find_recipe
@@ -47,7 +48,8 @@ def match_standard(provenance: Provenance) -> Standard | None:
     is_other_encoder = feature == "hf_audio" and "clap" not in provenance.model_name.lower()
     if feature not in STANDARDS or is_other_encoder or provenance.settings.get("streams") == "flow":
         return None
-    standard, family = STANDARDS[feature], import_module(f"video_features.models.{feature}")
+    standard = STANDARDS[feature]
+    family = registry.find_family(import_module(f"video_features.models.{feature}"), feature)
     values = {name.removeprefix(f"{feature}."): value for name, value in find_recipe(standard.recipe).settings.items()}
     settings = parse_settings(family.Settings, values, owner=feature)
     deviations = list(_setting_deviations(provenance.settings, settings))
