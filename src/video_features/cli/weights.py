@@ -73,9 +73,9 @@ def _as_json(feature: str, model: str, spec: Weights, path: Path | None) -> dict
 
 
 def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Spell the license as sidecar files do."""
+    """Also give the license under the key that sidecar files use."""
     details = dict(fields)
-    details["licence"] = details.pop("license") or "unknown"
+    details["licence"] = details["license"] = details["license"] or "unknown"
     return details
 
 
