@@ -278,7 +278,7 @@ def test_extract_command(tmp_path: Path, vggish_weights: Path, pca: Path, bigbuc
     again = CliRunner().invoke(cli, words + files)
     assert "skipped" in again.stderr and again.exit_code == 0
     other = CliRunner().invoke(cli, ["extract", "vggish", str(bigbuckbunny), *files[:2], *files[4:]])
-    assert "hop_seconds was 0.32 and is 0.96, post_process was True and is False" in other.stderr
+    assert "--hop-seconds was 0.32 and is 0.96, --post-process was True and is False" in other.stderr
 
     dry = CliRunner().invoke(cli, [*words, "--dry-run"])
     assert dry.exit_code == 0
