@@ -73,7 +73,8 @@ def assert_same(actual: Features, expected: Features) -> None:
     np.testing.assert_array_equal(actual.values["colour"], expected.values["colour"])
     np.testing.assert_array_equal(actual.start_seconds, expected.start_seconds)
     np.testing.assert_array_equal(actual.end_seconds, expected.end_seconds)
-    assert actual.record["source"] == expected.record["source"]
+    only_when_saved = dict.fromkeys(["sha256", "sample_digest", "relative_path"])
+    assert actual.record["source"] | only_when_saved == expected.record["source"] | only_when_saved
 
 
 def extract_with_saved_shots(video: Path | Video, folder: Path, **settings: Any) -> Features:
