@@ -18,7 +18,6 @@ from video_features.cli import dotlist, reference
 from video_features.cli.main import cli
 from video_features.inputs.video_lists import iter_list
 from video_features.outputs.segments import SegmentRow, render_segments
-from video_features.runner import dry_run
 
 
 def as_standard_input(content: bytes) -> Any:
@@ -39,7 +38,7 @@ def by_command(form: Form, patch: pytest.MonkeyPatch) -> list[Video]:
     """Through the CLI, with a misleading file extension."""
     Path("list.mp4").write_bytes(form.content)
     given: list[Video] = []
-    patch.setattr(dry_run, "plan_videos", lambda request: given.extend(request.videos) or [])
+    patch.setattr("video_features.cli.extract.report_dry_run", lambda request: given.extend(request.videos) or 0)
     args = ["extract", "resnet", "--dry-run", "--file-with-video-paths", "list.mp4"]
     args += [] if form.video_root is None else ["--video-root", form.video_root]
     args += [] if form.source_fps is None else ["--source-fps", str(form.source_fps)]
