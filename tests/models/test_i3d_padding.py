@@ -86,7 +86,9 @@ def test_legacy_features_are_reported_by_extract_and_compare(
     list(extract(videos, recipe="fvd", **settings))
     assert "outdated" not in str(compare(out, out).warnings)
     sidecar = next(out.rglob("a_*.json"))
-    sidecar.write_text(json.dumps({k: v for k, v in json.loads(sidecar.read_text()).items() if k != "revision"}))
+    metadata = json.loads(sidecar.read_text())
+    del metadata["versions"]["video_features_revision"]
+    sidecar.write_text(json.dumps(metadata))
     assert ("outdated" in str(compare(out, out).warnings)) == is_outdated
     reported = [bool(outcome.warnings) for outcome in extract(videos, recipe="fvd", **settings)]
     assert reported == [is_outdated, False, False, False]

@@ -100,7 +100,7 @@ def _suggest_inputs(folder: Path) -> str:
     suffixes = {path.suffix.lower() for path in paths if not is_system_file(path.relative_to(folder))}
     if suffixes.isdisjoint((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *PREVIEW_SUFFIXES)) and suffixes & {*IMAGE_SUFFIXES}:
         return "for the folders of frames in it, pass --pattern '**/'"
-    return "for the videos or audio files in its subfolders, pass --recursive"
+    return "for the videos or audio files in it, pass --recursive"
 
 
 def _image_file_size(path: Path) -> int:
