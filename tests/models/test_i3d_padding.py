@@ -90,5 +90,5 @@ def test_legacy_features_are_reported_by_extract_and_compare(
     del metadata["versions"]["video_features_revision"]
     sidecar.write_text(json.dumps(metadata))
     assert ("outdated" in str(compare(out, out).warnings)) == is_outdated
-    reported = [bool(outcome.warnings) for outcome in extract(videos, recipe="fvd", **settings)]
-    assert reported == [is_outdated, False, False, False]
+    warnings = [outcome.warnings for outcome in extract(videos, recipe="fvd", **settings)]
+    assert [bool(one) for one in warnings] == [is_outdated, False, False, False], warnings

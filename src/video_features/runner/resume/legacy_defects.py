@@ -36,6 +36,8 @@ from .video_probe import VideoProbe
 
 # How far rounding moves the norm of a unit vector, by the setting `dtype`
 NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
+# The built-in families whose sizes `ModelFamily` could apply in older releases; the others had their own code
+LEGACY_CLASS_FAMILIES = ("i3d_resnet50", "r21d", "s3d", "slowfast", "sscd", "synchformer")
 
 
 @dataclass(frozen=True)
@@ -94,6 +96,9 @@ def _had_wrong_sizes(extractor: Extractor) -> bool:
     if is_square and not settings.resized:
         return False
     family: Any = registry.family(extractor.feature)
+    is_builtin = family.__module__.startswith(f"{registry.__package__}.")
+    if is_builtin and extractor.feature not in LEGACY_CLASS_FAMILIES:
+        return False
     if getattr(family, "get_transform", None) is not ModelFamily.get_transform:
         return False
     own: ImageTransform = family(settings).transform
