@@ -166,7 +166,7 @@ def check_downloads(folder: str, flow: str) -> None:
     gc.collect()
     assert not file.exists() and np.array_equal(rgb[2], expected)
     put(flow, b"damaged")
-    with pytest.raises(OutputError, match=r"a_raft\.npy: expected \d+ bytes, found 7; the command"):
+    with pytest.raises(OutputError, match=r"a_raft\.npy: expected \d+ bytes, found 7; to repair it"):
         load_features(flow).values["raft"]
 
 
