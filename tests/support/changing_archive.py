@@ -14,8 +14,10 @@ import os
 import random
 import shutil
 import tempfile
+import threading
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import wait
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -40,6 +42,7 @@ from video_features import (
     status,
     table,
 )
+from video_features.runtimes.thread_pools import get_thread_pools
 from video_features.viewer.catalog import Catalog
 
 FORMATS = ("numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "lance")
@@ -90,6 +93,14 @@ def killed_at(step: int) -> Iterator[None]:
         for name in ("replace", "unlink"):
             patch.setattr(Path, name, count(getattr(Path, name)))
         yield
+    wait_for_preprocessing()
+
+
+def wait_for_preprocessing() -> None:
+    """A real kill ends these threads. Here they finish their frames, which must not count for the next run."""
+    pools = get_thread_pools()
+    barrier = threading.Barrier(pools.num_preprocessing_threads)
+    wait([pools.preprocessing.submit(barrier.wait) for _ in range(barrier.parties)])
 
 
 class Archive:
@@ -203,7 +214,8 @@ class Archive:
         planned = [one.change for one in plan(self.videos, "colour", **self._get_settings(self.outputs))]
         outcomes = self.extract(self.outputs, prune=prune)
         assert [outcome.reason for outcome in outcomes if outcome.status == "failed"] == []
-        assert sorted(self.embedded) == sorted(2 * list(set(self.files.values()) - saved)), "two frames each, once"
+        new = set(self.files.values()) - saved
+        assert sorted(self.embedded) == sorted(2 * list(new)), f"embedded {self.embedded}, for two frames of {new}"
         if "interrupt" not in self.history:  # the plan does not see an output that lacks some of its files
             assert planned == [outcome.change for outcome in outcomes], (planned, outcomes)
 
