@@ -43,7 +43,7 @@ def embedded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 @pytest.fixture
 def bytes_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The size of each block that is hashed."""
+    """The size of each sample and of each whole file that is hashed."""
     sizes: list[int] = []
 
     class Counting:
@@ -55,6 +55,12 @@ def bytes_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
             sizes.append(len(block))
             self.digest.update(block)
 
+    def hash_files(paths: list[Path], on_block: Any) -> str:
+        sizes.extend(path.stat().st_size for path in paths)
+        return hash_whole_files(paths, on_block)
+
+    hash_whole_files = fingerprint.hash_files
+    monkeypatch.setattr(fingerprint, "hash_files", hash_files)
     monkeypatch.setattr(fingerprint, "hashlib", type("hashlib", (), {"sha256": Counting}))
     return sizes
 
@@ -247,8 +253,9 @@ def test_edit_of_the_same_size_is_never_accepted(moves: bool) -> None:
 
 
 def test_unchanged_video_is_not_read(bytes_read: list[int]) -> None:
-    write_large("v/a.avi")
+    path = write_large("v/a.avi")
     run()
+    assert path.stat().st_size in bytes_read
     bytes_read.clear()
     assert run()[0].status == "skipped" and status("out")[0].done == 1 and not bytes_read
 

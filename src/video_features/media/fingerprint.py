@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from ..errors import MediaError
+from ..storage.atomic_write import hash_files
 from .identity import Identity, identify
 from .image_folders import list_images
 
-BLOCK_BYTES = 1 << 20
 SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
 SAMPLE_DIGITS = 16
 SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
@@ -93,7 +93,7 @@ class Fingerprint:
 
     @property
     def sample_digest(self) -> str | None:
-        """A digest of three small blocks. It tells different videos apart, but misses an edit between the blocks."""
+        """A digest of three small blocks. It distinguishes videos, but misses an edit between the blocks."""
         return self._get_digest("sample", _hash_samples)
 
     @property
@@ -110,7 +110,7 @@ class Fingerprint:
         """Return `sha256`, and call `on_block` regularly while reading."""
         if self.sample_digest is None:
             return None
-        return self._get_digest("sha256", lambda files: _hash_files(files, on_block))
+        return self._get_digest("sha256", lambda files: hash_files(files, on_block))
 
     def assume(self, saved: Content) -> None:
         """Take the digests that were saved for this path, size and modification time, instead of reading the file."""
@@ -151,13 +151,3 @@ def _hash_samples(files: list[Path]) -> str | None:
             return None
         digest.update(block)
     return digest.hexdigest()[:SAMPLE_DIGITS]
-
-
-def _hash_files(files: list[Path], on_block: Callable[[], object]) -> str:
-    digest = hashlib.sha256()
-    for path in files:
-        with path.open("rb", buffering=0) as file:
-            while block := file.read(BLOCK_BYTES):
-                digest.update(block)
-                on_block()
-    return digest.hexdigest()

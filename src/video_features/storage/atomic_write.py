@@ -9,7 +9,7 @@ import shutil
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
@@ -18,11 +18,23 @@ from ..errors import WriteError
 
 IN_USE_ERRORS = (5, 32)  # Windows: ERROR_ACCESS_DENIED, ERROR_SHARING_VIOLATION
 IN_USE_PAUSES_SECONDS = tuple(0.01 * 2**k for k in range(10))  # 10 s in total: a virus scan of a checkpoint is slow
+HASH_BLOCK_BYTES = 1 << 20
 
 
 def short_hash(text: str, digits: int = 32) -> str:
     """Return the first hex digits of a string's SHA-256."""
     return hashlib.sha256(os.fsencode(text)).hexdigest()[:digits]
+
+
+def hash_files(paths: Iterable[Path], on_block: Callable[[], object] = lambda: None) -> str:
+    """Return the SHA-256 of the files' contents, one after another. `on_block` is called regularly while reading."""
+    digest = hashlib.sha256()
+    for path in paths:
+        with path.open("rb", buffering=0) as file:
+            while block := file.read(HASH_BLOCK_BYTES):
+                digest.update(block)
+                on_block()
+    return digest.hexdigest()
 
 
 def temporary_path(path: Path) -> Path:

@@ -10,7 +10,6 @@ Commands check their destinations before the work starts. Each write checks agai
 
 from __future__ import annotations
 
-import hashlib
 import json
 import mimetypes
 import os
@@ -24,7 +23,7 @@ from typing import Generic, TypeVar
 
 from ..errors import OutputError, SettingsError, WriteError
 from . import Storage, open_storage
-from .atomic_write import fsync_path, remove_file, translate_write_errors
+from .atomic_write import fsync_path, hash_files, remove_file, translate_write_errors
 from .locations import (
     EMPTY_PATH_MESSAGE,
     Location,
@@ -38,8 +37,6 @@ from .locations import (
 
 PathLike = str | os.PathLike[str]
 Entry = TypeVar("Entry", bound="WrittenFile")
-
-BLOCK_BYTES = 1 << 20
 
 
 @dataclass
@@ -156,7 +153,7 @@ class WrittenFile:
         try:
             status = path.lstat()
             is_same_size = status.st_size == self.size_bytes and not path.is_symlink()
-            return is_same_size and (status.st_mtime_ns == self.modified_ns or _hash_file(path) == self.sha256)
+            return is_same_size and (status.st_mtime_ns == self.modified_ns or hash_files([path]) == self.sha256)
         except OSError:
             return False
 
@@ -187,7 +184,7 @@ class Journal(Generic[Entry]):
 
     def add(self, entry: Entry, finished: Path) -> Entry:
         """Complete an entry with the size, time and digest of a finished file, and append it."""
-        status, digest = finished.stat(), _hash_file(finished)
+        status, digest = finished.stat(), hash_files([finished])
         entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
         with self.path.open("ab") as file:
             file.write(b"\n" + entry.to_line())  # a crash may have left the previous line unfinished
@@ -310,11 +307,3 @@ def _identify(location: Location) -> Hashable:
 
 def _describe_input(location: Location) -> str:
     return f"{display_location(location)} is an input, and is never overwritten"
-
-
-def _hash_file(path: Path) -> str:
-    digest = hashlib.sha256()
-    with path.open("rb") as file:
-        while block := file.read(BLOCK_BYTES):
-            digest.update(block)
-    return digest.hexdigest()
