@@ -199,6 +199,7 @@ def test_features_in_one_run_can_use_different_filters(tmp_path: Path, installed
     assert not {"square_pixels", "deinterlace"} & set(trouble.features.record["settings"])  # as before they existed
 
     (planned,) = plan(path, ["raft", "pwc"], raft={"square_pixels": True})
+    assert not planned.reasons
     assert planned.shapes == {"raft": {"raft": (11, 2, 180, 320)}, "pwc": {"pwc": (11, 2, 180, 240)}}
 
 
