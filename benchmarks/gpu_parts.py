@@ -121,11 +121,8 @@ def measure_mode(mode: str, extractor: Extractor, exact: Features, case: Case, f
 
     `run_seconds` is the approximate duration of the run, or 0 for a single extraction without warm-up.
     """
-    video, end, device = (
-        case.source(folder),
-        case.end_seconds,
-        extractor.get_runner(extractor.streams[0]).model.device.type,
-    )
+    video, end = case.source(folder), case.end_seconds
+    device = extractor.get_runner(extractor.streams[0]).model.device.type
     compared = None
     if device == "cuda":
         torch.cuda.empty_cache()

@@ -107,9 +107,8 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
     is_reference = FEATURE_TYPE_KEY in values
     settings, warnings = {}, []
     for name, value in rest.items():
-        is_empty_section = (
-            name in (*extracted, *extracted_features) and value is None
-        )  # everything in it is commented out
+        # A section is None if everything in it is commented out.
+        is_empty_section = name in (*extracted, *extracted_features) and value is None
         if is_empty_section or name in IGNORED_KEYS:
             continue
         if is_reference and name in FEATURE_SPECIFIC_KEYS - known:

@@ -22,11 +22,7 @@ from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PatchPool, PatchSettings
-from ._transformers.checkpoint import (
-    TransformersCheckpoint,
-    TransformersModel,
-    get_class_labels,
-)
+from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.image_processors import build_processor_transform, inspect_image_processor
 from .base import FrameModel
 

@@ -189,7 +189,7 @@ def _name_features(given: Iterable[Features | Outcome] | Mapping[str, Features |
 
 
 def _get_default_name(features: Features, others: Iterable[Features]) -> str:
-    """Return the feature, or the model if that is what tells two of them apart."""
+    """Return the feature, or the model if the same feature occurs with another one."""
     if any(other.feature == features.feature and other.model_name != features.model_name for other in others):
         return features.model_name
     return features.feature or next(iter(features.values))

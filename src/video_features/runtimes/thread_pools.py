@@ -33,7 +33,7 @@ class ThreadPools:
         self.threads = threads
         self.num_inference_threads, _ = plan_concurrency(threads, are_long=False)
         self.num_preprocessing_threads = min(threads, MAX_PREPROCESSING_THREADS)
-        self.inference = ThreadPoolExecutor(self.num_inference_threads, "network")
+        self.inference = ThreadPoolExecutor(self.num_inference_threads, "inference")
         self.preprocessing = _create_preprocessing_pool(self.num_preprocessing_threads)
         self.warm_ups: set[Future[None]] = set()
 

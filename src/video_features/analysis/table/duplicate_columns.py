@@ -38,14 +38,14 @@ class DuplicateColumns:
         for row in read_segment_table(pairs_file):
             if not {"twin", "twin_start", "twin_end", "group"} <= row.columns.keys():
                 raise SettingsError(f"{display_location(pairs_file)}: expected the pairs that `duplicates` writes")
-            path, twin = get_path(row.path), get_path(str(row.twin))
+            path, original = get_path(row.path), get_path(str(row.twin))
             # Two outputs of one file are no duplicate, unless `--against` has dropped a file that is in both sets.
-            if path == twin:
+            if path == original:
                 if kept is None:
                     kept = set(map(get_path, _list_kept_paths(index, pairs_file)))
                 if path in kept:
                     continue
-            self._matches[twin].append(_Match(row.twin_start or 0, row.twin_end or math.inf, row.group, False))
+            self._matches[original].append(_Match(row.twin_start or 0, row.twin_end or math.inf, row.group, False))
             self._matches[path].append(_Match(row.start_seconds or 0, row.end_seconds or math.inf, row.group, True))
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
@@ -59,7 +59,7 @@ class DuplicateColumns:
 
 
 def _get_current_path(index: OutputIndex, path: str) -> str:
-    """Follow a video that has moved since the pairs were written. A twin may belong to another output folder."""
+    """Follow a video that has moved since the pairs were written. An original may be in another output folder."""
     match = index.match(path)
     return match.videos[0].path if match.videos and not match.is_foreign else path
 

@@ -21,12 +21,8 @@ COLOR_TAGS = ("colorspace", "color_range", "color_primaries", "color_trc")
 # The index comes first, so that playback can start during a download. Edit lists are in milliseconds by default, which
 # can hide a short last frame.
 MP4_OPTIONS = {"movflags": "faststart", "movie_timescale": str(MAX_TIMESCALE)}
-MUXERS = {
-    ".mkv": "matroska",
-    ".ts": "mpegts",
-    ".m2ts": "mpegts",
-    ".wmv": "asf",
-}  # the others are named after their suffix
+# The other muxers are named after their suffix.
+MUXERS = {".mkv": "matroska", ".ts": "mpegts", ".m2ts": "mpegts", ".wmv": "asf"}
 MUXER_OPTIONS = {
     ".mp4": {**MP4_OPTIONS, "strict": "unofficial"},  # or 360°, 3D and Dolby Vision metadata are dropped
     ".mov": MP4_OPTIONS,
