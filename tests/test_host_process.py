@@ -223,3 +223,30 @@ def test_unpickling_defers_errors(tmp_path: Path) -> None:
     restored = pickle.loads(pickled)
     with pytest.raises(SettingsError, match=r"segments\.csv"):
         restored.extract(FRAMES, source_fps=1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["weights file", "checkpoint folder"])
+def test_copy_loads_the_same_files_from_another_directory(
+    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each directory has a checkpoint of the same name, with other random weights."""
+    import timm
+
+    transformers = pytest.importorskip("transformers")
+    config = transformers.ViTConfig(hidden_size=16, num_hidden_layers=1, num_attention_heads=2, intermediate_size=16)
+    for name in ("first", "second"):
+        transformers.ViTModel(config).save_pretrained(tmp_path / name / "models/vit")
+        transformers.ViTImageProcessor().save_pretrained(tmp_path / name / "models/vit")
+        torch.save(timm.create_model("test_efficientnet").state_dict(), tmp_path / name / "tiny.pth")
+    settings = {
+        "weights file": {"feature": "timm", "model": "test_efficientnet", "weights": "tiny.pth"},
+        "checkpoint folder": {"feature": "hf_image", "model": "models/vit"},
+    }[kind]
+
+    monkeypatch.chdir(tmp_path / "first")
+    extractor = load(runtime="torch", device="cpu", **settings)
+    expected = extractor.extract(FRAMES, source_fps=1)
+    monkeypatch.chdir(tmp_path / "second")
+    assert load(runtime="torch", device="cpu", **settings).extract(FRAMES, source_fps=1) != expected
+    assert pickle.loads(pickle.dumps(extractor)).extract(FRAMES, source_fps=1) == expected

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from os import PathLike, fspath
 from typing import Any, Literal
 
@@ -27,7 +28,7 @@ from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import read_list
 from .inputs.videos import VideoInputs
 from .media.video_spec import Video
-from .models.loading import load_extractor
+from .models.loading import load_extractor, with_absolute_paths
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
 from .outputs.export.push import push
@@ -314,7 +315,9 @@ def load(
         dtype=dtype,
     )
     request = Request.from_settings([feature], {**settings, "device": device, "show_pred": show_pred})
-    (extractor,) = request.build_extractors()
+    # Worker processes load the files again, perhaps after the working directory has changed.
+    features = {name: with_absolute_paths(request.get_feature(name), one) for name, one in request.features.items()}
+    (extractor,) = replace(request, features=features).build_extractors()
     return load_extractor(extractor, request.run)
 
 

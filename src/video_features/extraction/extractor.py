@@ -73,6 +73,8 @@ class Extractor:
         audio: For audio models, the window of audio behind each embedding.
         audio_rate: For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
         splitting: For audio models whose windows depend on the content. `audio` is then the longest window.
+        requested_settings: What it was built from. `settings` adds defaults, and names a checkpoint folder without
+            its path.
         segmenter: The extractor of `shots` or `speech`, set on loading if `segments` is "shots" or "sentences".
         table: The segment table, set on loading if `segments` is a file.
         restore: Set by `load`. Recreates the extractor from its settings, and is pickled in its place.
@@ -86,6 +88,7 @@ class Extractor:
     audio_rate: int | None = None
     splitting: AudioSplitting | None = field(default=None, repr=False)
     name: str = field(default="", init=False, repr=False, compare=False)
+    requested_settings: FeatureSettings | None = field(default=None, init=False, repr=False, compare=False)
     segmenter: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
     restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)

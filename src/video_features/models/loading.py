@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 import pickle
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import fields
+from dataclasses import fields, replace
 from functools import lru_cache, partial
+from pathlib import Path
 from typing import Any
 
 from .._utils.process import is_user_worker
@@ -21,6 +22,7 @@ from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
+from ..storage.locations import absolute_path, is_remote
 from ..weights import LocalWeights
 from . import registry
 from .lookup import suggesting_feature
@@ -44,7 +46,7 @@ def build_extractors(
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(given)), building_models(fixes_cores=False):
             built[name] = registry.family(feature).build(given, predict=predict)
-        built[name].name = name
+        built[name].name, built[name].requested_settings = name, given
     for extractor in built.values():
         if (segments := get_segmentation_settings(extractor.settings)[0]) in SEGMENTING_FEATURES:
             extractor.segmenter = next(one for one in built.values() if one.feature == SEGMENTING_FEATURES[segments])
@@ -57,6 +59,25 @@ def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool 
     """Build one extractor from untyped feature settings, without loading weights."""
     parsed = parse_settings(registry.family(feature).Settings, drop_empty_values(settings), owner=feature)
     return build_extractors({feature: parsed}, predict=predict)[0]
+
+
+def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSettings:
+    """Return settings that name the same checkpoints and segment table from any working directory."""
+    changes: dict[str, Any] = {}
+    for field in fields(settings):
+        value = getattr(settings, field.name)
+        if isinstance(value, Path):
+            changes[field.name] = absolute_path(value.expanduser())
+        elif field.metadata.get("parts") and value:
+            changes[field.name] = {part: absolute_path(Path(path).expanduser()) for part, path in value.items()}
+    table = get_segmentation_settings(settings)[0]
+    if table and table not in SEGMENTING_FEATURES and not is_remote(table):
+        changes["segments"] = str(absolute_path(Path(table).expanduser()))
+    model = getattr(settings, "model_name", None)
+    # A folder may happen to be named like a model of the family.
+    if model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
+        changes["model_name"] = str(absolute_path(Path(model).expanduser()))
+    return replace(settings, **changes)
 
 
 def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extractor:
@@ -80,7 +101,8 @@ def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
     """Pickle plain values: a family's settings class may be created at run time."""
     values = {}
     for item in filter(None, (extractor, extractor.segmenter)):
-        values[item.feature] = {field.name: getattr(item.settings, field.name) for field in fields(item.settings)}
+        settings = item.requested_settings or item.settings
+        values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
     return pickle.dumps((extractor.name, values, run.device, run.show_pred))
 
 

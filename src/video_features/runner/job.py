@@ -43,6 +43,7 @@ from ..models.loading import (
     has_several_videos,
     match_labels_by_stem,
     warn_without_classes,
+    with_absolute_paths,
 )
 from ..outputs.datasets.background_packing import create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
@@ -52,13 +53,11 @@ from ..outputs.readers.saved_videos import get_fingerprint
 from ..outputs.run_log import RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import Features, Outcome
-from ..results.vectors import SEGMENTING_FEATURES
 from ..runtimes.devices import Device
 from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot
-from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import get_model_name
-from ..storage.locations import URL_PREFIX, Location, absolute_path, display_location
+from ..storage.locations import URL_PREFIX, Location, display_location
 from ..weights.resolve import find_local_weights
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
 from .engines.base import Observer
@@ -360,22 +359,15 @@ def _is_missing_file(item: object) -> bool:
 
 
 def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:
-    """Return an extractor's name and settings for a saved config."""
-    requested = request.features[extractor.name]
-    key, settings = request.get_stored_key(extractor.name), _with_absolute_paths(extractor.settings, requested)
-    if key != extractor.feature and key == get_model_name(requested):
-        key = str(get_model_name(settings))  # for a checkpoint folder, its absolute path
+    """Return an extractor's name and settings for a saved config, which works from any directory."""
+    key, settings = request.get_stored_key(extractor.name), extractor.settings
+    model = getattr(request.features[extractor.name], "model_name", None)
+    if model and Path(model).expanduser().is_dir():  # the extractor's settings name the folder without its path
+        settings = replace(settings, model_name=model)  # type: ignore[call-arg]
+    settings = with_absolute_paths(extractor.feature, settings)
+    if key != extractor.feature and key == model:
+        key = str(get_model_name(settings))
     return key, settings
-
-
-def _with_absolute_paths(settings: FeatureSettings, requested: FeatureSettings) -> FeatureSettings:
-    """Make settings reusable from any directory. An extractor's settings name a checkpoint folder without its path."""
-    if (table := get_segmentation_settings(settings)[0]) and table not in SEGMENTING_FEATURES:
-        settings = replace(settings, segments=str(absolute_path(Path(table).expanduser())))
-    model = getattr(requested, "model_name", None)
-    if not model or not Path(model).expanduser().is_dir():
-        return settings
-    return replace(settings, model_name=str(absolute_path(Path(model).expanduser())))  # type: ignore[call-arg]
 
 
 def _describe_run(request: Request) -> str:
