@@ -5,6 +5,7 @@ from __future__ import annotations
 import pickle
 from dataclasses import dataclass, replace
 from fractions import Fraction
+from importlib import import_module
 from typing import Any
 
 import pytest
@@ -103,3 +104,18 @@ def test_normalizing_postprocess_implies_unit_length() -> None:
 
 def test_built_in_families_need_no_adapter() -> None:
     assert all(issubclass(registry.family(name), ModelFamily) for name in registry._builtin_modules())
+
+
+@pytest.mark.parametrize("name", ["i3d", "pwc", "raft", "vggish"])
+def test_built_in_modules_keep_their_functions(name: str) -> None:
+    module = import_module(f"video_features.models.{name}")
+    assert module.published_weights(module.list_models()[0]).url
+    assert module.build(module.Settings(), predict=False).feature == name
+
+
+def test_plugins_can_build_flow_streams() -> None:
+    raft, pwc = (import_module(f"video_features.models.{name}") for name in ("raft", "pwc"))
+    padded = raft.build_raft_stream("sintel", None, (128,), keep_padding=True)
+    assert (padded.row_shape(256, 512), padded.postprocess) == ((2, 128, 256), identity)
+    by_longer_side = pwc.build_pwc_stream(None, (128,), 1.0, weights_setting="weights.pwc")
+    assert (by_longer_side.row_shape(256, 512), by_longer_side.weights_setting) == ((2, 64, 128), "weights.pwc")

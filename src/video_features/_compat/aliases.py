@@ -22,6 +22,7 @@ def _moved(module: str, names: str) -> dict[str, str]:
 
 # {released module: {released name: its current name in the same module, or "module:name"}}
 ALIASES: dict[str, dict[str, str]] = {
+    "models._flow": {"build_flow_stream": "_compat.families:build_flow_stream"},
     # Renamed
     "extraction": {
         "Card": "ModelCard",
@@ -127,9 +128,17 @@ ALIASES: dict[str, dict[str, str]] = {
 }
 
 
+MODULE_STYLE_FAMILIES = (
+    *("clip", "embeddinggemma", "hf_audio", "hf_image", "hf_video", "i3d", "pe_av", "quality", "shots", "speech"),
+    *("timm", "vggish", "videomae_v2"),
+)
+
 # {module: "module:function" of `_compat`, which is called with it}
 ADAPTERS = {
     "extraction": "contract:adapt_extraction",
+    **{f"models.{name}": "families:adapt_family" for name in MODULE_STYLE_FAMILIES},
+    "models.pwc": "families:adapt_pwc",
+    "models.raft": "families:adapt_raft",
     "models.registry": "signatures:adapt_registry",
     "runtimes.base": "signatures:adapt_runtimes",
     "settings": "signatures:adapt_settings",

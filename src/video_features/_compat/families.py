@@ -1,0 +1,75 @@
+"""The module-level functions of the built-in families that are now classes. Plug-ins may call them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from ..extraction import ImageTransform, Stream, identity
+from ..models import registry
+from ..models._flow import FRAME_PAIRS
+
+
+def adapt_family(module: ModuleType) -> None:
+    family = registry.find_family(module, module.__name__.rpartition(".")[2])
+    for name in ("build", "list_models", "published_weights"):
+        vars(module).setdefault(name, getattr(family, name))
+
+
+def adapt_raft(raft: Any) -> None:
+    def build_raft_stream(
+        name: str,
+        custom_weights: Path | None,
+        resize: tuple[int, ...],
+        longest: float | None = None,
+        *,
+        updates: int = raft.Settings.num_flow_updates,
+        keep_padding: bool = False,
+        weights_setting: str = "weights",
+        **fields: Any,
+    ) -> Stream:
+        model = raft.Raft(raft.Settings(finetuned_on=name, weights=custom_weights, num_flow_updates=updates), resize)
+        model.weights_setting = weights_setting
+        postprocess: Callable[..., Any] = identity if keep_padding else raft.crop_padding
+        return _build_stream(model, longest, postprocess=postprocess, **fields)
+
+    adapt_family(raft)
+    raft.build_raft_stream = build_raft_stream
+    raft.DEFAULT_UPDATES = raft.Settings.num_flow_updates
+
+
+def adapt_pwc(pwc: Any) -> None:
+    def build_pwc_stream(
+        custom_weights: Path | None,
+        resize: tuple[int, ...],
+        longest: float | None = None,
+        *,
+        align_corners: bool = False,
+        **fields: Any,
+    ) -> Stream:
+        model = pwc.PwcNet(pwc.Settings(weights=custom_weights), resize)
+        model.weights_setting, model.align_corners = "weights", align_corners
+        return _build_stream(model, longest, **fields)
+
+    adapt_family(pwc)
+    pwc.build_pwc_stream = build_pwc_stream
+    (pwc.MODEL_NAME,) = pwc.PwcNet.weights
+
+
+def _build_stream(model: Any, longest: float | None, **fields: Any) -> Stream:
+    model.transform = replace(model.transform, longest=longest)
+    return Stream(**{**model.get_stream_fields(), **fields})
+
+
+def build_flow_stream(transform: ImageTransform, **fields: Any) -> Stream:
+    return Stream(
+        preprocess=transform,
+        embedding_shape=lambda height, width: (2, *transform.size(height, width)),
+        encodes=True,
+        window=FRAME_PAIRS,
+        collate=list,
+        **fields,
+    )
