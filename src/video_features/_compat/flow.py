@@ -1,9 +1,7 @@
 """The settings of optical flow plug-ins of the first release."""
 
 from dataclasses import dataclass
-from typing import Any, Literal
-
-import numpy as np
+from typing import Literal
 
 from video_features.extraction import Resize
 from video_features.models import _flow
@@ -27,8 +25,3 @@ class FlowSettings(_flow.FlowSettings):
     def resize(self) -> Resize:
         """The resize that is applied to each frame before flow is computed."""
         return Resize(self.side_size, smaller=self.resize_to_smaller_edge)
-
-    @property
-    def saved_dtype(self) -> type[np.floating[Any]]:
-        """`flow_dtype` as a NumPy type."""
-        return np.float16 if self.flow_dtype == "float16" else np.float32

@@ -44,6 +44,17 @@ class FlowSettings(FrameSettings):
     max_gap_seconds: ClassVar[None] = None  # type: ignore[misc]
     min_change: ClassVar[None] = None  # type: ignore[misc]
 
+    @property
+    def resized(self) -> tuple[tuple[int, ...], float | None]:
+        """The `resize` and `longest` arguments of the `ImageTransform` that is applied before computing flow."""
+        side = () if self.side_size is None else (self.side_size,)
+        return side, None if self.resize_to_smaller_edge else 1.0
+
+    @property
+    def saved_dtype(self) -> type[np.floating[Any]]:
+        """`flow_dtype` as a NumPy type."""
+        return np.float16 if self.flow_dtype == "float16" else np.float32
+
 
 class FlowModel(ModelFamily):
     """A model that encodes each frame once, and computes flow (2, H, W) from consecutive encodings.
@@ -59,9 +70,8 @@ class FlowModel(ModelFamily):
     def __init__(self, settings: Any, resize: tuple[int, ...] | None = None) -> None:
         super().__init__(settings)
         self.weights_setting = "weights" if resize is None else f"weights.{self.name}"
-        if resize is None:
-            resize = () if settings.side_size is None else (settings.side_size,)
-        longest = None if settings.resize_to_smaller_edge else 1.0
+        side, longest = settings.resized
+        resize = side if resize is None else resize
         self.transform: ImageTransform = self.transform_class(resize=resize, longest=longest, keeps_levels=True)
 
     def get_stream_fields(self) -> dict[str, Any]:
@@ -72,5 +82,5 @@ class FlowModel(ModelFamily):
             "encodes": True,
             "window": FRAME_PAIRS,
             "collate": list,
-            "dtype": np.float16 if self.settings.flow_dtype == "float16" else np.float32,
+            "dtype": self.settings.saved_dtype,
         }
