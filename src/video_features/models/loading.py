@@ -67,17 +67,22 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
     for field in fields(settings):
         value = getattr(settings, field.name)
         if isinstance(value, Path):
-            changes[field.name] = absolute_path(value.expanduser())
+            changes[field.name] = _resolve_existing(value)
         elif field.metadata.get("parts") and value:
-            changes[field.name] = {part: absolute_path(Path(path).expanduser()) for part, path in value.items()}
+            changes[field.name] = {part: _resolve_existing(Path(path)) for part, path in value.items()}
     table = get_segmentation_settings(settings)[0]
     if table and table not in SEGMENTING_FEATURES and not is_remote(table):
-        changes["segments"] = str(absolute_path(Path(table).expanduser()))
+        changes["segments"] = str(_resolve_existing(Path(table)))
     model = getattr(settings, "model_name", None)
     # A folder may happen to be named like a model of the family.
     if model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
         changes["model_name"] = str(absolute_path(Path(model).expanduser()))
     return replace(settings, **changes)
+
+
+def _resolve_existing(path: Path) -> Path:
+    """Make the path of a file or folder absolute. A missing one stays as it was typed, for the error message."""
+    return absolute_path(path.expanduser()) if path.expanduser().exists() else path
 
 
 def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extractor:

@@ -58,7 +58,8 @@ class VideoFileTrack(VideoTrackMetadata):
         # knows nothing of CPU quotas or other workers.
         threads = MAX_DECODER_PIXELS // max(1, stream.codec_context.width * stream.codec_context.height)
         threads = min(threads, 1 + (1 if is_user_worker() else available_cpus()))
-        if threads < min(16, (os.cpu_count() or 1) + 1):
+        is_in_use = stream.codec_context.is_open  # by a track of this stream with other options
+        if threads < min(16, (os.cpu_count() or 1) + 1) and not is_in_use:
             stream.codec_context.thread_count = max(1, threads)
 
     @property
