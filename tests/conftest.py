@@ -7,7 +7,9 @@ import logging
 import os
 import re
 import signal
+import socket
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -19,6 +21,7 @@ from filelock import FileLock
 
 from plugins import install
 from support import published_forms
+from support.network_guard import sitecustomize as network_guard
 from video_features import Extractor, load
 from video_features.cli import extract as extract_command
 from video_features.cli import reference
@@ -29,6 +32,8 @@ from video_features.models.vggish import modeling_vggish as vggish
 from video_features.runtimes import thread_pools
 
 CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
+NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
+GUARD_FOLDER = Path(network_guard.__file__).parent
 
 # The slowest test files, slowest first. pytest-xdist distributes the tests of these files individually. The I3D tests
 # of test_pipelines.py stay together because they share flow, and those of Ray because they mostly wait: one process
@@ -58,9 +63,20 @@ def unit_of_work(nodeid: str) -> tuple[int, str]:
 
 
 def pytest_configure() -> None:
-    """Undo an ignored SIGINT, as in a shell's background job: child processes would inherit it."""
-    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+    """Prepare what child processes inherit."""
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(GUARD_FOLDER)]))
+    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # or S3 clients without credentials ask the cloud provider
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Turn the network guard on or off, before fixtures of any scope are set up."""
+    if item.get_closest_marker("downloads"):
+        os.environ.pop(network_guard.LOG_VARIABLE, None)
+    else:
+        os.environ[network_guard.LOG_VARIABLE] = str(NETWORK_LOG)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -91,6 +107,29 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
         return None
     config.option.loadscopereorder = False
     return Scheduling(config, log)
+
+
+@pytest.fixture(autouse=True)
+def stays_on_loopback() -> Iterator[None]:
+    """Fail a test that tried to reach another host, even if the code under test handled the refusal."""
+    yield
+    if NETWORK_LOG.exists():
+        attempts = NETWORK_LOG.read_text(encoding="utf-8")
+        NETWORK_LOG.unlink()
+        pytest.fail(f"only tests marked `downloads` may go beyond loopback:\n{attempts}", pytrace=False)
+
+
+@pytest.fixture
+def unknown_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Answer lookups of `*.invalid` as a name server does, without asking one."""
+    resolve = socket.getaddrinfo
+
+    def resolve_or_fail(host: Any, *arguments: Any, **options: Any) -> Any:
+        if str(host).endswith(".invalid"):
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return resolve(host, *arguments, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve_or_fail)
 
 
 @pytest.fixture(autouse=True)

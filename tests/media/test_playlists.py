@@ -261,7 +261,9 @@ def test_unsupported_playlists_are_rejected(text: str, reason: str, parts: Path)
     assert set(read) == {"a.m3u8"}, "FFmpeg opens no address by itself"
 
 
-@pytest.mark.parametrize("url", ["rtsp://me:pw@camera/1", "RTMP://host/live", "udp://@239.0.0.1:1234", "srt://host:1"])
+@pytest.mark.parametrize(
+    "url", ["rtsp://me:pw@127.0.0.1:9/1", "RTMP://127.0.0.1:9/live", "udp://@127.0.0.1:9", "srt://127.0.0.1:9"]
+)
 def test_live_stream_url_is_rejected(url: str) -> None:
     with pytest.raises(MediaError, match=LIVE) as error:
         open_source(url)

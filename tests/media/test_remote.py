@@ -302,6 +302,7 @@ def test_ctrl_c_while_ffmpeg_reads_from_object_storage(video: bytes, monkeypatch
 
 
 @pytest.mark.parametrize("variable", ["http_proxy", "all_proxy"])
+@pytest.mark.usefixtures("unknown_hosts")
 def test_proxy_variables_are_used(variable: str, video: bytes, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     logins = set()
 
@@ -371,6 +372,7 @@ def test_proxy_refusal_is_explained(scheme: str, status: int, reason: str, monke
         ),
     ],
 )
+@pytest.mark.usefixtures("unknown_hosts")
 def test_unreachable_proxy_is_explained(address: str, reason: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listening:
         port = str(listening.getsockname()[1])
@@ -445,6 +447,7 @@ def test_refused_connection_is_explained() -> None:
         brightness(f"http://127.0.0.1:{port}/a.mp4")
 
 
+@pytest.mark.usefixtures("unknown_hosts")
 def test_unknown_host_is_explained() -> None:
     with pytest.raises(MediaError, match=r"^https://no\.invalid/a\.mp4: the host name no\.invalid cannot be resolved"):
         brightness("https://me:SECRET@no.invalid/a.mp4?sig=SECRET")

@@ -149,7 +149,7 @@ def test_missing_member_is_named(missing, monkeypatch):
 
 
 def test_url_in_place_of_weights_is_explained(monkeypatch):
-    register_variant(monkeypatch, weights="https://example.org/a.pth")
+    register_variant(monkeypatch, weights="https://127.0.0.1:9/a.pth")
     with pytest.raises(SettingsError, match=r"must be Weights\(url"):
         load("misspelled")
 

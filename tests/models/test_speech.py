@@ -47,7 +47,7 @@ from video_features.runtimes.pytorch import TorchRuntime
 
 transformers = pytest.importorskip("transformers")
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 TOLERANCE_SECONDS = 0.1
 SENTENCES = tuple(TEXTS)
 FRENCH = ("conf-kicked", "check-number-dial-again", "conf-noempty", "conf-now-unmuted")

@@ -72,7 +72,7 @@ def no_videos(folder: Path) -> Items:
         # Playlists make FFmpeg open other files and addresses unless that is disabled.
         "itself.mp4": "ffconcat version 1.0\nfile itself.mp4\n",
         "another.mp4": "ffconcat version 1.0\nfile /etc/passwd\n",
-        "playlist.mp4": "#EXTM3U\n#EXT-X-TARGETDURATION:9\n#EXTINF:9,\nhttp://10.255.255.1/a.ts\n#EXT-X-ENDLIST\n",
+        "playlist.mp4": "#EXTM3U\n#EXT-X-TARGETDURATION:9\n#EXTINF:9,\nhttp://127.0.0.1:9/a.ts\n#EXT-X-ENDLIST\n",
         "of itself.m3u8": "#EXTM3U\n#EXT-X-TARGETDURATION:9\n#EXTINF:9,\nof itself.m3u8\n#EXT-X-ENDLIST\n",
         "session.sdp": "v=0\no=- 0 0 IN IP4 127.0.0.1\ns=a\nc=IN IP4 127.0.0.1\nt=0 0\nm=video 5004 RTP/AVP 96\n"
         "a=rtpmap:96 H264/90000\n",
@@ -154,7 +154,7 @@ NAMES = [
     ".hidden",
     "no ending",
     "a.b.c.mp4",
-    os.fsdecode(b"not utf-8 \xff\xfe.mp4"),
+    "not utf-8 \udcff\udcfe.mp4",  # how Python spells the bytes FF FE
 ]
 
 

@@ -161,9 +161,10 @@ def test_path_traversal_is_rejected(address: str, run: Path) -> None:
     assert count == 1000
 
 
-def test_host_header_and_token_are_checked(run: Path, address: str) -> None:
+def test_host_header_and_token_are_checked(run: Path, address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     assert fetch(address, "api/run", Host="evil.example")[0] == 403, "DNS rebinding"
-    with serving(run, host="0.0.0.0") as other:
+    monkeypatch.setattr("video_features.viewer.serve.LOOPBACK", ())  # as if other machines could reach the address
+    with serving(run, host="127.0.0.1") as other:
         parts = urlsplit(other)
         here = f"http://127.0.0.1:{parts.port}/"
         assert fetch(here, "api/run")[0] == 403 and fetch(here, "?token=wrong")[0] == 403

@@ -60,7 +60,7 @@ def entry(path: Path) -> Path:
     return found
 
 
-PUBLISHED = Weights(url="https://example.org/net.pth", sha256=sha256(CONTENT)[:8])
+PUBLISHED = Weights(url="https://127.0.0.1:9/net.pth", sha256=sha256(CONTENT)[:8])
 
 
 def test_file_is_read_once(file: Path) -> None:

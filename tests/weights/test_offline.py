@@ -188,6 +188,7 @@ def test_listening_server_is_reachable(busy: str, monkeypatch: pytest.MonkeyPatc
     check_reachable(f"{busy}/file")
 
 
+@pytest.mark.usefixtures("unknown_hosts")
 def test_unknown_host_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("https_proxy")
     with pytest.raises(OSError, match=r"^no network: hub\.invalid cannot be found \(.+\)$"):
@@ -216,10 +217,10 @@ def test_optional_download_does_not_wait_for_a_hung_resolver_or_firewall(
 
     monkeypatch.setattr(socket, hangs, hang)
     if hangs == "create_connection":
-        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **options: [(0, 0, 0, "", ("192.0.2.1", 443))])
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **options: [(0, 0, 0, "", ("127.0.0.1", 443))])
     began = time.monotonic()
-    with pytest.raises(TimeoutError, match=r"^no network: no response from example\.org within 0\.05 s$"):
-        check_reachable("https://example.org/net.pth", is_optional=True)
+    with pytest.raises(TimeoutError, match=r"^no network: no response from weights\.invalid within 0\.05 s$"):
+        check_reachable("https://weights.invalid/net.pth", is_optional=True)
     assert time.monotonic() - began < 30
     released.set()
 
@@ -228,14 +229,14 @@ def test_one_reachable_address_is_enough(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.delenv("https_proxy")
 
     def connected(address: tuple[str, int], timeout: float) -> socket.socket:
-        if address[0] == "2001:db8::1":
+        if address[0] == "::1":
             raise ConnectionRefusedError("refused")
         return socket.socket()
 
-    addresses = [(0, 0, 0, "", ("2001:db8::1", 443, 0, 0)), (0, 0, 0, "", ("192.0.2.1", 443))]
+    addresses = [(0, 0, 0, "", ("::1", 443, 0, 0)), (0, 0, 0, "", ("127.0.0.1", 443))]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **options: addresses)
     monkeypatch.setattr(socket, "create_connection", connected)
-    check_reachable("https://example.org/net.pth")
+    check_reachable("https://weights.invalid/net.pth")
 
 
 @pytest.mark.parametrize("is_listening", [True, False])
@@ -267,7 +268,7 @@ def test_nothing_is_downloaded_for_videos_that_do_not_exist(tmp_path: Path) -> N
         check_inputs_before_download(missing, extractors)
     for others in (
         [*missing, video],
-        ["https://example.org/a.mp4"],
+        ["https://127.0.0.1/a.mp4"],
         [],
         iter(missing),
         np.zeros((1, 8, 8, 3), np.uint8),

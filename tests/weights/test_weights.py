@@ -83,7 +83,7 @@ def test_damaged_file_in_the_cache_is_refused(tmp_path: Path) -> None:
         WeightsError,
         match=r"net\.pth: damaged, .* should begin with 12345678, but is .*; run `.* weights fetch`",
     ):
-        resolve_weights(Weights(url="https://example.org/net.pth", sha256="12345678"), model="net")
+        resolve_weights(Weights(url="https://127.0.0.1:9/net.pth", sha256="12345678"), model="net")
 
 
 FROM_HUB = """

@@ -65,6 +65,7 @@ DOCS = Path(__file__).parents[3] / "docs"
 RAY = {
     "RAY_AUTH_TOKEN": "that-of-the-tests",  # otherwise Ray generates one in the home folder
     "RAY_USAGE_STATS_ENABLED": "0",
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # on every system, this keeps all nodes on the loopback address
     "RAY_DEDUP_LOGS": "0",
     "RAY_ENABLE_UV_RUN_RUNTIME_ENV": "0",
     "RAY_prestart_worker_first_driver": "0",
@@ -481,6 +482,7 @@ def test_worker_resources_and_slots(
 
 
 @pytest.mark.slow
+@pytest.mark.downloads
 def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
     folder = download_whisper_tiny()  # a folder, because the workers' home has no Hub cache
     recording = Recording().say("conf-getpin")
