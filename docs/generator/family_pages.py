@@ -219,7 +219,10 @@ def _describe_weights(weights: Weights) -> list[str]:
         digest = f"git blob `{weights.git_blob[:12]}…`"
     elif weights.repository:
         digest = "SHA-256, from the Hub"
-    return [source, digest, weights.license or "unknown", weights.trained_on or "–"]
+    license_text = weights.license or "unknown"
+    if weights.is_gated:
+        license_text += " ([gated](index.md#gated-models))"
+    return [source, digest, license_text, weights.trained_on or "–"]
 
 
 def _render_parity(name: str) -> Iterator[str]:

@@ -20,6 +20,7 @@ import griffe
 from family_info import FamilyInfo, describe_setting, format_table
 
 import video_features
+from video_features._utils.model_catalog import ENTRIES
 from video_features._utils.option_names import preferred_option
 from video_features.models import registry
 from video_features.settings import (
@@ -99,6 +100,15 @@ def render_choices() -> str:
     return format_table(["task", "command", "weights", "license"], rows)
 
 
+def render_gated() -> str:
+    """Return the table of the well-known models that require a login."""
+    rows = []
+    for entry in ENTRIES:
+        if entry.is_gated:
+            rows.append([f"`{entry.name}`", entry.license, f"<https://huggingface.co/{entry.model}>"])
+    return format_table(["gated model", "license", "accept it at"], rows)
+
+
 def render_features() -> str:
     """Return the table of all features."""
     rows = []
@@ -154,6 +164,7 @@ def list_public_names() -> list[str]:
 
 TABLES: dict[str, Callable[[], str]] = {
     "choices": render_choices,
+    "gated": render_gated,
     "features": render_features,
     "shared_settings": render_shared_settings,
     "run_settings": render_run_settings,

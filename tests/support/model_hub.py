@@ -23,6 +23,7 @@ class Hub:
         refs: {branch, tag or pull request: commit}; `main` is the latest commit
         refused: names of files that are not sent
         busy: the status codes with which the next downloads are answered
+        accepted_tokens: for a gated repository, the tokens of the accounts that have accepted its license
         log: the requests as (method, path)
     """
 
@@ -32,13 +33,17 @@ class Hub:
     refused: set[str] = field(default_factory=set)
     busy: list[int] = field(default_factory=list)
     log: list[tuple[str, str]] = field(default_factory=list)
+    accepted_tokens: set[str] | None = None
 
     def answer(self, request: Request) -> None:
         revision, _, name = request.path.removeprefix(f"/{self.repository}/resolve/").partition("/")
         commit = {"main": list(self.commits)[-1], **self.refs}.get(unquote(revision), revision)
         content = self.commits.get(commit, {}).get(name)
+        token = request.headers.get("Authorization", "").removeprefix("Bearer ")
         if "/resolve/" in request.path and not request.path.startswith(f"/{self.repository}/"):
             request.send(401, X_Error_Code="RepoNotFound")
+        elif self.accepted_tokens is not None and token not in self.accepted_tokens:
+            self._refuse_as_gated(request, is_logged_in=bool(token))
         elif commit not in self.commits:
             request.send(404, X_Error_Code="RevisionNotFound")
         elif content is None:
@@ -49,6 +54,14 @@ class Hub:
             request.send(self.busy.pop(0), Retry_After=40)
         else:
             request.send(200, content, ETag=f'"{hashlib.sha256(content).hexdigest()}"', X_Repo_Commit=commit)
+
+    def _refuse_as_gated(self, request: Request, *, is_logged_in: bool) -> None:
+        """Answer as the Hub does. `hf_raise_for_status` recognizes a gate by the error code, not by the status."""
+        status, reason = 401, ". You must have access to it and be authenticated to access it. Please log in."
+        if is_logged_in:
+            status, reason = 403, " and you are not in the authorized list."
+        message = f"Access to model {self.repository} is restricted{reason}"
+        request.send(status, message.encode(), X_Error_Code="GatedRepo", X_Error_Message=message)
 
     def asked(self) -> list[str]:
         """Return the requests for files since the last call, as METHOD REVISION/NAME."""

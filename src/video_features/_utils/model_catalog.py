@@ -15,6 +15,7 @@ class Entry(NamedTuple):
         model: Empty if the feature has no choice of models.
         dimension: The shape of the output for one time step.
         megabytes: The approximate download size, if known.
+        is_gated: Whether the download requires a Hugging Face login and an accepted license.
     """
 
     name: str
@@ -23,6 +24,7 @@ class Entry(NamedTuple):
     dimension: str
     megabytes: int | None
     license: str
+    is_gated: bool = False
 
 
 TASKS = {
@@ -33,7 +35,15 @@ TASKS = {
     ),
     "Frame embeddings (similarity, classification, copy detection)": (
         Entry("dinov2", "hf_image", "facebook/dinov2-base", "768", 346, "apache-2.0"),
-        Entry("dinov3", "hf_image", "facebook/dinov3-vitb16-pretrain-lvd1689m", "768", 343, "dinov3-license"),
+        Entry(
+            "dinov3",
+            "hf_image",
+            "facebook/dinov3-vitb16-pretrain-lvd1689m",
+            "768",
+            343,
+            "dinov3-license",
+            is_gated=True,
+        ),
         Entry("resnet", "resnet", "resnet50", "2048", 103, "unknown"),
         Entry("resnet50.a1_in1k", "timm", "resnet50.a1_in1k", "2048", 102, "apache-2.0"),
         Entry("sscd", "sscd", "disc_mixup", "512", 99, "mit"),

@@ -15,6 +15,7 @@ FOOTER = """
 Run one:          video-features extract NAME PATH…
 More models:      video-features models FEATURE
 NAME can also be any of those models, a Hugging Face repository (facebook/dinov2-small) or a checkpoint folder.
+A gated model needs its license accepted at https://huggingface.co/MODEL, and then: hf auth login
 Sizes are approximate. hf_*, embeddinggemma and pe_av need: pip install "video_features[transformers]"\
 """
 
@@ -59,4 +60,5 @@ def _print_overview() -> None:
 def _table_row(entry: Entry) -> list[str]:
     size = entry.megabytes
     size_text = "?" if size is None else f"{size} MB" if size < 1000 else f"{size / 1000:.1f} GB"
-    return [entry.name, entry.dimension, size_text, entry.license, f"{entry.feature} {entry.model}"]
+    license_text = f"{entry.license} (gated)" if entry.is_gated else entry.license
+    return [entry.name, entry.dimension, size_text, license_text, f"{entry.feature} {entry.model}"]

@@ -82,7 +82,10 @@ def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
 def _table_row(model: str, spec: Weights, path: Path | None) -> list[str]:
     size = _size_bytes(spec, path)
     megabytes = "" if size is None else f"{size / 1e6:.0f} MB" if size >= 1e7 else f"{size / 1e6:.1f} MB"
-    return [model, "yes" if path else "no", megabytes, spec.license or "unknown", _short_source(spec)]
+    license_text = spec.license or "unknown"
+    if spec.is_gated:
+        license_text += " (gated)"
+    return [model, "yes" if path else "no", megabytes, license_text, _short_source(spec)]
 
 
 def _size_bytes(spec: Weights, path: Path | None) -> int | None:

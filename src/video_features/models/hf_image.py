@@ -63,7 +63,7 @@ CHECKPOINTS = {
     "facebook/dinov2-base": Weights(license="apache-2.0", paper=DINO_V2.url),
     "facebook/dinov2-small": Weights(license="apache-2.0", paper=DINO_V2.url),
     "facebook/dinov2-with-registers-base": Weights(license="apache-2.0", paper=DINO_V2.url),
-    "facebook/dinov3-vitb16-pretrain-lvd1689m": Weights(license="dinov3-license", paper=DINO_V3.url),
+    "facebook/dinov3-vitb16-pretrain-lvd1689m": Weights(license="dinov3-license", paper=DINO_V3.url, is_gated=True),
     "google/siglip-base-patch16-224": Weights(license="apache-2.0", paper="https://arxiv.org/abs/2303.15343"),
     "google/siglip2-base-patch16-224": Weights(license="apache-2.0", paper=SIGLIP_2.url),
 }

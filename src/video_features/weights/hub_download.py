@@ -30,7 +30,10 @@ _unreachable_until: dict[tuple[str, bool], float] = {}  # {(endpoint, is_optiona
 
 
 def download_first_available(repository: str, filenames: Sequence[str], revision: str = "") -> Path:
-    """Download the first of `filenames` that the repository has. Raises OSError or a `huggingface_hub` error."""
+    """Download the first of `filenames` that the repository has.
+
+    Raises WeightsError if the repository is gated, and otherwise OSError or a `huggingface_hub` error.
+    """
     from huggingface_hub import constants
     from huggingface_hub.errors import EntryNotFoundError, LocalEntryNotFoundError
 
@@ -84,6 +87,8 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
         if status == 404 or not isinstance(error, LocalEntryNotFoundError):
             write_cache_entry(marker, key, "")
         return None
+    except WeightsError:
+        raise
     except Exception as error:  # the library raises errors of many types
         raise WeightsError(f"{repository}: {filename} could not be downloaded ({one_line_message(error)})") from error
 
@@ -114,14 +119,31 @@ def download_hub_file(repository: str, filename: str, revision: str | None = Non
     from huggingface_hub import hf_hub_download
 
     download = partial(hf_hub_download, repository, filename, revision=revision)
-    return Path(call_hub_with_retries(download, is_download=True))
+    with _explaining_gate(repository):
+        return Path(call_hub_with_retries(download, is_download=True))
 
 
 def _get_remote_size(repository: str, filename: str, revision: str) -> int | None:
     from huggingface_hub import get_hf_file_metadata, hf_hub_url
 
     url = hf_hub_url(repository, filename, revision=revision or None)
-    return call_hub_with_retries(lambda: get_hf_file_metadata(url).size)
+    with _explaining_gate(repository):
+        return call_hub_with_retries(lambda: get_hf_file_metadata(url).size)
+
+
+@contextmanager
+def _explaining_gate(repository: str) -> Iterator[None]:
+    """Raise WeightsError if the Hub requires a login (401), or a license that the account has not accepted (403)."""
+    from huggingface_hub.errors import GatedRepoError
+
+    try:
+        yield
+    except GatedRepoError as error:
+        # Not the configured endpoint: a mirror has no form for the license.
+        raise WeightsError(
+            f"the repository is gated: accept its license at https://huggingface.co/{repository} and, once access is "
+            "granted, log in to that account with `hf auth login` or HF_TOKEN"
+        ) from error
 
 
 @contextmanager

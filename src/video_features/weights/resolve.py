@@ -65,6 +65,7 @@ class Weights:
         revision: A branch, tag or commit of the repository. Empty means `main`.
         has_unique_name: Whether no other checkpoint has the file name of `url`, as when it contains `sha256`. The file
             is then cached under that name alone, and shared with `torch.hub`.
+        is_gated: Whether the repository is known to require a Hugging Face login and an accepted license.
     """
 
     url: str = ""
@@ -82,6 +83,7 @@ class Weights:
     size_bytes: int | None = None
     revision: str = ""
     has_unique_name: bool = False
+    is_gated: bool = False
 
     @property
     def source(self) -> str:
