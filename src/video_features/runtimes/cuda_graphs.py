@@ -28,13 +28,22 @@ MAX_GRAPHS = 8  # per model; each graph holds the memory of its pass
 
 
 class CudaGraphRunner:
-    """Per input shape: runs the first pass, times the second, and replays later ones if that is faster and correct."""
+    """Per input shape: runs the first pass, times the second, and replays later ones if that is faster and correct.
+
+    Attributes:
+        min_launch_fraction: With 0, passes are captured even if that does not pay off.
+        num_replays: How many passes were replayed, not counting the verification of a new graph.
+        failure: Why the latest rejected graph is not used, or None.
+    """
 
     def __init__(
         self,
         capture: Callable[[ForwardFunction, Any], ForwardFunction] | None = None,
         synchronize: Callable[[], object] = torch.cuda.synchronize,
     ) -> None:
+        self.min_launch_fraction = MIN_LAUNCH_FRACTION
+        self.num_replays = 0
+        self.failure: str | None = None
         self._capture = capture or capture_cuda_graph
         self._synchronize = synchronize
         self._max_graphs = MAX_GRAPHS
@@ -55,9 +64,12 @@ class CudaGraphRunner:
             self._passes[key] = None if len(self._passes) < self._max_graphs else function
             return function(batch)
         if (chosen := self._passes[key]) is not None:
+            if chosen != function:
+                self.num_replays += 1
             return chosen(batch)
         result, fraction = self._measure_launch(function, batch)
-        self._passes[key] = self._try_capture(function, batch, result) if fraction > MIN_LAUNCH_FRACTION else function
+        pays_off = fraction > self.min_launch_fraction
+        self._passes[key] = self._try_capture(function, batch, result) if pays_off else function
         return result
 
     def _measure_launch(self, function: ForwardFunction, batch: Any) -> tuple[Any, float]:
@@ -75,10 +87,10 @@ class CudaGraphRunner:
             pairs = zip(iter_leaves(replay(batch)), iter_leaves(expected), strict=True)
             if all(torch.allclose(new, old, rtol=1e-3, atol=1e-3 * float(old.abs().max())) for new, old in pairs):
                 return replay
-            reason = "a replay gives different values"
+            self.failure = "a replay gives different values"
         except Exception as error:  # a model that reads a value back from the GPU cannot be captured
-            reason = one_line_message(error)
-        log.info("Running a model without CUDA graphs (%s)", reason)
+            self.failure = one_line_message(error)
+        log.info("Running a model without CUDA graphs (%s)", self.failure)
         return function
 
 

@@ -48,7 +48,7 @@ class TorchRuntime:
         if placement.device.type == "cuda":
             to_channels_last(self.model)
         # An explicit `runtime=torch` means plain PyTorch, without CUDA graphs.
-        self._graphs = CudaGraphRunner() if placement.device.type == "cuda" and placement.runtime == "auto" else None
+        self.graphs = CudaGraphRunner() if placement.device.type == "cuda" and placement.runtime == "auto" else None
         self.name = f"torch {torch.__version__} {placement.precision} on {placement.device}"
 
     def prepare(self, size: int) -> None:
@@ -86,7 +86,7 @@ class TorchRuntime:
 
     def _call_model(self, method: str, batch: Any) -> Any:
         run = getattr(self.model, method) if method != "forward" else self.model
-        return run(batch) if self._graphs is None else self._graphs.run(method, run, batch)
+        return run(batch) if self.graphs is None else self.graphs.run(method, run, batch)
 
     def _autocast(self) -> torch.autocast:
         placement = self._placement
