@@ -1,15 +1,30 @@
 """`video-features doctor` reports the environment, runs models, and fails if one does not work."""
 
 import importlib.metadata
+import itertools
 import platform
 import re
 
+import numpy as np
 import pytest
 import torch
 from click.testing import CliRunner
 
 from support.random_checkpoints import SMALL, save_random
+from support.simulated_cuda import GPU, simulated_cuda
+from support.simulated_nvdec import FakeGpuContext, FakeGpuFrame
+from support.spoken_audio import download_whisper_tiny
 from video_features.cli.main import cli
+from video_features.errors import WeightsError
+from video_features.extraction.preprocessing.device_transform import DeviceTransform
+from video_features.media.video import nvdec
+from video_features.models.r21d import R2Plus1D
+from video_features.models.speech.modeling_speech import Whisper
+from video_features.runtimes import devices, model_runner
+from video_features.runtimes.base import Placement, map_leaves
+from video_features.runtimes.cuda_graphs import CudaGraphRunner
+from video_features.runtimes.devices import CPU, Device
+from video_features.runtimes.pytorch import TorchRuntime
 from video_features.storage.disk_cache import cache_folder
 
 LITE0 = ("timm", "--model-name", "tf_efficientnet_lite0")
@@ -96,3 +111,185 @@ def test_the_other_models_are_checked_after_one_has_failed(monkeypatch, tmp_path
 def test_usage_errors_come_before_any_work(arguments, message):
     result = doctor(*arguments)
     assert result.exit_code == 2 and message in result.output and "python" not in result.output
+
+
+def add_text_encoder(monkeypatch, load_text_encoder):
+    get_fields = R2Plus1D.get_stream_fields
+    monkeypatch.setattr(
+        R2Plus1D, "get_stream_fields", lambda self: {**get_fields(self), "load_text_encoder": load_text_encoder}
+    )
+
+
+def load_without_tokenizer(path):
+    raise WeightsError("no tokenizer")
+
+
+def load_with_nan(path):
+    return lambda texts: np.full((len(texts), 512), np.nan)
+
+
+@pytest.mark.parametrize(("load", "message"), [(load_without_tokenizer, "no tokenizer"), (load_with_nan, "NaN")])
+def test_a_text_encoder_that_does_not_work_is_a_failure(small_r21d, monkeypatch, load, message):
+    add_text_encoder(monkeypatch, load)
+    result = doctor("r21d", "--weights", small_r21d, "--device", "cpu")
+    assert result.exit_code == 1 and re.search(f"FAILED: .*text encoder.*{message}", result.output)
+
+
+@pytest.fixture
+def whisper():
+    """The arguments for the smallest published Whisper."""
+    pytest.importorskip("transformers")
+    return "speech", "--model", download_whisper_tiny()
+
+
+@pytest.mark.slow
+@pytest.mark.downloads
+@pytest.mark.parametrize("method", ["encode", "step"])
+def test_speech_fails_if_the_encoder_or_the_decoder_does(whisper, monkeypatch, method):
+    def fail(self, inputs):
+        raise RuntimeError(f"planted in {method}")
+
+    monkeypatch.setattr(Whisper, method, fail)
+    result = doctor(*whisper, "--device", "cpu")
+    assert result.exit_code == 1 and re.search(f"speech +FAILED: .*planted in {method}", result.output)
+
+
+@pytest.mark.slow
+@pytest.mark.downloads
+def test_a_model_that_got_no_window_is_a_failure(whisper, monkeypatch):
+    monkeypatch.setattr("video_features.cli.doctor.observed_run._AllSpeechSplitter", lambda splitter: splitter)
+    result = doctor(*whisper, "--device", "cpu")
+    assert result.exit_code == 1 and re.search(r"speech +FAILED: .* loaded, but got no input", result.output)
+
+
+class FakeGpu:
+    """A GPU that computes on the CPU, since the values matter here and `simulated_cuda` has none.
+
+    Attributes:
+        is_stale: Whether a graph ignores its inputs, and replays those that it was captured with.
+        error: The relative error of the outputs of every replay after the one that verifies a graph.
+        decoder_fails_at: The number of the packet at which NVDEC fails.
+    """
+
+    def __init__(self):
+        self.is_stale = False
+        self.can_capture = True
+        self.error = 0.0
+        self.decoder_fails_at = None
+
+    def create_runtime(self, spec, placement):
+        runtime = TorchRuntime(spec.build(), Placement(CPU))
+        if placement.device.type == "cuda":
+            runtime.preprocessing_device = torch.device("cpu")
+            runtime.graphs = CudaGraphRunner(self.capture, synchronize=lambda: None)
+            runtime.graphs.min_launch_fraction = 1  # as for a model whose graphs never pay off
+        return runtime
+
+    def capture(self, function, captured):
+        if not self.can_capture:
+            raise RuntimeError("operation not permitted when stream is capturing")
+        replays = itertools.count()
+
+        def replay(batch):
+            factor = 1 if next(replays) == 0 else 1 + self.error
+            outputs = function(captured if self.is_stale else batch)
+            return map_leaves(outputs, lambda output: None if output is None else output * factor)
+
+        return replay
+
+    def create_decoder(self, gpu, container, stream):
+        with container.reopen() as reopened:
+            return FakeGpuContext(reopened.handle.streams[stream.index].codec_context, self.decoder_fails_at)
+
+
+@pytest.fixture
+def gpu(monkeypatch):
+    """Make a fake `cuda:0` the default device, and add `mps`."""
+    fake = FakeGpu()
+    monkeypatch.setattr(devices, "available_devices", lambda: [GPU, Device("mps"), CPU])
+    monkeypatch.setattr(model_runner, "create_runtime", fake.create_runtime)
+    monkeypatch.setattr(nvdec, "create_gpu_context", fake.create_decoder)
+    return fake
+
+
+def get_difference(output):
+    return float(re.search(r"differs from PyTorch on the CPU by (\S+) ", output)[1])
+
+
+@pytest.mark.slow
+def test_every_part_of_the_fast_path_is_compared_with_the_cpu(gpu, small_r21d):
+    result = doctor("r21d", "--weights", small_r21d)
+    assert result.exit_code == 0 and get_difference(result.output) < 1e-6
+    for part in ("GPU decoding", "GPU preprocessing", "CUDA graphs"):
+        assert re.search(f"{part}.*: used", result.output)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("error", "exit_code"), [(2e-4, 0), (5e-3, 1)])
+def test_the_difference_is_printed_and_limited(gpu, small_r21d, error, exit_code):
+    gpu.error = error
+    result = doctor("r21d", "--weights", small_r21d)
+    assert result.exit_code == exit_code and ("FAILED" in result.output) == bool(exit_code)
+    assert get_difference(result.output) == pytest.approx(error, rel=0.05)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("part", ["decoding", "preprocessing", "graphs"])
+def test_a_wrong_part_of_the_fast_path_is_a_failure(gpu, small_r21d, monkeypatch, part):
+    """The faults begin after the first frame or pass, which the fast path verifies by itself."""
+    create_frame, transform = FakeGpuFrame.__init__, DeviceTransform.__call__
+
+    def create_damaged_frame(self, decoded):
+        create_frame(self, decoded)
+        if decoded.pts:
+            self.planes[0].update(bytes(self.planes[0].buffer_size))
+
+    if part == "decoding":
+        monkeypatch.setattr(FakeGpuFrame, "__init__", create_damaged_frame)
+    elif part == "preprocessing":
+        monkeypatch.setattr(DeviceTransform, "__call__", lambda *args: [each.flip(0) for each in transform(*args)])
+    else:
+        gpu.is_stale = True
+    result = doctor("r21d", "--weights", small_r21d)
+    assert result.exit_code == 1 and "FAILED: the GPU's results differ" in result.output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("fails_at", "decoding"), [(1, "not used"), (10, "partly used (the GPU failed")])
+def test_unused_parts_are_not_reported_as_used(gpu, small_r21d, monkeypatch, fails_at, decoding):
+    gpu.decoder_fails_at, gpu.can_capture = fails_at, False
+    monkeypatch.setattr("video_features.extraction.stream_runner._collates_tensors", lambda stream: False)
+    result = doctor("r21d", "--weights", small_r21d)
+    assert result.exit_code == 0 and f"GPU decoding: {decoding}" in result.output
+    assert re.search(r"GPU preprocessing .*: not used", result.output)
+    assert re.search(r"CUDA graphs .*: not used \(.*stream is capturing", result.output)
+
+
+@pytest.mark.slow
+def test_the_zeros_of_the_simulated_device_are_a_failure(gpu, small_r21d, monkeypatch):
+    class SimulatedRuntime(TorchRuntime):
+        def forward(self, rows):
+            with simulated_cuda():  # applies to one thread
+                return TorchRuntime(self.model, Placement(GPU, "torch")).forward(rows)
+
+    def create_runtime(spec, placement):
+        return (SimulatedRuntime if placement.device == GPU else TorchRuntime)(spec.build(), Placement(CPU))
+
+    monkeypatch.setattr(model_runner, "create_runtime", create_runtime)
+    result = doctor("r21d", "--weights", small_r21d)
+    assert result.exit_code == 1 and get_difference(result.output) == 1
+
+
+def test_apples_gpu_is_compared_too(gpu, small_r21d):
+    result = doctor("r21d", "--weights", small_r21d, "--device", "mps")
+    assert result.exit_code == 0 and get_difference(result.output) == 0 and ": used" not in result.output
+
+
+@pytest.mark.slow
+@pytest.mark.downloads
+def test_whisper_is_compared_although_it_finds_no_words(gpu, whisper):
+    gpu.error = 5e-3
+    result = doctor(*whisper)
+    assert result.exit_code == 1 and "ran encode and step" in result.output
+    assert gpu.error <= get_difference(result.output) < 4 * gpu.error  # it accumulates in the key-value cache
+    assert re.search(r"CUDA graphs .*: used", result.output)

@@ -8,10 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
-import av
 import numpy as np
 import pytest
 import torch
@@ -20,6 +18,7 @@ from test_segments import written
 from test_video import MATRICES, with_matrix
 from test_yuv_planes import FULL, assert_converted_alike, read, write
 
+from support.simulated_nvdec import FakeGpuContext
 from video_features import Extractor, MediaError, load
 from video_features.cli.demo import packaged_video
 from video_features.media import Frame, ReadOptions, iter_samples, open_source
@@ -29,34 +28,6 @@ from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU, Device
 
 GPU = 3
-
-
-class FakeGpuFrame:
-    """An NV12 frame that claims to be on a GPU."""
-
-    format = SimpleNamespace(name="cuda")
-
-    def __init__(self, decoded: av.VideoFrame) -> None:
-        self._nv12 = decoded.reformat(format="nv12")
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._nv12, name)
-
-
-class FakeGpuContext:
-    """A codec context that fails at packet number `fails_at`."""
-
-    def __init__(self, context: Any, fails_at: int | None) -> None:
-        self._context, self._fails_at, self._packets = context, fails_at, 0
-
-    def decode(self, packet: Any) -> list[Any]:
-        self._packets += 1
-        if self._packets == self._fails_at:
-            raise av.error.MemoryError(12, "Cannot allocate memory")
-        return [FakeGpuFrame(decoded) for decoded in self._context.decode(packet)]
-
-    def flush_buffers(self) -> None:
-        self._context.flush_buffers()
 
 
 @pytest.fixture(autouse=True)

@@ -29,13 +29,17 @@ def doctor(features: tuple[str, ...], **options: str | None) -> None:
     """Report versions, devices, decoders, extras and cache locations, to paste into a bug report.
 
     For each FEATURE, also download its checkpoint, load it, and run it on a short generated clip and, if it has a text
-    encoder, on a text. The exit status is 1 if a model fails, or if its preprocessing, inference or tokenizer falls
-    back to PyTorch.
+    encoder, on a text. On a GPU, compare the results with plain PyTorch on the CPU, and report whether GPU decoding,
+    GPU preprocessing and CUDA graphs were used.
+
+    The exit status is 1 if a model fails or does not run, if the GPU's results differ too much, or if preprocessing,
+    inference or a tokenizer falls back to PyTorch.
 
     \b
     Examples:
       video-features doctor
       video-features doctor resnet clip vggish
+      video-features doctor resnet raft --device cuda:0
       video-features doctor siglip facebook/dinov2-small
     """
     names = registry.split(",".join(features)) if features else []
@@ -60,9 +64,16 @@ def _report_model(name: str, selection: lookup.Selection, settings: dict[str, st
     if selection.model is not None:
         settings = {**settings, "model_name": selection.model}
     try:
-        click.echo(f"{name:13} ok: {check_model(selection.feature, settings)}")
+        report = check_model(selection.feature, settings)
     except Exception as error:  # report any failure, and continue with the other models
         reason = str(error) if isinstance(error, VideoFeaturesError) else format_exception(error)
         click.secho(sanitize_message(f"{name:13} FAILED: {reason}"), fg="red")
         return False
-    return True
+    if report.failures:
+        click.secho(sanitize_message(f"{name:13} FAILED: {'. '.join(report.failures)}"), fg="red")
+        click.echo(f"{'':14}{report.summary}")
+    else:
+        click.echo(f"{name:13} ok: {report.summary}")
+    for line in report.details:
+        click.echo(f"{'':14}{line}")
+    return not report.failures

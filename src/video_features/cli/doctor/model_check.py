@@ -1,59 +1,109 @@
-"""Checks that a model downloads, loads and runs."""
+"""Checks that a model downloads, loads and runs, and that a GPU computes the same values as the CPU."""
 
 from __future__ import annotations
 
-import math
 import tempfile
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
-import av
 import numpy as np
 
 from ...analysis.search.text_embeddings import TextEmbedder
 from ...api import load
-from ...errors import VideoFeaturesError, WeightsError
+from ...errors import WeightsError
 from ...extraction import Extractor
 from ...models import registry
+from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
-from ...settings import SettingsError
+from ...settings import SettingsError, VisualSettings
 from ...settings.parsing import get_model_name, get_model_setting
+from .generated_clip import choose_clip_seconds, write_clip
+from .gpu_check import capture_graphs, compare_runs, describe_fast_path
+from .observed_run import ObservedRun, observe_run
 
-FPS = 25
-HEIGHT, WIDTH = 240, 320
-SAMPLE_RATE = 16_000
+
+@dataclass
+class ModelReport:
+    """The result for a feature whose extraction ran.
+
+    Attributes:
+        summary: The models, their outputs and their runtime.
+        details: On a GPU, lines with the differences from the CPU and the use of each part of the fast path.
+        failures: What does not work. The check has passed if there are none.
+    """
+
+    summary: str
+    details: list[str] = field(default_factory=list)
+    failures: list[str] = field(default_factory=list)
 
 
-def check_model(feature: str, options: dict[str, str]) -> str:
-    """Run a model and its text encoder, and describe the results. A fallback to PyTorch counts as an error."""
-    with record_fallbacks() as fallbacks:
-        extractor = load(feature, **_settings(feature, options))  # type: ignore[arg-type]
-        description = _check_extraction(extractor) + _check_text_encoder(extractor)
+def check_model(feature: str, options: dict[str, str]) -> ModelReport:
+    """Run a feature's models and its text encoder. Raises if extraction fails, or leaves a loaded model unused."""
+    settings: dict[str, Any] = _settings(feature, options)
+    device = choose_device(settings.pop("device", None))
+    fast_settings = dict(settings)
+    if device.type == "cuda" and issubclass(registry.family(feature).Settings, VisualSettings):
+        fast_settings["decoder"] = "nvdec"
+    with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
+        extractor = load(feature, device=str(device), **fast_settings)
+        clip = Path(folder, "clip.mp4")
+        write_clip(clip, choose_clip_seconds(extractor))
+        if device == CPU:
+            report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))
+        else:
+            reference = load(feature, device="cpu", runtime="torch", **settings)
+            report = _check_gpu(extractor, reference, device, clip)
+        _check_text_encoder(extractor, report)
     if fallbacks:
-        raise VideoFeaturesError(f"works, but off the fast path: {'. '.join(dict.fromkeys(fallbacks))}")
-    return description
+        report.failures.append(f"works, but off the fast path: {'. '.join(dict.fromkeys(fallbacks))}")
+    return report
 
 
-def _check_text_encoder(extractor: Extractor) -> str:
+def _check_gpu(extractor: Extractor, reference: Extractor, device: Device, clip: Path) -> ModelReport:
+    if device.type == "cuda":
+        # Other content of the same shape, so that a graph that repeats an old result is noticed.
+        warm_up_clip = clip.with_name("warm_up.mp4")
+        write_clip(warm_up_clip, choose_clip_seconds(extractor), speed=3)
+        capture_graphs(extractor, warm_up_clip)
+    run = observe_run(extractor, clip)
+    differences = compare_runs(extractor.streams, run, observe_run(reference, clip))
+    report = ModelReport(_describe_run(extractor, run), [difference.describe() for difference in differences])
+    if device.type == "cuda":
+        report.details += describe_fast_path(extractor, run)
+    else:
+        report.details.append("GPU decoding, GPU preprocessing and CUDA graphs: not used (they need an NVIDIA GPU)")
+    if not all(difference.is_acceptable for difference in differences):
+        report.failures.append(
+            "the GPU's results differ from the CPU's; use --device cpu, and paste this output into a bug report"
+        )
+    return report
+
+
+def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
     if not any(stream.load_text_encoder for stream in extractor.streams[:1]):
-        return ""
+        return
     try:
         encode = TextEmbedder(extractor)
-    except (SettingsError, WeightsError) as error:  # extraction does not need the tokenizer
-        return f"; its text encoder is unavailable: {error}"
-    return f"; text → {encode(['a dog jumps over a fence']).shape}"
+    except (SettingsError, WeightsError) as error:
+        report.failures.append(f"extraction runs, but its text encoder does not load: {error}")
+        return
+    embeddings = encode(["a dog jumps over a fence"])
+    if not np.isfinite(embeddings).all():
+        report.failures.append("extraction runs, but its text encoder returns NaN or infinity; check the weights")
+    report.summary += f"; text → {embeddings.shape}"
 
 
-def _check_extraction(extractor: Extractor) -> str:
-    with tempfile.TemporaryDirectory() as folder:
-        clip = Path(folder, "clip.mp4")
-        _write_clip(clip, _seconds_for_one_embedding(extractor))
-        features = extractor.extract(clip)  # raises on NaN and infinity
+def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
     streams = extractor.all_streams()
     models = ", ".join(dict.fromkeys(stream.model for stream in streams))
-    shapes = ", ".join(f"{key} {values.shape}" for key, values in features.values.items())
+    shapes = ", ".join(f"{key} {values.shape}" for key, values in run.features.values.items())
     if not streams:
         return shapes
-    return f"{models} → {shapes} with {extractor.get_runner(streams[0]).model.runtime.name}"
+    description = f"{models} → {shapes} with {extractor.get_runner(streams[0]).model.runtime.name}"
+    # Whisper finds no words in a tone, so its output's shape does not show that it ran.
+    methods = dict.fromkeys(call.method for calls in run.calls.values() for call in calls)
+    return f"{description}; ran {' and '.join(methods)}" if methods else description
 
 
 def _settings(feature: str, options: dict[str, str]) -> dict[str, str]:
@@ -68,26 +118,3 @@ def _settings(feature: str, options: dict[str, str]) -> dict[str, str]:
         card = registry.card(feature)
         model = (card.shown if card and card.shown else family.list_models())[0]
     return settings if model is None else {**settings, setting: model}
-
-
-def _seconds_for_one_embedding(extractor: Extractor) -> float:
-    if extractor.audio is not None:
-        return extractor.audio.size / extractor.audio.rate + 0.1
-    frames = max(stream.frames_per_embedding for stream in extractor.streams)
-    return (frames + 1) / (getattr(extractor.settings, "extraction_fps", None) or FPS)
-
-
-def _write_clip(path: Path, seconds: float) -> None:
-    """Write a moving color pattern with a tone, in codecs that every FFmpeg build has."""
-    y, x = np.mgrid[:HEIGHT, :WIDTH]
-    pattern = np.stack([x, y, x ^ y], axis=-1).astype(np.uint8)
-    tone = 0.3 * np.sin(2 * np.pi * 440 * np.arange(math.ceil(seconds * SAMPLE_RATE)) / SAMPLE_RATE)
-    with av.open(str(path), "w") as container:
-        video = container.add_stream("mpeg4", rate=FPS, width=WIDTH, height=HEIGHT)
-        audio = container.add_stream("aac", rate=SAMPLE_RATE, layout="mono")
-        for index in range(math.ceil(seconds * FPS)):
-            frame = av.VideoFrame.from_ndarray(np.roll(pattern, 2 * index, axis=1), format="rgb24")
-            container.mux(video.encode(frame))
-        samples = av.AudioFrame.from_ndarray(tone[None].astype(np.float32), format="fltp", layout="mono")
-        samples.sample_rate, samples.pts = SAMPLE_RATE, 0
-        container.mux([*audio.encode(samples), *audio.encode(), *video.encode()])

@@ -1,0 +1,131 @@
+"""Compares a model on a GPU, with every part of the fast path that applies, with plain PyTorch on the CPU."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from ...extraction import Extractor, Stream
+from ...extraction.stream_runner import StreamRunner
+from ...runtimes.base import Array
+from .observed_run import ObservedRun, SessionCall, observe_run
+
+if TYPE_CHECKING:
+    from ...runtimes.cuda_graphs import CudaGraphRunner
+
+# Relative to the largest value. Both sides compute in fp32 with TF32 off, and GPU decoding and preprocessing are exact,
+# so only the order of sums differs. Our parity tests allow 1e-4 for that on a CPU, and cuDNN's Winograd and FFT
+# convolutions round more. This is too tight for TF32, fp16 or bf16, which keep at most 3 digits.
+TOLERANCE = 1e-3
+# Flow models warp by their own estimate, which amplifies rounding, and I3D quantizes the flow to steps of 0.4 %.
+FLOW_TOLERANCE = 1e-2
+WARM_UP_RUNS = 2  # the second pass of each input shape is captured as a CUDA graph, and later ones are replayed
+
+
+@dataclass(frozen=True)
+class Difference:
+    """The largest difference in one output, as a fraction of the CPU's largest value."""
+
+    key: str
+    value: float
+    tolerance: float
+
+    @property
+    def is_acceptable(self) -> bool:
+        return self.value <= self.tolerance  # False for NaN
+
+    def describe(self) -> str:
+        return (
+            f"{self.key} differs from PyTorch on the CPU by {self.value:.1e} of its largest value "
+            f"(tolerance {self.tolerance:.0e})"
+        )
+
+
+def capture_graphs(extractor: Extractor, clip: Path) -> None:
+    """Run until every pass is a CUDA graph, even where that is no faster: other videos or batch sizes may use one."""
+    runners = [_get_graphs(extractor.get_runner(stream)) for stream in extractor.all_streams()]
+    graph_runners = [graphs for graphs in runners if graphs is not None]
+    if not graph_runners:
+        return
+    for graphs in graph_runners:
+        graphs.min_launch_fraction = 0
+    for _ in range(WARM_UP_RUNS):
+        observe_run(extractor, clip)
+    for graphs in graph_runners:
+        graphs.num_replays = 0
+
+
+def _get_graphs(runner: StreamRunner) -> CudaGraphRunner | None:
+    return getattr(runner.model.runtime, "graphs", None)
+
+
+def compare_runs(streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: ObservedRun) -> list[Difference]:
+    """Return the difference in each stream."""
+    differences = []
+    for stream in streams:
+        key = stream.key
+        if stream.is_autoregressive:
+            value = _compare_calls(on_gpu.calls[key], on_cpu.calls[key])
+        elif stream.join is not None:
+            value = _compare_arrays(np.concatenate(on_gpu.windows[key]), np.concatenate(on_cpu.windows[key]))
+        else:
+            value = _compare_arrays(on_gpu.features.values[key], on_cpu.features.values[key])
+        uses_flow = any(link.is_frame_sized for link in stream.chain())
+        differences.append(Difference(key, value, FLOW_TOLERANCE if uses_flow else TOLERANCE))
+    return differences
+
+
+def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall]) -> float:
+    """Compare calls until the texts diverge: rounding may break a near tie between two tokens either way."""
+    values = []
+    for actual, expected in zip(on_gpu, on_cpu, strict=False):
+        if actual.method != expected.method or not all(map(np.array_equal, actual.tokens, expected.tokens)):
+            break
+        values.append(_compare_arrays(actual.output, expected.output))
+    return float(np.max(values)) if values else math.inf
+
+
+def _compare_arrays(actual: Array, expected: Array) -> float:
+    if actual.shape != expected.shape:
+        return math.inf
+    largest = float(np.abs(expected).max())
+    difference = float(np.abs(actual.astype(np.float64) - expected).max())
+    return difference / largest if largest else difference
+
+
+def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
+    """Return one line for each part of the fast path on an NVIDIA GPU, which says whether the run used it."""
+    runners = [extractor.get_runner(stream) for stream in extractor.all_streams()]
+    return [
+        f"GPU decoding: {_describe_decoding(extractor, run)}",
+        *(f"GPU preprocessing for {runner.stream.model}: {_describe_preprocessing(runner)}" for runner in runners),
+        *(f"CUDA graphs for {runner.stream.model}: {_describe_graphs(runner)}" for runner in runners),
+    ]
+
+
+def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:
+    if extractor.audio is not None:
+        return "not used (no frames are decoded)"
+    if not run.has_gpu_decoder:
+        return "not used (the decoder=nvdec warning gives the reason)"
+    return f"partly used ({run.warnings[0]})" if run.warnings else "used"
+
+
+def _describe_preprocessing(runner: StreamRunner) -> str:
+    if runner.device_transform is None:
+        return "not used (its transform has no exact equivalent on this GPU)"
+    return "used"
+
+
+def _describe_graphs(runner: StreamRunner) -> str:
+    graphs = _get_graphs(runner)
+    if graphs is None:
+        return "not used (its runtime has none)"
+    if not graphs.num_replays:
+        return f"not used ({graphs.failure or 'GPU memory ran out, or no input shape recurred'})"
+    return "used" if graphs.failure is None else f"partly used ({graphs.failure})"
