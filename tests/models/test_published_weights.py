@@ -21,7 +21,7 @@ from video_features.weights.connectivity import check_reachable
 
 transformers = pytest.importorskip("transformers")
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 FRAMES = 4
 RESNET, DINO, WHISPER = "resnet18.a1_in1k", "facebook/dinov2-small", "openai/whisper-tiny"
 
