@@ -1,22 +1,31 @@
 # For CPUs. docs/install.md says how to build and run it.
-FROM python:3.12-slim AS build
+
+# Any image with `python3` (3.10 or newer, with venv) and `useradd`.
+ARG BASE_IMAGE=python:3.12-slim
+
+FROM $BASE_IMAGE AS build
 
 # One of the names of `uv pip install --torch-backend`; `cpu` is the small build without GPU libraries.
+# If empty, PyTorch comes from the same index as the other packages.
 ARG TORCH_BACKEND=cpu
+# Packages to leave out, such as "torch torchvision" if the base image has them.
+ARG EXCLUDE=""
 ARG EXTRAS=openvino,remote
 
-RUN pip install --no-cache-dir uv==0.13.9
+RUN python3 -m venv /opt/uv && /opt/uv/bin/pip install --no-cache-dir "uv>=0.13,<0.14"
 WORKDIR /source
 COPY LICENSE README.md hatch_build.py pyproject.toml ./
 COPY src src
-RUN python -m venv /opt/video_features \
-    && uv pip install --no-cache --python /opt/video_features --torch-backend "$TORCH_BACKEND" ".[$EXTRAS]"
+RUN python3 -m venv --without-pip --system-site-packages /opt/video_features \
+    && printf '%s\n' $EXCLUDE > excluded.txt \
+    && /opt/uv/bin/uv pip install --no-cache --python /opt/video_features --excludes excluded.txt \
+        ${TORCH_BACKEND:+--torch-backend "$TORCH_BACKEND"} ".[$EXTRAS]"
 
-FROM python:3.12-slim
+FROM $BASE_IMAGE
 
 COPY --from=build /opt/video_features /opt/video_features
-# Weights and converted networks. Every user may write there, as `docker run --user` chooses any.
-RUN useradd --create-home --uid 1000 video && mkdir /cache /data && chmod 1777 /cache /data
+# Weights and converted models. Every user may write there, as `docker run --user` chooses any.
+RUN useradd --create-home --non-unique --uid 1000 features && mkdir /cache /data && chmod 1777 /cache /data
 ENV PATH="/opt/video_features/bin:$PATH" \
     XDG_CACHE_HOME=/cache \
     PYTHONUNBUFFERED=1
