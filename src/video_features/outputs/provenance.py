@@ -20,6 +20,7 @@ from ..media import Identity, MediaSource, Track
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
 from ..storage.atomic_write import short_hash
+from ..storage.locations import is_absolute_anywhere
 from ..weights import LocalWeights
 
 T = TypeVar("T")
@@ -47,6 +48,8 @@ RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ran
 REVISION = 2  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
 FIRST_REVISION = 1
 REVISION_KEY = "video_features_revision"  # among the versions
+ARCHITECTURE_KEY = "architecture"  # likewise. FFmpeg's conversion to RGB rounds differently on x86 and ARM
+ARCHITECTURE_NAMES = {"amd64": "x86_64", "aarch64": "arm64"}  # operating systems use different names
 
 
 @dataclass(frozen=True)
@@ -75,7 +78,7 @@ class Provenance:
     Attributes:
         settings: The JSON values of the settings that affect the features.
         weights: The checkpoint of each stream, by key.
-        versions: The versions of Python and the relevant libraries, and the REVISION at extraction.
+        versions: The versions of Python and the relevant libraries, the REVISION and the CPU architecture.
     """
 
     feature: str
@@ -168,7 +171,7 @@ class SourceMetadata:
     @property
     def is_local(self) -> bool:
         """Whether the source is a file or a folder, on any operating system, as opposed to a URL or an array."""
-        return self.path.startswith(("/", "\\")) or self.path[1:3] in (":\\", ":/")
+        return is_absolute_anywhere(self.path)
 
     @property
     def length_seconds(self) -> float | None:
@@ -330,7 +333,12 @@ def get_revision(versions: Mapping[str, str]) -> int:
 
 @cache
 def get_library_versions() -> dict[str, str]:
-    versions = {"python": platform.python_version(), REVISION_KEY: str(REVISION)}
+    machine = platform.machine().lower()
+    versions = {
+        "python": platform.python_version(),
+        REVISION_KEY: str(REVISION),
+        ARCHITECTURE_KEY: ARCHITECTURE_NAMES.get(machine, machine),
+    }
     versions |= {name: importlib.metadata.version(name) for name in RECORDED_LIBRARIES}
     for name in OPTIONAL_LIBRARIES:
         with suppress(importlib.metadata.PackageNotFoundError):

@@ -45,6 +45,11 @@ def is_remote(location: str) -> bool:
     return bool(URL_PREFIX.match(location)) and not location.lower().startswith("file:")
 
 
+def is_absolute_anywhere(path: str) -> bool:
+    """Return whether a path is absolute on any operating system: tables and metadata move between them."""
+    return path.startswith(("/", "\\")) or path[1:3] in (":\\", ":/")
+
+
 def is_live_stream(location: str) -> bool:
     return location.partition("://")[0].lower() in LIVE_SCHEMES
 

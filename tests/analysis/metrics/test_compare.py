@@ -47,6 +47,18 @@ def test_command_reports_confounders() -> None:
     assert compare("real", write_run(Path("old"), VIDEOS)).differences == (), "what is not recorded does not differ"
 
 
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_other_cpu_architecture_is_reported(format: str, caplog: pytest.LogCaptureFixture) -> None:
+    for folder, architecture in (("server", "x86_64"), ("laptop", "arm64")):
+        for sidecar in write_run(Path(f"{folder}-npy"), VIDEOS).rglob("*.json"):
+            metadata = json.loads(sidecar.read_text())
+            sidecar.write_text(json.dumps({**metadata, "versions": {"architecture": architecture}}))
+        list(convert(f"{folder}-npy", format, folder))
+    assert compare("server", "laptop").differences == ("CPU architecture: x86_64 in server, arm64 in laptop",)
+    assert CliRunner().invoke(cli, ["compare", "server", "laptop"]).exit_code == 0
+    assert "the sets differ in their CPU architecture: x86_64 in server, arm64 in laptop" in caplog.messages
+
+
 @pytest.mark.parametrize(
     ("overrides", "conflict"),
     [

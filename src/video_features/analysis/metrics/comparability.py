@@ -10,7 +10,7 @@ from typing import Any
 
 from ...errors import SettingsError, pluralize
 from ...outputs.file_names import OutputPaths
-from ...outputs.provenance import REVISION_KEY, OutputMetadata, Provenance
+from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet
 from ...storage.locations import display_location
 from .standards import Standard, match_standard
@@ -27,7 +27,8 @@ MINOR_SETTINGS = {
 FRAME_SIZE = "picture size"  # the key in summary files
 MAX_LISTED_VALUES = 3
 MIN_DIFFERENCE = 0.2  # sets differ if this fraction of their videos does, or their median durations do by this much
-IGNORED_VERSIONS = ("python", REVISION_KEY)  # `caveats` reports the corrections that affect a metric
+# Entries of `versions` that are not libraries. `caveats` reports the revisions that affect a metric.
+NOT_LIBRARIES = ("python", REVISION_KEY, ARCHITECTURE_KEY)
 
 
 @dataclass(frozen=True)
@@ -76,7 +77,8 @@ def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:
     properties = {
         **{name: str(provenance.settings.get(name, default)) for name, default in MINOR_SETTINGS.items()},
         "runtime": " and ".join(sorted(set(sidecar.runtime.values()))),
-        **{f"version of {name}": text for name, text in provenance.versions.items() if name not in IGNORED_VERSIONS},
+        **{f"version of {name}": text for name, text in provenance.versions.items() if name not in NOT_LIBRARIES},
+        "CPU architecture": provenance.versions.get(ARCHITECTURE_KEY),
         "frame rate": source.fps and f"{source.fps:.3g} fps",
         "sample rate": source.sample_rate and f"{source.sample_rate} Hz",
         FRAME_SIZE: source.width and f"{source.width}×{source.height}",
