@@ -1,4 +1,4 @@
-"""Removes the hints that the running command cannot follow.
+"""Hints that work: quotes their arguments for the shell, and removes those that the running command cannot follow.
 
 Code that several commands share suggests the options of `extract`, and does not know who called it. A message is a
 cause, followed by hints after semicolons, or after a colon and an imperative:
@@ -13,6 +13,8 @@ command in backticks, and is always kept.
 from __future__ import annotations
 
 import re
+import shlex
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -103,3 +105,17 @@ def running_command(options: CommandOptions | None) -> Iterator[None]:
 def fit_hints(message: str) -> str:
     """Return a message without the hints that the running command cannot follow. Call it where messages are shown."""
     return message if _running is None else _running.remove_foreign_hints(message)
+
+
+def shell_quote(*words: str) -> str:
+    """Join the words of a suggested command, quoted for this system's shell."""
+    if sys.platform != "win32":
+        return shlex.join(words)
+    # cmd.exe knows no single quotes. Before a double quote, a backslash would escape it.
+    escaped = (re.sub(r'(\\*)("|$)', _escape_for_windows, word) for word in words)
+    return " ".join(word if word == shlex.quote(word) else f'"{word}"' for word in escaped)
+
+
+def _escape_for_windows(match: re.Match[str]) -> str:
+    backslashes, quote = match.groups()
+    return 2 * backslashes + ('\\"' if quote else "")

@@ -93,7 +93,7 @@ def raise_if_stopped() -> None:
 def wait_for_result(future: Future[T]) -> T:
     """Like `future.result()`, but raises KeyboardInterrupt if this thread is canceled while waiting."""
     raise_if_stopped()
-    if _this_thread.is_stopping is not None:
+    if _this_thread.is_stopping is not None or sys.platform == "win32":  # there, Ctrl-C does not end a wait
         while not future.done() and not wait([future], POLL_SECONDS).done:
             raise_if_stopped()
     return future.result()

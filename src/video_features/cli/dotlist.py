@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any
@@ -10,6 +9,7 @@ from typing import Any
 import click
 import yaml
 
+from .._utils.hints import shell_quote
 from ..errors import SettingsError
 from ..models import registry
 from ..runner.request import merge_settings
@@ -24,7 +24,7 @@ CONFIG_KEY = "config"
 def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     """Parse the arguments, on top of the values in `config=FILE`. For `--key value`, the error shows the fix."""
     if option := next((word for word in words if word.startswith("-")), None):
-        raise SettingsError(f"expected key=value, found {option!r}: write {shlex.join(_to_dotlist_syntax(words))}")
+        raise SettingsError(f"expected key=value, found {option!r}: write {shell_quote(*_to_dotlist_syntax(words))}")
     values: dict[str, Any] = {}
     for key, value in map(_split_pair, words):
         if key in values:

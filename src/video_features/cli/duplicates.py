@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import shlex
 from collections.abc import Iterator
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
+from .._utils.hints import shell_quote
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location, join_location, parse_location
 from . import completion
@@ -59,7 +59,7 @@ def duplicates(output_path: str, save_to: str | None, **options: Any) -> None:
     Outputs of --per shot are compared shot by shot.
     """
     if extra := click.get_current_context().args:
-        first, second = (shlex.quote(display_location(path)) for path in (output_path, extra[0]))
+        first, second = (shell_quote(display_location(path)) for path in (output_path, extra[0]))
         raise click.UsageError(
             f"expected one output folder, got {len(extra) + 1}; to check one against another, use "
             f"`video-features duplicates {first} --against {second}`"
@@ -80,7 +80,7 @@ def duplicates(output_path: str, save_to: str | None, **options: Any) -> None:
         click.echo(f"\n{pairs}: {pluralize(len(result.pairs), 'pair')}")
         click.echo(f"{keep}: {_describe_kept(result)} to keep, for `extract --from-list`")
     else:
-        folder = shlex.quote(display_location(output_path))
+        folder = shell_quote(display_location(output_path))
         click.echo()
         if options["against"] is None:
             click.echo(f"To play these pairs side by side, open Duplicates in\n  video-features view {folder}")
@@ -93,10 +93,9 @@ def duplicates(output_path: str, save_to: str | None, **options: Any) -> None:
 def _explicit_options(options: dict[str, Any]) -> Iterator[str]:
     for name, value in options.items():
         if click.get_current_context().get_parameter_source(name) != ParameterSource.DEFAULT:
+            option = f"--{name.replace('_', '-')}"
             for one in value if isinstance(value, tuple) else [value]:
-                yield shlex.join(
-                    [f"--{name.replace('_', '-')}", *([] if one is True else [display_location(str(one))])]
-                )
+                yield shell_quote(option) if one is True else shell_quote(option, display_location(str(one)))
 
 
 def _describe_totals(result: Duplicates) -> str:

@@ -7,7 +7,6 @@ import json
 import logging
 import os
 import re
-import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +14,7 @@ from typing import Any
 
 import click
 
-from .._utils.hints import CommandOptions, fit_hints, running_command
+from .._utils.hints import CommandOptions, fit_hints, running_command, shell_quote
 from .._utils.option_names import ALIASES
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import SettingsError, VideoFeaturesError, escape_unprintable, redact_urls
@@ -59,9 +58,7 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
     if as_json:
         for handler in logging.getLogger().handlers:
             handler.setFormatter(_JsonFormatter())
-    for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):  # a file name that the terminal cannot encode must not stop a run
-            stream.reconfigure(errors="backslashreplace")
+    _configure_standard_streams()
     try:
         yield
     except VideoFeaturesError as error:
@@ -76,6 +73,16 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
     except BrokenPipeError:  # standard output was closed, as by `head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(EXIT_FAILED)
+
+
+def _configure_standard_streams() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        if not isinstance(stream, io.TextIOWrapper):
+            continue
+        # On Windows, Python writes to files and pipes in a legacy code page, which lacks `→` and most file names.
+        if sys.platform == "win32" and "PYTHONIOENCODING" not in os.environ:
+            stream.reconfigure(encoding="utf-8")
+        stream.reconfigure(errors="backslashreplace")  # a file name that cannot be encoded must not stop a run
 
 
 class RootGroup(click.Group):
@@ -125,7 +132,7 @@ def check_not_a_path(word: str) -> None:
     """Raise SettingsError if an argument that should be a feature looks like a path."""
     if lookup.is_input_path(word):
         raise SettingsError(
-            f"{word}: expected a feature before the path, as in `video-features extract clip {shlex.quote(word)}`; "
+            f"{word}: expected a feature before the path, as in `video-features extract clip {shell_quote(word)}`; "
             "`video-features models` lists the features"
         )
 

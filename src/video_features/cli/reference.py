@@ -6,7 +6,6 @@ Values are YAML, as in an OmegaConf dotlist: `extraction_fps=null`, `video_paths
 from __future__ import annotations
 
 import difflib
-import os
 import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -21,6 +20,7 @@ from ..runner.request import Request
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
 from ..settings.parsing import coerce, get_setting_names
+from ..storage.locations import absolute_path
 from .config import CLI_DEFAULTS
 from .dotlist import CONFIG_KEY, parse_dotlist
 from .error_handling import EXIT_OK, handle_errors
@@ -84,7 +84,7 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
 def _check_folders(output_path: Any, tmp_path: Any) -> None:
     """Like the reference tool, refuse to write outputs to the folder for temporary files."""
     tmp = str(tmp_path or TMP_PATH)
-    if output_path is not None and os.path.relpath(str(output_path)) == os.path.relpath(tmp):
+    if output_path is not None and absolute_path(str(output_path)) == absolute_path(tmp):
         raise SettingsError(
             f"output_path and tmp_path are the same folder, {tmp}: give another output_path (a script that empties its "
             "tmp_path would delete the features)"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from .._utils.hints import shell_quote
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
@@ -62,7 +62,7 @@ def search(output_path: str, as_json: bool, **options: Any) -> None:
         click.echo(f"{escape_unprintable(display_location(sheet))}: contact sheet", err=True)
     if saved := options["save_to"]:
         name = escape_unprintable(display_location(saved))
-        next_step = f"; `video-features cut {shlex.quote(name)} --into clips` writes them as videos"
+        next_step = f"; `video-features cut {shell_quote(name)} --into clips` writes them as videos"
         if not hits or not saved.lower().endswith(CUT_SUFFIXES):
             next_step = ""
         click.echo(f"{name}: {pluralize(len(hits), 'hit')}{next_step}", err=True)

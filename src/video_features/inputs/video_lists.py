@@ -23,7 +23,15 @@ from ..errors import MediaError, OutputError, SettingsError, escape_unprintable,
 from ..media.video_spec import Video
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..storage import open_storage
-from ..storage.locations import EMPTY_PATH_MESSAGE, NOT_UTF8, URL_PREFIX, display_location, is_remote, split_location
+from ..storage.locations import (
+    EMPTY_PATH_MESSAGE,
+    NOT_UTF8,
+    URL_PREFIX,
+    display_location,
+    is_absolute_anywhere,
+    is_remote,
+    split_location,
+)
 from ..storage.text_files import open_as_text
 from .tables.boris import BorisConverter
 from .tables.cells import (
@@ -126,7 +134,7 @@ def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Vide
 def check_any_exists(videos: Sequence[Video], file: str) -> None:
     """Raise one MediaError, instead of one per video, if all paths in a list are relative and none exists."""
     paths = (video.path for video in videos)
-    if not videos or any(URL_PREFIX.match(path) or Path(path).is_absolute() or path_exists(path) for path in paths):
+    if not videos or any(URL_PREFIX.match(path) or is_absolute_anywhere(path) or path_exists(path) for path in paths):
         return
     first, folder = videos[0].path, Path(file).expanduser().parent
     root = folder if path_exists(str(folder / first)) else "DIR"

@@ -18,6 +18,7 @@ SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
 SAMPLE_DIGITS = 16
 SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
 SECONDS_READ_PER_SEEK = 10  # a long distance between keyframes
+NTFS_TICK_NS = 100
 PLAYLIST_TAG = b"#EXT-X-"  # equal HLS playlists in two folders list different segments, so they get no digests
 
 
@@ -50,7 +51,14 @@ def is_same_content(saved: Content, current: Content) -> bool:
         return False
     if saved.sha256 is not None and current.sha256 is not None:
         return saved.sha256 == current.sha256
-    return saved.modified_ns is not None and saved.modified_ns == current.modified_ns
+    return has_same_time(saved, current)
+
+
+def has_same_time(saved: Content, current: Content) -> bool:
+    """Compare modification times at the precision that survives a copy from Linux or macOS to Windows."""
+    if saved.modified_ns is None or current.modified_ns is None:
+        return False
+    return saved.modified_ns // NTFS_TICK_NS == current.modified_ns // NTFS_TICK_NS
 
 
 def reads_most_of_file(

@@ -281,7 +281,10 @@ def _describe_connection_error(error: aiohttp.ClientConnectorError, url: str) ->
     if is_dns_error and _describe_proxy(url).startswith(f"the proxy {error.host}"):
         return f"the proxy {error.host} cannot be found ({cause.strerror or format_exception(cause)})"
     if "Proxy" in type(error).__name__:
-        reason = os.strerror(cause.errno) if cause.errno else format_exception(cause)
+        if isinstance(cause, ConnectionRefusedError):  # on Windows, `strerror` does not know the number
+            reason = "Connection refused"
+        else:
+            reason = os.strerror(cause.errno) if cause.errno else format_exception(cause)
         return f"the proxy {error.host}:{error.port} cannot be reached ({reason})"
     if is_dns_error:
         return f"the host name {server} cannot be resolved; check the name and the DNS server"

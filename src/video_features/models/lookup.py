@@ -11,12 +11,12 @@ from __future__ import annotations
 import json
 import mimetypes
 import os
-import shlex
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._utils.hints import shell_quote
 from .._utils.model_catalog import WELL_KNOWN, Entry
 from .._utils.option_names import ALIASES, preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
@@ -162,7 +162,7 @@ def suggesting_feature(feature: str, model: str | None, command: str = "extract"
             if model and feature in HUB_FEATURES:
                 _raise_if_misspelled(model, registry.family(feature).list_models(), error)
             raise
-        option = f" {preferred_option('model_name')} {shlex.quote(right.model)}" if right.model else ""
+        option = f" {preferred_option('model_name')} {shell_quote(right.model)}" if right.model else ""
         paths = " PATH…" if command == "extract" else ""
         close = find_close_names(str(model), registry.family(feature).list_models())
         raise SettingsError(
@@ -260,7 +260,7 @@ def _choose_owner(model: str, owners: list[str]) -> str:
     """Prefer the feature that the model is named after: resnet18 is resnet's, although timm has one too."""
     candidates = [feature for feature in owners if model.startswith(feature)] or owners
     if len(candidates) > 1:
-        choices = " or ".join(f"`{feature} --model {shlex.quote(model)}`" for feature in candidates)
+        choices = " or ".join(f"`{feature} --model {shell_quote(model)}`" for feature in candidates)
         raise SettingsError(f"several features have a model named {model}: write {choices}")
     return candidates[0]
 
@@ -287,14 +287,14 @@ def _select_folder(name: str) -> Selection:
     file = "model.safetensors" if _config_path(name).with_name("model.safetensors").exists() else "pytorch_model.bin"
     raise SettingsError(
         f"{name} is a timm checkpoint, which is loaded by architecture and file: write "
-        f"`timm --model {config.get('architecture')} --weights {shlex.quote(str(Path(name, file)))}`"
+        f"`timm --model {config.get('architecture')} --weights {shell_quote(str(Path(name, file)))}`"
     )
 
 
 def _select_repository(name: str) -> Selection:
     repository, revision = split_revision(name)
     location = Weights(repository=repository, revision=revision, filenames=(CONFIG_FILE,))
-    command = f"video-features weights fetch {shlex.quote(name)}"
+    command = f"video-features weights fetch {shell_quote(name)}"
     try:
         config = _read_config(resolve_weights(location, model=name, setting=None, command=command).path)
     except WeightsError as error:

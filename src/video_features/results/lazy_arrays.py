@@ -16,6 +16,7 @@ from ..errors import DamagedError, OutputError, one_line_message
 
 # A memory map keeps its file open, and a process may open only about 1000 files. Smaller arrays are therefore copied.
 MIN_MAPPED_BYTES = 1 << 23
+MAPPING_TOO_LONG_ERROR = 8  # Windows: ERROR_NOT_ENOUGH_MEMORY, for a read-only mapping beyond the end of a file
 
 
 @dataclass(frozen=True)
@@ -117,6 +118,10 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
             view: npt.NDArray[Any] = load_npy(path, mmap_mode=mode)
         except (ValueError, EOFError) as error:
             raise ValueError(f"{path.name}: {error}") from error
+        except OSError as error:
+            if getattr(error, "winerror", None) == MAPPING_TOO_LONG_ERROR:
+                raise ValueError(f"{path.name}: the file is shorter than its header declares") from error
+            raise
         if isinstance(view, np.memmap):
             order = "C" if view.flags.c_contiguous else "F"
             self._layouts[path] = {"dtype": view.dtype, "offset": view.offset, "shape": view.shape, "order": order}

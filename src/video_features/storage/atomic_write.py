@@ -97,9 +97,13 @@ def _retry_while_in_use(change: Callable[[], object], target: Path) -> None:
             return
         except PermissionError as error:
             # Access is also denied if the target is a folder, and retrying cannot fix that.
-            if pause is None or getattr(error, "winerror", None) not in IN_USE_ERRORS or target.is_dir():
+            if pause is None or not _is_in_use(error) or target.is_dir():
                 raise
             time.sleep(pause)
+
+
+def _is_in_use(error: OSError) -> bool:
+    return getattr(error, "winerror", None) in IN_USE_ERRORS
 
 
 def write_file_atomically(path: Path, dump: Callable[[IO[bytes]], object]) -> None:
@@ -115,7 +119,8 @@ def translate_write_errors(path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         where = error.filename2 or error.filename or path
-        raise WriteError(f"{where}: cannot be written ({error.strerror or error})") from error
+        hint = "; is it open in another program?" if _is_in_use(error) else ""
+        raise WriteError(f"{where}: cannot be written ({error.strerror or error}){hint}") from error
 
 
 def fsync_path(path: Path) -> None:

@@ -32,6 +32,7 @@ from .file_lock import file_lock
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.5
+NO_SUCH_PROCESS_ERROR = 87  # Windows: ERROR_INVALID_PARAMETER
 
 
 class ClaimManager:
@@ -277,8 +278,19 @@ def read_claim_holder(root: Path, sidecar: Path) -> ClaimHolder | None:
 
 def is_process_dead(host: str, pid: int) -> bool:
     """Return whether a process ran on this host and has exited; False if that cannot be determined."""
-    if sys.platform == "win32" or host != socket.gethostname():
+    if host != socket.gethostname():
         return False
+    if sys.platform == "win32":  # there, `os.kill(pid, 0)` would send Ctrl-C
+        import _winapi
+
+        try:
+            handle = _winapi.OpenProcess(_winapi.SYNCHRONIZE, False, pid)
+        except OSError as error:
+            return error.winerror == NO_SUCH_PROCESS_ERROR
+        try:
+            return _winapi.WaitForSingleObject(handle, 0) == _winapi.WAIT_OBJECT_0
+        finally:
+            _winapi.CloseHandle(handle)
     try:
         os.kill(pid, 0)
     except OSError as error:

@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import TypeVar
 
-from .._utils.signals import set_stop_condition
+from .._utils.signals import set_stop_condition, wait_for_result
 
 T = TypeVar("T")
 Item = TypeVar("Item")
@@ -53,9 +53,9 @@ def map_concurrently(
                 threads.append(threading.Thread(target=work, daemon=True))
                 threads[-1].start()
             while pending and (len(pending) > 2 * max_workers or pending[0].done()):
-                yield pending.popleft().result()
+                yield wait_for_result(pending.popleft())
         while pending:
-            yield pending.popleft().result()
+            yield wait_for_result(pending.popleft())
     except Exception:
         stop()
         for thread in threads:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 import threading
 from concurrent.futures import Future, wait
 from dataclasses import asdict
 from typing import Any
 
+from .._utils.hints import shell_quote
 from ..analysis.duplicates.find_duplicates import find_duplicates_in
 from ..analysis.search.catalog_items import CatalogFeatures
 from ..errors import escape_unprintable
@@ -47,6 +47,6 @@ def _find_samples(catalog: Catalog, features: list[CatalogFeatures]) -> dict[str
     for pair in (pair for sample in samples for pair in sample["pairs"]):
         pair.update(video=ids[pair["video"]], twin=ids[pair["twin"]])
     options = ["--feature", features[0].model] if len(catalog.spaces) > 1 else []
-    command = escape_unprintable(shlex.join(["video-features", "duplicates", display_location(catalog.root), *options]))
+    command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(catalog.root), *options))
     counts = {"videos": len(result.keep), "shots": result.shots}
     return {"samples": samples, **counts, "warnings": result.warnings, "command": command}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -10,6 +9,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
+from .._utils.hints import shell_quote
 from .._utils.option_names import preferred_option
 from ..errors import WeightsError, one_line_message
 from .file_sniffing import sniff_file
@@ -128,7 +128,7 @@ class ModelVariants:
         if not matches:
             return ""
         names = f"{' or '.join(matches[:MAX_SUGGESTIONS])}{' …' if len(matches) > MAX_SUGGESTIONS else ''}"
-        option = f"{preferred_option(self.setting)} {shlex.quote(matches[0])}"
+        option = f"{preferred_option(self.setting)} {shell_quote(matches[0])}"
         return f", but of {names}: give {self.setting}={matches[0]} ({option})"
 
 

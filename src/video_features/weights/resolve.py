@@ -5,11 +5,11 @@ from __future__ import annotations
 import importlib.metadata
 import logging
 import re
-import shlex
 import urllib.parse
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from .._utils.hints import shell_quote
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import torch_hub_folder
@@ -112,7 +112,7 @@ class LocalWeights:
 
 def fetch_command(feature: str, model_name: str | None) -> str:
     """Return the shell command that downloads a feature's weights."""
-    option = "" if model_name is None else f" --model {shlex.quote(model_name)}"
+    option = "" if model_name is None else f" --model {shell_quote(model_name)}"
     return f"{FETCH_COMMAND} {feature}{option}"
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import logging
-import shlex
 from collections.abc import Sequence
 
+from ..._utils.hints import shell_quote
 from ...errors import OutputError, SettingsError, pluralize
 from ...results.vectors import SPEECH
 from ...storage.locations import Location, display_location, split_location
@@ -85,4 +85,4 @@ def _explain_missing_embeddings(root: Location, outputs: Sequence[CatalogFeature
 
 
 def _suggest_extraction(root: Location, command: str) -> str:
-    return f"first run `{command} VIDEOS -o {shlex.quote(display_location(root))}`"
+    return f"first run `{command} VIDEOS -o {shell_quote(display_location(root))}`"

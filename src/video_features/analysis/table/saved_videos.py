@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-import shlex
 from collections.abc import Iterable
 from functools import cached_property
 
+from ..._utils.hints import shell_quote
 from ...errors import OutputError, SettingsError, pluralize
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
@@ -86,7 +86,7 @@ class SavedRun:
         return label
 
     def suggest(self, features: str, folder: str | None = None) -> str:
-        return f"first run `video-features extract {features} VIDEOS -o {shlex.quote(folder or self.name)}`"
+        return f"first run `video-features extract {features} VIDEOS -o {shell_quote(folder or self.name)}`"
 
     def warn_if_incomplete(self, label: str, consequence: str) -> None:
         if missing := len(self.index.videos) - len(self.by_label[label]):
@@ -98,4 +98,4 @@ class SavedRun:
         label = max(self.by_label, key=lambda label: len(self.by_label[label]))
         if len(self.by_label[label]) == len(self.index.videos) and (count := self.index.count_unfinished(label)):
             message = "no rows for %s that failed or did not finish; see `video-features status %s`"
-            log.warning(message, pluralize(count, "video"), shlex.quote(self.name))
+            log.warning(message, pluralize(count, "video"), shell_quote(self.name))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
 import numpy as np
 
+from ..._utils.hints import shell_quote
 from ...errors import SettingsError
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
@@ -102,7 +102,7 @@ class TableBuilder:
     def explain_optional_columns(self) -> dict[str, str]:
         """Return how to get each column that a table has only sometimes, or under another name."""
         run = self._run
-        duplicates = f"video-features duplicates {shlex.quote(run.name)} --threshold COSINE"
+        duplicates = f"video-features duplicates {shell_quote(run.name)} --threshold COSINE"
         has_predictions = any(isinstance(group, PredictionColumns) for group in self._groups)
         predictions = "prefix it with the feature" if has_predictions else "it needs `extract --show-pred`"
         return {

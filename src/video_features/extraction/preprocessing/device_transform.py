@@ -44,7 +44,7 @@ class DeviceTransform:
         self._transform, self._device = transform, device
 
     def __call__(self, frames: Iterable[Frame]) -> list[Tensor]:
-        use_yuv = matches_ffmpeg_colors(self._device)
+        use_yuv = retry_on_oom(partial(matches_ffmpeg_colors, self._device))
         images = [(frame.planes() if use_yuv else None) or frame.rgb for frame in frames]
         batches = (list(batch) for _, batch in groupby(images, key=_batch_key))
         return [tensor for batch in batches for tensor in retry_on_oom(partial(self._transform_batch, batch))]

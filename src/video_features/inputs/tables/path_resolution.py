@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ...errors import SettingsError
 from ...media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
-from ...storage.locations import NOT_UTF8, URL_PREFIX
+from ...storage.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
 from .cells import has_media_suffix, path_exists
 
 # Tried when a table lists names without extensions.
@@ -67,13 +67,14 @@ class VideoRoot:
 
     def join(self, path: str) -> str:
         """Join a relative path to the folder, adding a missing extension if exactly one such file exists."""
-        if URL_PREFIX.match(path) or Path(path).is_absolute():
+        if URL_PREFIX.match(path) or is_absolute_anywhere(path):
             return path
         joined = f"{self.text.rstrip('/')}/{path}"
         if URL_PREFIX.match(joined) or has_media_suffix(path) or path_exists(joined):
             return joined
         candidates = (match_spelling_on_disk(joined + suffix) for suffix in IMPLIED_SUFFIXES)
         first, *others = list(filter(path_exists, candidates)) or [joined]
+        others = [other for other in others if not Path(other).samefile(first)]  # most systems ignore letter case
         if others:
             raise SettingsError(f"{path} may be {first} or {others[0]}; give a pattern, such as videos/{{id}}.mp4")
         return first

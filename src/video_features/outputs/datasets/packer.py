@@ -14,7 +14,7 @@ from ...storage import FileStat
 from ...storage.locations import display_location
 from ..formats import UNPACKED_FORMAT, VideoArrays
 from .dataset import ShardedDataset
-from .shard_files import DAMAGED_SUFFIX, ShardVideo
+from .shard_files import DAMAGED_SUFFIX, ShardVideo, open_shard
 from .shard_index import ShardEntry, ShardIndex
 
 log = logging.getLogger(__name__)
@@ -169,7 +169,7 @@ class Packer:
                 raise OutputError(f"{video.file} was removed while it was being packed") from None
 
     def _read_unpacked(self, video: ShardVideo) -> Features:
-        with closing(UNPACKED_FORMAT.open(self._storage.open(video.file))) as reader:
+        with closing(open_shard(self._storage, video.file, UNPACKED_FORMAT)) as reader:
             entry = video.entry
             if entry.id not in reader.index:  # a substring search is faster than parsing the index again
                 raise OutputError(f"{video.file} was rewritten while it was being packed")

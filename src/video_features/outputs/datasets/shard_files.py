@@ -7,7 +7,7 @@ import re
 import struct
 import threading
 import uuid
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from functools import partial
 from posixpath import basename
@@ -147,6 +147,7 @@ class ShardFiles:
             except (VideoFeaturesError, FileNotFoundError):
                 raise
             except Exception as error:  # each library raises its own types
+                self.close()  # the error may be kept for long, and Windows cannot set aside an open file
                 cause = f"features cannot be read ({entry.key}: {format_exception(error)})"
                 if _is_corruption(error):
                     raise DamagedError.at(location, cause) from error
@@ -162,7 +163,7 @@ class ShardFiles:
         if reader is None:
             if len(self._readers) == MAX_OPEN_SHARDS:
                 self._readers.pop(next(iter(self._readers))).close()
-            reader = self._format.open(self._storage.open(file))
+            reader = open_shard(self._storage, file, self._format)
         self._readers[file] = reader
         return reader
 
@@ -171,11 +172,19 @@ class ShardFiles:
             self._readers.popitem()[1].close()
 
 
+def open_shard(storage: Storage, file: str, format: DatasetFormat) -> ShardReader:
+    """Open a shard. A damaged one is closed at once, since Windows cannot rename it while it is open."""
+    with ExitStack() as on_error:
+        reader = format.open(on_error.enter_context(storage.open(file)))
+        on_error.pop_all()
+    return reader
+
+
 def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> ShardIndex:
     """Raises FileNotFoundError, DamagedError, or OutputError if the file is inaccessible."""
     location = display_location(storage.location(file))
     try:
-        with closing(format.open(storage.open(file))) as reader:
+        with closing(open_shard(storage, file, format)) as reader:
             return replace(ShardIndex.from_text(reader.index), is_outdated=reader.is_outdated)
     except (FileNotFoundError, VideoFeaturesError):
         raise

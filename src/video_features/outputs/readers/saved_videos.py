@@ -19,7 +19,7 @@ from functools import cache, cached_property
 from pathlib import Path
 
 from ...errors import MediaError
-from ...media.fingerprint import Fingerprint, is_same_content, may_be_same_content
+from ...media.fingerprint import Fingerprint, has_same_time, is_same_content, may_be_same_content
 from ...media.identity import identify
 from ...media.timeline.segments import Segment
 from ...storage.locations import is_http_url, is_remote
@@ -114,7 +114,7 @@ class SavedSource:
         current = get_fingerprint(self.path)
         if current is None or current.size_bytes != saved.size_bytes:
             return True
-        if current.modified_ns == saved.modified_ns:
+        if has_same_time(saved, current):
             return False
         if saved.sha256 is None or not may_be_same_content(saved, current) or Path(self.path).is_dir():
             return not is_same_content(saved, current)
@@ -146,7 +146,7 @@ def may_hold(path: str, saved: SourceMetadata) -> bool:
     current = get_fingerprint(path)
     if current is None or current.size_bytes != saved.size_bytes:
         return False
-    if current.modified_ns == saved.modified_ns:
+    if has_same_time(saved, current):
         return True
     return saved.sample_digest is not None and saved.sample_digest == current.sample_digest
 

@@ -98,7 +98,7 @@ class BenchmarkFile:
             raise SettingsError(
                 f"path: expected one with {{video}} that ends in {', '.join(SUFFIXES)}, got {self.path}"
             )
-        if PurePath(self.path).is_absolute() or ".." in PurePath(self.path).parts:
+        if PurePath(self.path).anchor or ".." in PurePath(self.path).parts:
             raise SettingsError(f"path: expected one below the folder of the recipe, got {self.path}")
         if self.path.endswith(SINGLE_ARRAY_SUFFIXES) != (list(self.arrays) == [""]):
             raise SettingsError(f"{self.path}: expected an `array` for .npy and .pkl, and else named `arrays`")

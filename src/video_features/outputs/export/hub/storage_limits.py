@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import logging
-import shlex
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 from posixpath import dirname
 
+from ...._utils.hints import shell_quote
 from ....errors import OutputError
 from ....storage.locations import absolute_path
 
@@ -43,8 +43,8 @@ def suggest_conversion(folder: Path, format: str, target: str) -> str:
     source = folder if folder.name not in ("", "..") else absolute_path(folder)
     converted = source.with_name(f"{source.name}-{format}")
     return (
-        f"convert them with `video-features convert {shlex.quote(str(source))} --to {format}`, "
-        f"then `video-features push {shlex.quote(str(converted))} {target}`"
+        f"convert them with `video-features convert {shell_quote(str(source))} --to {format}`, "
+        f"then `video-features push {shell_quote(str(converted))} {target}`"
     )
 
 
