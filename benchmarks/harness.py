@@ -10,7 +10,6 @@ import ctypes
 import os
 import platform
 import re
-import resource
 import shlex
 import subprocess
 import sys
@@ -21,7 +20,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
+
+if TYPE_CHECKING:
+    import resource
 
 CACHE = Path(os.environ.get("VIDEO_FEATURES_BENCHMARKS") or Path(tempfile.gettempdir(), "video-features-benchmarks"))
 VIDEO_FEATURES = (sys.executable, "-m", "video_features")

@@ -10,7 +10,8 @@ import signal
 import socket
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,17 +23,21 @@ from filelock import FileLock
 from plugins import install
 from support import published_forms
 from support.network_guard import sitecustomize as network_guard
+from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE
+from support.x86_colors import convert_as_on_x86
 from video_features import Extractor, load
 from video_features.cli import extract as extract_command
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
 from video_features.extraction import WithHead
+from video_features.media.rendering.frame_converter import FrameConverter
 from video_features.models import r21d, registry
 from video_features.models.vggish import modeling_vggish as vggish
 from video_features.runtimes import thread_pools
 
 CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
+PRIVILEGE_NOT_HELD_ERROR = 1314  # of Windows
 GUARD_FOLDER = Path(network_guard.__file__).parent
 
 # The slowest test files, slowest first. pytest-xdist distributes the tests of these files individually. The I3D tests
@@ -68,15 +73,35 @@ def pytest_configure() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(GUARD_FOLDER)]))
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # or S3 clients without credentials ask the cloud provider
+    os.environ["HF_UPDATE_DOWNLOAD_COUNTS"] = "0"  # or `datasets` reports every load, even of local files
+    os.environ["MPLBACKEND"] = "agg"  # no windows
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup(item: pytest.Item) -> None:
+@contextmanager
+def skipping_without_symlinks() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if getattr(error, "winerror", None) == PRIVILEGE_NOT_HELD_ERROR:
+            pytest.skip(SYMLINKS_NEED_PRIVILEGE)
+        raise
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call() -> Generator[None, None, None]:
+    with skipping_without_symlinks():
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
     """Turn the network guard on or off, before fixtures of any scope are set up."""
     if item.get_closest_marker("downloads"):
         os.environ.pop(network_guard.LOG_VARIABLE, None)
     else:
         os.environ[network_guard.LOG_VARIABLE] = str(NETWORK_LOG)
+    with skipping_without_symlinks():
+        return (yield)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -130,6 +155,18 @@ def unknown_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
         return resolve(host, *arguments, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve_or_fail)
+
+
+@pytest.fixture(scope="module")
+def x86_pixels() -> Iterator[None]:
+    """On other CPUs, convert decoded frames to RGB as FFmpeg does on x86, where the golden values were recorded.
+
+    The tolerances can then be the same everywhere. platforms/test_architectures.py bounds the real difference.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        if not IS_X86:
+            patch.setattr(FrameConverter, "_convert", convert_as_on_x86)
+        yield
 
 
 @pytest.fixture(autouse=True)

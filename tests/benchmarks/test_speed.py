@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-pytest.importorskip("resource")
+pytest.importorskip("resource", reason="Windows has no resource module, with which the benchmarks measure")
 BENCHMARKS = Path(__file__).parents[2] / "benchmarks"
 sys.path.append(str(BENCHMARKS))
 import speed  # noqa: E402

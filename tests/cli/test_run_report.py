@@ -111,7 +111,9 @@ def test_one_video_needs_no_summary(video: Path, tmp_path: Path) -> None:
         "extract", "colour", video, "--device", "cpu", "--output-path", tmp_path / "out"
     ).stderr.splitlines()
     file = tmp_path / "out" / "colour" / "a_colour.npy"
-    assert re.fullmatch(rf"done: {video}: colour \(5, 5\) → {file} \(\d+\.\d s, ×[\d.]+ real time\)", line), line
+    assert re.fullmatch(
+        re.escape(f"done: {video}: colour (5, 5) → {file}") + r" \(\d+\.\d s, ×[\d.]+ real time\)", line
+    ), line
 
 
 def build_summary(*outcomes: Outcome, features: int = 1, elapsed: float = 1.0) -> str:

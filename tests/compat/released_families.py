@@ -12,9 +12,10 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-import torch
 
 FOLDER = Path(__file__).parents[1] / "golden" / "earlier_families"
+# A weight of 2 × identity and a bias of 1. The outputs record its hash, and `torch.save` differs between systems.
+WEIGHTS = Path(__file__).with_name("old_families") / "bright.pth"
 FAMILIES = ("brightness", "clips", "change", "over_change", "level")
 MODIFIED_NS = 1_790_000_000_123_456_789  # of the audio file
 
@@ -40,11 +41,9 @@ def write_tone(folder: Path) -> Path:
 
 def calls(folder: Path) -> dict[str, tuple[Any, dict[str, Any]]]:
     """Return the sources and the settings for each family."""
-    weights = folder / "bright.pth"
-    torch.save({"2.weight": torch.eye(3) * 2, "2.bias": torch.ones(3)}, weights)
     moving = {"moving": frames()}
     return {
-        "brightness": (moving, {"weights": weights, "extraction_fps": 10, "show_pred": True}),
+        "brightness": (moving, {"weights": WEIGHTS, "extraction_fps": 10, "show_pred": True}),
         "clips": (moving, {"tail": "pad", "show_pred": True}),
         "change": (moving, {"side_size": 16, "flow_dtype": "float16", "times": 3}),
         "over_change": (moving, {}),

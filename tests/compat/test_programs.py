@@ -13,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
+from support.platforms import portable
 from video_features.cli import reference
 from video_features.cli.main import cli
 
@@ -21,12 +22,12 @@ PROGRAMS = Path(__file__).with_name("programs.txt")
 
 def run(line: str) -> None:
     """Run a command, and print what it prints, and the exit status if it is not 0."""
-    first, *words = shlex.split(line)
+    first, *words = shlex.split(portable(line))
     if first == "python":
         status = reference.main(words[1:])
     else:
         found = CliRunner().invoke(cli, words, prog_name="video-features")
-        print(found.output, end="")
+        print(portable(found.output), end="")
         status = found.exit_code
     if status:
         print(f"exit status {status}")

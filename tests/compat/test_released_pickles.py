@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 import torch
 
+from support.platforms import IS_WINDOWS
 from video_features import Features, MediaError, Outcome, OutputError, Video
 from video_features._compat.pickles import _list_features
 
@@ -15,6 +16,8 @@ FOLDER = Path(__file__).parents[1] / "golden" / "released_pickles"
 
 
 def load_results(commit):
+    if IS_WINDOWS:
+        pytest.skip("Python on Windows cannot unpickle a PosixPath")
     return pickle.loads((FOLDER / f"{commit}.pkl").read_bytes())
 
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import gc
-import os
-import signal
 import threading
 import time
 from collections.abc import Callable
@@ -21,6 +19,7 @@ from torch import Tensor, nn
 
 from plugins import colour
 from support.media_files import gray_frames, write_video
+from support.platforms import press_ctrl_c
 from video_features import SettingsError, extract
 from video_features._utils.signals import set_stop_condition, wait_for_result
 from video_features.extraction import Window, WithHead, as_clip, channels_first
@@ -183,7 +182,7 @@ def test_run_stops_while_repeating_one_frame(change: Callable[..., None], tmp_pa
         return np.zeros(5, np.float32)
 
     change(preprocess=preprocess)
-    threading.Thread(target=lambda: begun.wait(TIMEOUT_SECONDS) and os.kill(os.getpid(), signal.SIGINT)).start()
+    threading.Thread(target=lambda: begun.wait(TIMEOUT_SECONDS) and press_ctrl_c()).start()
     with pytest.raises(KeyboardInterrupt):
         list(extract(long, "colour", extraction_fps=100, device="cpu", memory_limit=limit))
     assert not [thread for thread in threading.enumerate() if thread.name == "reader"]

@@ -80,7 +80,7 @@ def test_list_in_windows_1252_names_existing_files(tmp_path: Path, caplog: pytes
     assert "list.csv: not UTF-8, read as Windows-1252" in caplog.text
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems have no names that are not text")
+@pytest.mark.skipif(sys.platform != "linux", reason="Windows and macOS have only Unicode names")
 def test_list_with_undecodable_file_names(tmp_path: Path) -> None:
     names = [tmp_path / os.fsdecode(name) for name in (b"\xe9.mp4", b"\xe8.mp4")]
     names[0].write_bytes(b"a")
@@ -172,10 +172,10 @@ def test_rare_video_formats_in_a_folder_are_read_or_listed(tmp_path: Path, caplo
     videos = touch_files(tmp_path, "MOV001.MOD", "VTS_01_1.vob", "a.mp4", "raw.y4m")
     touch_files(tmp_path, "a.vob", "b.bik", "shard.tar", "a.srt", ".gitignore")
     animations = [write_animation(tmp_path / name) for name in ("x.gif", "y.webp")]
-    assert sources(tmp_path) == videos + animations
+    assert sources(tmp_path) == sorted(videos + animations)  # on Windows, without regard to case
     (warning,) = caplog.messages
     assert "skipped 3 files (a.vob, b.bik, shard.tar)" in warning
-    assert sources(tmp_path, suggested_pattern(warning)) == [videos[1], tmp_path / "a.vob"]
+    assert sources(tmp_path, suggested_pattern(warning)) == sorted([videos[1], tmp_path / "a.vob"])
 
 
 def write_animation(path: Path, frames: int = 3) -> Path:

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from support.platforms import is_allowed_name
 from support.table_forms import FORMS, Form, workbook
 from video_features import SettingsError, Video, read_list
 from video_features.cli import dotlist, reference
@@ -206,12 +207,12 @@ def test_unicode_normalization_follows_the_disk(
     path.write_bytes(b"a")
     Path("list").write_text(form.format(unicodedata.normalize(typed, name)), encoding="utf-8")
     (video,) = read_list("list")
-    assert Path(video.path).exists() and video.path == str(path)
+    assert Path(video.path).exists() and Path(video.path) == path
 
 
 def test_existing_file_names_are_never_parsed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    names = ["a.mp4,1,5", '"a.mp4"', "# a", "path", "start,end", "a.mp4 1"]
+    names = list(filter(is_allowed_name, ["a.mp4,1,5", '"a.mp4"', "# a", "path", "start,end", "a.mp4 1"]))
     for first in range(len(names)):
         listed = names[first:] + names[:first]
         for name in listed:
@@ -224,9 +225,10 @@ def test_missing_extensions_are_inferred(tmp_path: Path) -> None:
     for name in ("abc.mkv", "abc.vtt", "P01/café.MP4", "two.mp4", "two.webm"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
-    (tmp_path / "list").write_text("video_id,start\nabc,1\nP01/café,2\nmissing,3\n")
-    found = [Path(video.path).relative_to(tmp_path).as_posix() for video in read_list(tmp_path / "list", tmp_path)]
-    assert found == ["abc.mkv", "P01/café.MP4", "missing"]
+    (tmp_path / "list").write_text("video_id,start\nabc,1\nP01/café,2\nmissing,3\n", encoding="utf-8")
+    first, second, third = (Path(video.path) for video in read_list(tmp_path / "list", tmp_path))
+    assert first == tmp_path / "abc.mkv" and third == tmp_path / "missing"
+    assert second.samefile(tmp_path / "P01/café.MP4")
     (tmp_path / "list").write_text("video_id\ntwo\n")
     with pytest.raises(SettingsError, match=r"line 2: .*two may be .*two\.mp4 or .*two\.webm; give a pattern, such as"):
         read_list(tmp_path / "list", tmp_path)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import wave
 from fractions import Fraction
@@ -14,6 +13,7 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
+from support.ffmpeg_cli import needs_ffmpeg
 from support.media_files import tones
 from video_features import SettingsError
 from video_features.media import AudioChunk, iter_samples, open_source
@@ -55,7 +55,7 @@ def wav(path: Path, samples: npt.NDArray[Any], layout: str) -> Path:
     return path
 
 
-@pytest.mark.skipif(shutil.which("ffmpeg") is None, reason="needs the ffmpeg command")
+@needs_ffmpeg
 @pytest.mark.parametrize("layout", [*LAYOUTS, *(f"no name: {count}" for count in (3, 4, 5, 6, 8))])
 def test_downmix_matches_ffmpeg(tmp_path: Path, layout: str) -> None:
     count = LAYOUTS.get(layout) or int(layout.rpartition(" ")[2])

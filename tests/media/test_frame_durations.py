@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import struct
 import subprocess
 from collections.abc import Callable
@@ -15,6 +14,7 @@ import av
 import numpy as np
 import pytest
 
+from support.ffmpeg_cli import needs_ffmpeg
 from support.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Outcome, Video, extract, plan
 from video_features.media.timeline.frame_rates import round_half_away
@@ -157,7 +157,7 @@ def test_single_frame_with_audio_lasts_its_declared_duration(video: Callable[[st
     assert five is not None and five.start_seconds == pytest.approx([0, 8, 16, 24, 32], abs=0.05)
 
 
-@pytest.mark.skipif(shutil.which("ffmpeg") is None, reason="the ffmpeg command is not installed")
+@needs_ffmpeg
 @pytest.mark.parametrize("name", [*HELD_FRAMES, *STILLS])
 def test_resampling_matches_ffmpeg(video: Callable[[str], Path], name: str) -> None:
     for fps in (1, 0.5):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Iterator
 from fractions import Fraction
@@ -16,6 +15,7 @@ import pytest
 from av.filter import Graph
 from test_video import MATRICES, with_matrix
 
+from support.ffmpeg_cli import needs_ffmpeg
 from video_features import MediaError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.media.media_file import MediaFile
@@ -125,7 +125,7 @@ def test_deinterlacing_matches_libavfilter(tmp_path: Path, name: str) -> None:
     assert np.abs(np.subtract(found, [rgb for _, _, rgb in stored], dtype=int)).mean() > 3
 
 
-@pytest.mark.skipif(shutil.which("ffmpeg") is None, reason="the ffmpeg command is not installed")
+@needs_ffmpeg
 def test_deinterlacing_with_square_pixels_matches_ffmpeg(tmp_path: Path) -> None:
     path = write(tmp_path / "a.mp4", aspect=Fraction(64, 45))
     found = [rgb for _, _, rgb in read(path, square_pixels=True, deinterlace=True)]
@@ -136,7 +136,7 @@ def test_deinterlacing_with_square_pixels_matches_ffmpeg(tmp_path: Path) -> None
     assert np.abs(np.subtract(found, expected.reshape(-1, 144, 256, 3), dtype=int)).max() <= 2
 
 
-@pytest.mark.skipif(shutil.which("ffmpeg") is None, reason="the ffmpeg command is not installed")
+@needs_ffmpeg
 @pytest.mark.parametrize(
     ("stored", "resized", "pix_fmt"),
     [((180, 144), (120, 96), "yuv420p"), ((100, 150), (96, 144), "yuv444p"), ((64, 62), (99, 96), "yuv420p10le")],

@@ -37,16 +37,16 @@ def cut(folder: Path, name: str = "a", height: int = 48, **options: str) -> Path
     ending = "mp4" if "hls_segment_type" in options else "ts"  # MP4 and TS store packets in different forms
     whole = write_audio(folder / f"whole.{ending}", tones(0.48), codec="aac", pictures=gray_frames(12, height))
     given = {"hls_time": "0.16", "hls_list_size": "0", "hls_flags": "split_by_time", **options}
-    given["hls_enc_key_url"] = str(folder / "a.key")
+    given["hls_enc_key_url"] = (folder / "a.key").as_posix()  # FFmpeg splits paths only at forward slashes
     playlist = folder / f"{name}.m3u8"
-    with av.open(str(whole)) as source, av.open(str(playlist), "w", format="hls", options=given) as target:
+    with av.open(str(whole)) as source, av.open(playlist.as_posix(), "w", format="hls", options=given) as target:
         streams = [target.add_stream_from_template(stream) for stream in source.streams]
         for packet in source.demux():
             if packet.dts is not None:
                 packet.stream = streams[packet.stream.index]
                 target.mux(packet)
     whole.unlink()
-    playlist.write_text(playlist.read_text().replace(f"{folder}/", ""))
+    playlist.write_text(playlist.read_text().replace(f"{folder.as_posix()}/", ""))
     return playlist
 
 

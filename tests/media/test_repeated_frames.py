@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import struct
 import subprocess
 from collections.abc import Callable, Collection
@@ -12,6 +11,7 @@ from pathlib import Path
 import av
 import pytest
 
+from support.ffmpeg_cli import needs_ffmpeg
 from support.media_files import gray_frames, write_video
 from video_features import extract, plan
 
@@ -103,7 +103,7 @@ def test_empty_packet_repeats_the_previous_frame(tmp_path: Path, name: str, wher
     assert rows_of(video, fps=25) == displayed
 
 
-@pytest.mark.skipif(shutil.which("ffmpeg") is None, reason="the ffmpeg command is not installed")
+@needs_ffmpeg
 def test_theora_with_empty_packets(tmp_path: Path) -> None:
     source, path = write_video(tmp_path / "a.mkv", gray_frames(20), codec="ffv1", pix_fmt="bgr0"), tmp_path / "a.ogv"
     command = ["ffmpeg", "-v", "error", "-i", source, "-c:v", "libtheora", "-q:v", "9", "-page_duration", "1", path]

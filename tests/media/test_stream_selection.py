@@ -5,7 +5,6 @@ Each stream's frames have their own gray level, which identifies the stream.
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -19,6 +18,7 @@ import numpy as np
 import pytest
 from av.stream import Disposition
 
+from support.ffmpeg_cli import needs_ffmpeg
 from support.media_files import tones
 from video_features import MediaError, SettingsError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
@@ -134,7 +134,7 @@ MOVING: dict[str, list[Written]] = {
 }
 
 
-@pytest.mark.skipif(shutil.which("ffmpeg") is None, reason="the ffmpeg command is not installed")
+@needs_ffmpeg
 @pytest.mark.parametrize("name", MOVING)
 def test_selection_between_two_videos_matches_ffmpeg(tmp_path: Path, name: str) -> None:
     path = write(tmp_path / name, *MOVING[name])

@@ -24,6 +24,7 @@ import pytest
 from av.video.reformatter import Colorspace
 
 from support.media_files import gray_frames, tones, write_audio, write_video
+from support.platforms import is_allowed_name
 from video_features import MediaError
 from video_features.media import Frame, iter_frames, open_source
 from video_features.media.timestamps import PresentationClock
@@ -210,6 +211,8 @@ def test_16_bit_images_keep_their_upper_bits(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["a b.mp4", "héé 日本 🎬.mp4", "a:b.mp4", "100%d.mp4", "quote'\".mp4", "-dash.mp4"])
 def test_unusual_file_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    if not is_allowed_name(name):
+        pytest.skip("Windows forbids this name")
     write_video(tmp_path / "plain.mp4", gray_frames(3)).rename(tmp_path / name)
     monkeypatch.chdir(tmp_path)
     for path in (name, tmp_path / name, (tmp_path / name).as_uri()):

@@ -21,7 +21,7 @@ from support import synthetic_weights
 from video_features import Extractor, Features, load
 from video_features.media import iter_frames, open_source
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
 # Frame sampling does not depend on the runtime, so the faster one is enough.
 on_openvino = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 # Preprocessing with NumPy and PIL, and with PyTorch.

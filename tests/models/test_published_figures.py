@@ -26,7 +26,7 @@ from support import synthetic_weights
 from support.published_figures import SAME_INPUT_TOLERANCE, FeaturesCase, LogitsCase, PinnedFile, main
 from support.servers import Request, serving, set_proxies
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
 
 GOLDEN = np.load(synthetic_weights.GOLDEN / "pipelines.npz")
 RESNET_FEATURES = GOLDEN["bikes|resnet:model_name=resnet18:batch_size=16|resnet"][:3]  # of frames 0, 5 and 10

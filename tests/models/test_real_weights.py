@@ -16,7 +16,7 @@ import transformers
 from support.media_files import tones, write_audio
 from video_features import WeightsError, embed_text, load
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]
+pytestmark = [pytest.mark.slow, pytest.mark.downloads, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]
 
 SIGLIP = "google/siglip-base-patch16-224"
 TEXTS = ("a man in a car", "an elephant", "a cartoon rabbit")

@@ -128,7 +128,7 @@ def test_i3d_resnet50_matches_pytorch_conversion(caffe2: Caffe2) -> None:
 
 
 @pytest.fixture(scope="module")
-def carphone_frames() -> npt.NDArray[np.uint8]:
+def carphone_frames(x86_pixels: None) -> npt.NDArray[np.uint8]:
     from video_features.cli.demo import packaged_video
 
     with open_source(packaged_video("carphone_pristine")) as video:

@@ -6,12 +6,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
+import pytest
 
 from support.pooling import check_pooled_norm
 from support.synthetic_weights import GOLDEN
 from video_features import load
 
 
+@pytest.mark.usefixtures("x86_pixels")
 def test_features_match_original_code(synthetic_checkpoint: Callable[[str, str], Path], bikes: Path) -> None:
     extractor = load("sscd", weights=synthetic_checkpoint("sscd", "disc_mixup"), device="cpu", batch_size=2)
     rows, expected = extractor.extract(bikes, end_seconds=0.08).values["sscd"], np.load(GOLDEN / "sscd.npy")

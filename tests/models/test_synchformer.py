@@ -38,7 +38,7 @@ def weights(synthetic_checkpoint: Callable[[str, str], Path]) -> Path:
 
 
 @pytest.fixture(scope="module")
-def frames(bikes: Path) -> Frames:
+def frames(bikes: Path, x86_pixels: None) -> Frames:
     """The first 16 frames of `bikes.mp4`."""
     with open_source(bikes) as source:
         return np.stack([frame.rgb for frame, _ in zip(iter_frames(source), range(16), strict=False)])

@@ -187,7 +187,7 @@ def test_webdataset_library_reads_the_shards(tmp_path: Path) -> None:
     given = videos(3)
     extracted(given, tmp_path, "webdataset")
     (path,) = tmp_path.rglob("*.tar")
-    samples = list(webdataset.WebDataset(str(path), shardshuffle=False).decode())
+    samples = list(webdataset.WebDataset(f"file:{path.as_posix()}", shardshuffle=False).decode())
     assert [sample["json"]["video"] for sample in samples] == list(given)
     assert [sample["npy"].shape for sample in samples] == [(1, 5), (2, 5), (3, 5)]
 
@@ -206,7 +206,7 @@ def test_webdataset_keeps_every_video_name(outputs: list[str], tmp_path: Path) -
     format.write(path, "", rows)
     loaded = datasets.load_dataset("webdataset", data_files=str(path), split="train", cache_dir=str(tmp_path))
     field = "npy" if len(outputs) == 1 else "flow.npy"
-    for samples in (loaded, webdataset.WebDataset(str(path), shardshuffle=False).decode()):
+    for samples in (loaded, webdataset.WebDataset(f"file:{path.as_posix()}", shardshuffle=False).decode()):
         assert {sample["json"]["video"]: np.mean(sample[field]) for sample in samples} == {
             name: k for k, name in enumerate(names)
         }
@@ -214,7 +214,7 @@ def test_webdataset_keeps_every_video_name(outputs: list[str], tmp_path: Path) -
 
 def test_hdf5_is_written_without_a_lock(tmp_path: Path) -> None:
     """Some network file systems lack locks, and HDF5 then refuses to open a file with locking."""
-    fcntl = pytest.importorskip("fcntl")
+    fcntl = pytest.importorskip("fcntl", reason="Windows has no flock")
     format, path = find_format("save_hdf5"), tmp_path / "clip.h5"
     assert isinstance(format, DatasetFormat)
 

@@ -121,13 +121,14 @@ def test_one_folder_has_one_dtype(tmp_path: Path) -> None:
             extracted(videos(2), tmp_path, "parquet", dtype="int8", overwrite=overwrite)
 
 
-@pytest.mark.skipif(sys.platform == "darwin", reason="macOS has no names that are not UTF-8")
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_every_video_name_is_packed(format: str, tmp_path: Path) -> None:
     from support.media_files import gray_frames, write_video
 
     folder = tmp_path / "in"
-    names = ["a.avi", "a/colour.avi", ".hidden.avi", "50% 'off'.avi", os.fsdecode(b"caf\xe9.avi")]
+    names = ["a.avi", "a/colour.avi", ".hidden.avi", "50% 'off'.avi"]
+    if sys.platform == "linux":  # the only system with names that are not Unicode
+        names.append(os.fsdecode(b"caf\xe9.avi"))
     for name in names:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         write_video(folder / "new.avi", gray_frames(2 + names.index(name)))

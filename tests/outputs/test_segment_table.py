@@ -70,7 +70,7 @@ def test_names_are_escaped_only_where_they_are_formulas(tmp_path):
 
 
 def write_column(path, name, cells):
-    path.write_text(f"path,start,end,{name}\n" + "".join(f"a.mp4,0,1,{cell}\n" for cell in cells))
+    path.write_text(f"path,start,end,{name}\n" + "".join(f"a.mp4,0,1,{cell}\n" for cell in cells), encoding="utf-8")
     return path
 
 
@@ -174,7 +174,7 @@ def test_foreign_tables_keep_their_further_columns(name, content, columns, tmp_p
     (tmp_path / "v.mp4").touch()
     (tmp_path / name).write_text(content)
     table = read_segment_table(tmp_path / name, video_root=tmp_path)
-    assert list(table) == [SegmentRow(str(tmp_path / "v.mp4"), 1.5, 3.5, columns)]
+    assert list(table) == [SegmentRow(f"{tmp_path}/v.mp4", 1.5, 3.5, columns)]
 
 
 @pytest.mark.parametrize("format", ["csv", "json", "parquet"])

@@ -9,6 +9,7 @@ import numpy.typing as npt
 import pytest
 
 from support.packed_datasets import SUFFIXES, extracted
+from support.platforms import is_allowed_name
 from support.s3_server import s3
 from video_features import extract, iter_features, load_features
 from video_features.outputs.datasets import packer
@@ -48,6 +49,7 @@ def test_every_video_keeps_its_own_features(
     )  # `a*` is packed and its file removed while `ab` is still unpacked
     output = tmp_path if place == "folder" else f"{request.getfixturevalue('s3')}/{tmp_path.name}"
 
+    names = list(filter(is_allowed_name, names))
     given = videos(names, 0)
     run = extract(given, "colour", output_path=output, on_extraction=f"save_{format}", source_fps=25, device="cpu")
     assert [next(run).reason for _ in given] == [""] * len(given)

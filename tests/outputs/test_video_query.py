@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
+from support.platforms import native
 from video_features import OutputError, SettingsError, Video, extract, load_features
 from video_features.cli.main import cli
 
@@ -87,7 +88,7 @@ def test_errors_name_a_call_that_works() -> None:
     save("videos/a.mp4")
     with pytest.raises(OutputError, match="for example, video='a', feature='colour'"):
         load_features("out", video="videos/x/a.mp4")  # another video of the same name
-    with pytest.raises(OutputError, match=re.escape("load_features('output', video='videos/a.mp4')")):
+    with pytest.raises(OutputError, match=re.escape(f"load_features('output', video={native('videos/a.mp4')!r})")):
         load_features("videos/a.mp4")
     with pytest.raises(SettingsError, match="video must be a path or an output name"):
         load_features("out", video=3)

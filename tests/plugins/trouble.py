@@ -13,6 +13,7 @@ from __future__ import annotations
 import ctypes
 import logging
 import os
+import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -59,7 +60,7 @@ def network(path: Path) -> nn.Module:
         log.warning("these weights are %s", path.read_text())
         (path.parent / f"loaded_{os.getpid()}").touch()
         if path.read_text() == "crash":
-            ctypes.string_at(0)
+            crash()
         deadline = time.monotonic() + 60
         while path.read_text().endswith("together") and time.monotonic() < deadline:
             if len(list(path.parent.glob("loaded_*"))) > 1:
@@ -68,9 +69,15 @@ def network(path: Path) -> nn.Module:
     return colour.network(path)
 
 
+def crash() -> None:
+    if sys.platform == "win32":  # there, ctypes turns an access violation into an exception
+        ctypes.windll.kernel32.ExitProcess(0xC0000005)  # the exit code of an access violation
+    ctypes.string_at(0)
+
+
 def mean(rgb: RGB) -> npt.NDArray[np.float32]:
     if rgb.min() > 250:
-        ctypes.string_at(0)
+        crash()
     if rgb.max() < 5:
         time.sleep(3600)
     if trace := os.environ.get("TROUBLE_TRACE"):

@@ -187,7 +187,7 @@ def test_moved_video_is_still_done(videos: list[Path], tmp_path: Path) -> None:
     assert statuses(run(videos[0].rename(tmp_path / "moved" / "a.mp4"), tmp_path)) == ["skipped"]
     other = write_video(tmp_path / "a.mp4", gray_frames(7))
     (refused,) = run(other, tmp_path)
-    assert f"{other}: the outputs of this name belong to another video, {tmp_path}/moved/a.mp4; " in refused.reason
+    assert f"{other}: the outputs of this name belong to another video, {tmp_path / 'moved/a.mp4'}; " in refused.reason
 
 
 def test_retry_failed_runs_only_failed_videos(videos: list[Path], tmp_path: Path) -> None:
@@ -388,7 +388,7 @@ def test_the_summary_counts_and_groups_the_reasons(videos: list[Path], tmp_path:
     *_, counts, first, second = result.stderr.splitlines()
     # Three videos of four frames at 25 fps, one embedding per frame.
     assert counts.startswith("3 done, 0 skipped, 3 failed: 12 time steps from 0.5 s of video in "), counts
-    assert re.search(rf" in \d+\.\d s \(×[\d.]+ real time\), in {tmp_path}/out$", counts), counts
+    assert re.search(rf" in \d+\.\d s \(×[\d.]+ real time\), in {re.escape(str(tmp_path / 'out'))}$", counts), counts
     assert first.strip().startswith("2 failed: not a video or audio file that FFmpeg can read (Invalid data found")
     assert first.endswith(f" (e.g. {bad[0]})") and second.strip() == f"1 failed: no such file (e.g. {bad[2]})"
 

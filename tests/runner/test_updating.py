@@ -19,6 +19,7 @@ from plugins import colour
 from support import changing_archive
 from support.changing_archive import encode, to_content
 from support.media_files import gray_frames, write_video
+from support.platforms import portable
 from video_features import Outcome, SettingsError, Video, extract, iter_features, load_features, open_index, status
 from video_features.cli.main import cli
 from video_features.media import fingerprint
@@ -106,7 +107,9 @@ def summarize(outcomes: list[Outcome]) -> list[tuple[str, str]]:
 
 def listed(folder: str = "out") -> dict[str, int]:
     index = open_index(folder)
-    return {os.path.relpath(video.path): to_content(index.load(video).embeddings[0]) for video in index.videos}
+    return {
+        portable(os.path.relpath(video.path)): to_content(index.load(video).embeddings[0]) for video in index.videos
+    }
 
 
 def command(line: str) -> Result:
@@ -516,7 +519,7 @@ def test_dry_run_predicts_the_summary(caplog: pytest.LogCaptureFixture) -> None:
     assert sorted(Path("out").rglob("*")) == before
     for result in (planned, command("extract colour v -o out --device cpu")):
         assert result.exit_code == 1 and "videos: 1 new, 1 moved, 1 changed, 1 missing" in result.output
-        assert "v/e.mov: its outputs would have the same names as those of v/e.avi" in result.output
+        assert "v/e.mov: its outputs would have the same names as those of v/e.avi" in portable(result.output)
     removed = [f"{name} (colour): {os.path.realpath(f'v/{name}.avi')}" for name in "ab"]
     for option in ("--dry-run", "--device cpu"):
         output = command(f"extract colour v -o out --prune {option}").output + caplog.text
@@ -534,7 +537,7 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
     run(extraction_fps=25)
     before = look()
     refused = command("extract colour v -o out --fps 12.5 --device cpu")
-    assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in refused.output
+    assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in portable(refused.output)
     assert look() == before and before[0][0][:2] == (2, 1)
 
 

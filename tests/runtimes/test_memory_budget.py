@@ -39,7 +39,7 @@ def group(root: Path, entry: str, limits: dict[str, str]) -> Path:
     return root
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="control groups are Linux's")
+@pytest.mark.skipif(sys.platform != "linux", reason="Windows and macOS have no control groups")
 @pytest.mark.parametrize(
     ("entry", "limits", "expected"),
     [

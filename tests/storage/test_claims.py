@@ -12,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 from filelock import SoftFileLease
 
+from support.platforms import skip_on_windows
 from video_features.storage.claims import ClaimManager, claim_path, lease_path, read_claim_holder
 
 
@@ -89,6 +90,7 @@ def test_claims_are_mutually_exclusive(tmp_path: Path, monkeypatch: pytest.Monke
     assert not list(claim_path(tmp_path, sidecar).parent.iterdir())
 
 
+@skip_on_windows("Windows cannot delete the lease of a live process")
 def test_process_that_has_lost_its_lease_takes_a_new_one(tmp_path: Path) -> None:
     ours, others = ClaimManager(tmp_path, 0.3), ClaimManager(tmp_path, 0.3)
     first, second = (tmp_path / "f" / f"{name}_f.json" for name in "ab")

@@ -144,7 +144,9 @@ def test_errors_are_not_cached(package: Package) -> None:
     "home",
     [
         "file",
-        pytest.param("/sys", marks=pytest.mark.skipif(sys.platform != "linux", reason="has no /sys")),
+        pytest.param(
+            "/sys", marks=pytest.mark.skipif(sys.platform != "linux", reason="Windows and macOS have no /sys")
+        ),
     ],
 )
 def test_unwritable_cache_is_bypassed(package: Package, home: str) -> None:
@@ -164,7 +166,7 @@ def unwritable(tmp_path: Path) -> Iterator[Path]:
     folder.chmod(0o755)
 
 
-@pytest.mark.skipif(os.name != "posix" or os.geteuid() == 0, reason="root may write anywhere")
+@pytest.mark.skipif(os.name != "posix" or os.geteuid() == 0, reason="root may write anywhere; Windows has no modes")
 def test_cache_without_write_permission_is_bypassed(package: Package, unwritable: Path) -> None:
     assert package.square(3) == NINE
     assert list(unwritable.iterdir()) == []
@@ -194,7 +196,7 @@ def test_caller_may_change_the_result(tmp_path: Path, monkeypatch: pytest.Monkey
     assert count(1) == [1] and calls == [1]
 
 
-@pytest.mark.skipif(os.name != "posix", reason="permissions of POSIX")
+@pytest.mark.skipif(os.name != "posix", reason="Windows has no file modes")
 def test_entries_are_readable_by_other_users(tmp_path: Path) -> None:
     before = os.umask(0o022)
     try:
@@ -222,7 +224,7 @@ def test_hub_folder_matches_pytorch(
 ) -> None:
     for name in ("TORCH_HOME", "XDG_CACHE_HOME"):
         monkeypatch.delenv(name, raising=False)
-    for name, value in {"HOME": str(tmp_path), **given}.items():
+    for name, value in {"HOME": str(tmp_path), "USERPROFILE": str(tmp_path), **given}.items():
         monkeypatch.setenv(name, value)
     assert torch_hub_folder() == Path(torch.hub.get_dir()), "PyTorch is used if it is imported"
     monkeypatch.delitem(sys.modules, "torch.hub")

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -19,6 +17,7 @@ import numpy as np
 import pytest
 
 from support.packed_datasets import check, extracted, videos
+from support.platforms import IS_WINDOWS, is_allowed_name, press_ctrl_c
 from support.s3_server import delayed, objects, put_all, s3
 from video_features import OutputError, iter_features
 from video_features.storage import Storage, open_storage, temporary_download
@@ -34,7 +33,7 @@ NAMES = ["a[1]", "a1", "b*", "bc", "c?", "cd", "d #1", "50% + 1", "e&f", "é ü"
 @pytest.fixture(params=["disk", pytest.param("store", marks=pytest.mark.processes)])
 def storage(request: pytest.FixtureRequest, tmp_path: Path) -> Storage:
     if request.param == "disk":
-        return open_storage(tmp_path / "a [b] * ::c")
+        return open_storage(tmp_path / ("a [b]" if IS_WINDOWS else "a [b] * ::c"))
     return open_storage(f"{request.getfixturevalue('s3')}/{request.node.callspec.id} [b] * ::c")
 
 
@@ -46,7 +45,7 @@ def test_extraction_works_without_native_locks(
     def flock(*_: object) -> None:
         raise OSError(number, os.strerror(number))
 
-    monkeypatch.setattr(fcntl, "flock", flock)
+    monkeypatch.setattr(pytest.importorskip("fcntl", reason="Windows has no flock"), "flock", flock)
     given = videos(3)
     assert set(extracted(given, tmp_path, format).values()) == {"done"}
     check(iter_features(tmp_path), given)
@@ -60,7 +59,7 @@ def test_file_lock_is_mutually_exclusive(has_locks: bool, tmp_path: Path, monkey
         def flock(*_: object) -> None:
             raise OSError(errno.ENOTSUP, "Operation not supported")
 
-        monkeypatch.setattr(fcntl, "flock", flock)
+        monkeypatch.setattr(pytest.importorskip("fcntl", reason="Windows has no flock"), "flock", flock)
     inside, most, waited = [0], [0], list[int]()
 
     def work() -> None:
@@ -80,12 +79,13 @@ def test_file_lock_is_mutually_exclusive(has_locks: bool, tmp_path: Path, monkey
 
 
 def test_special_characters_in_names_are_literal(storage: Storage) -> None:
-    names = {f"{folder}/{name}": f"{folder}{name}".encode() for folder in ("f", "f/g [h]") for name in NAMES}
+    allowed = list(filter(is_allowed_name, NAMES))
+    names = {f"{folder}/{name}": f"{folder}{name}".encode() for folder in ("f", "f/g [h]") for name in allowed}
     for name, content in names.items():
         storage.write(name, content)
     assert {name: storage.read(name) for name in names} == names
     assert storage.stat_files("").keys() == names.keys()
-    assert storage.list_folder("f") == {**dict.fromkeys(NAMES, False), "g [h]": True}
+    assert storage.list_folder("f") == {**dict.fromkeys(allowed, False), "g [h]": True}
     assert {name: storage.size(name) for name in names} == {name: len(content) for name, content in names.items()}
     patterns = [name for name in names if set(name.rpartition("/")[2]) & set("[*?")]
     storage.remove(patterns)
@@ -122,7 +122,7 @@ def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None
 def test_interrupt_does_not_wait_for_hung_calls() -> None:
     answers = threading.Event()
     results = map_concurrently(lambda number: number or answers.wait(60), range(3), 2)
-    threading.Timer(0.1, os.kill, [os.getpid(), signal.SIGINT]).start()  # as Ctrl-C: to the process, not to the thread
+    threading.Timer(0.1, press_ctrl_c).start()
     with pytest.raises(KeyboardInterrupt):
         next(results)
     assert not answers.is_set()
@@ -166,7 +166,6 @@ def test_outputs_of_a_relative_path_are_read_from_another_folder(
     check(iter(found), given)
 
 
-@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no safe check for a live process")
 def test_temporary_folders_of_dead_processes_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     ended = subprocess.Popen([sys.executable, "-c", ""])

@@ -72,6 +72,8 @@ def read_without_location(path: Path) -> Any:
     metadata = json.loads(path.read_bytes())
     for key in ("path", "former_paths", "relative_path", "sample_digest", "sha256"):
         metadata["source"].pop(key, None)
+    if metadata["source"]["modified_ns"]:
+        metadata["source"]["modified_ns"] //= 100  # the precision of Windows
     return metadata
 
 

@@ -16,6 +16,7 @@ from support import synthetic_weights
 from support.media_files import write_audio
 from support.random_checkpoints import SMALL
 from video_features.cli.demo import packaged_video
+from video_features.media import iter_frames, open_source
 
 # {set: the video and the first frame of each clip}. One video is larger than 224×224 pixels, and one is smaller.
 CLIPS = {
@@ -29,9 +30,8 @@ SMALL_VIDEOMAE = "vit_small_patch16_224"
 
 def frames(name: str, first: int, count: int) -> npt.NDArray[np.uint8]:
     """uint8 (count, H, W, 3)"""
-    with av.open(str(packaged_video(name))) as container:
-        chosen = islice(container.decode(video=0), first, first + count)
-        return np.stack([frame.to_ndarray(format="rgb24") for frame in chosen]).astype(np.uint8)
+    with open_source(packaged_video(name)) as source:
+        return np.stack([frame.rgb for frame in islice(iter_frames(source), first, first + count)])
 
 
 def write_audio_clips(folder: Path, side: str, rate: int) -> list[Path]:

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from support.platforms import IS_WINDOWS
 from video_features import WeightsError
 from video_features.cli.weights import weights
 from video_features.models import registry
@@ -74,7 +75,7 @@ def test_another_process_does_not_read_it_either(file: Path) -> None:
     file.chmod(0)  # this also changes its ctime
     file.chmod(0o600)
     verify_weights(file, PUBLISHED)
-    assert opens(file) == 2
+    assert opens(file) == (1 if IS_WINDOWS else 2)  # there, ctime is the time of creation
     code = (
         "import sys; from pathlib import Path\n"
         "sys.addaudithook(lambda event, found: print('opened') if event == 'open' and found[0] == sys.argv[1] else 0)\n"

@@ -120,7 +120,7 @@ def test_cache_folder_agrees_with_huggingface_hub(
 ) -> None:
     for name in ("HF_HOME", "HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE", "XDG_CACHE_HOME"):
         monkeypatch.delenv(name, raising=False)
-    for name, value in {"HOME": str(tmp_path), **given}.items():
+    for name, value in {"HOME": str(tmp_path), "USERPROFILE": str(tmp_path), **given}.items():
         monkeypatch.setenv(name, value)
     # The library reads the variables when it is imported: import this module of it again.
     spec = importlib.util.spec_from_file_location("huggingface_hub.again", huggingface_hub.constants.__file__)

@@ -17,6 +17,7 @@ from click.testing import CliRunner, Result
 from huggingface_hub import close_session
 
 from support.media_files import gray_frames, write_video
+from support.platforms import IS_WINDOWS
 from support.servers import Clock, Request, serving, set_proxies
 from video_features import MediaError
 from video_features.cli.main import cli
@@ -104,7 +105,7 @@ def test_offline_error_names_the_file_and_the_next_step(tmp_path: Path, command:
     looked_for, folder = MODELS[feature, model]
     expected = [
         *(f"{model}: ", "could not be downloaded (no network: the proxy 127.0.0.1:"),
-        *("cannot be reached (Connection refused)). On another machine, ", looked_for, f"{tmp_path}/{folder}"),
+        *("cannot be reached (Connection refused)). On another machine, ", looked_for, str(tmp_path / folder)),
     ]
     assert all(words in line for words in expected), line
     assert ("give weights=PATH (--weights PATH)" in line) == (command == "extract")
@@ -113,7 +114,7 @@ def test_offline_error_names_the_file_and_the_next_step(tmp_path: Path, command:
 
 def test_fetch_command_is_shell_quoted() -> None:
     assert fetch_command("clip", "ViT-L/14@336px") == "video-features weights fetch clip --model ViT-L/14@336px"
-    assert fetch_command("other", "a b").endswith("--model 'a b'")
+    assert fetch_command("other", "a b").endswith('--model "a b"' if IS_WINDOWS else "--model 'a b'")
     assert fetch_command("i3d", None) == "video-features weights fetch i3d"
 
 

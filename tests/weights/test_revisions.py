@@ -60,7 +60,8 @@ def test_fetched_revision_is_found_without_the_hub(hub: Hub, feature: str, name:
     hub.asked()
     assert listed(name)["source"] == f"hf-hub:{name.removeprefix('hf-hub:')}"
     assert Path(listed(name)["path"]).with_name("config.json").is_file()
-    assert "as published" in weights_command("verify", feature, "--model-name", name)
+    has_digest = Path(listed(name)["path"]).is_symlink()  # the cache has it only as the name of a link's target
+    assert ("as published" in weights_command("verify", feature, "--model-name", name)) == has_digest
     repository = name.partition("@")[0]
     assert listed(f"{repository}@{commit}")["path"] == listed(name)["path"]
     assert (listed(repository)["path"] is None) == (commit == OLD)

@@ -13,13 +13,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import safetensors.torch
 import torch
 from click.testing import CliRunner, Result
 from huggingface_hub import save_torch_state_dict
-from safetensors.torch import load_file, save_file
+from safetensors.torch import save_file
 
 from support import synthetic_weights
 from support.model_hub import Hub, files_in, serving_hub
+from support.platforms import SYMLINKS_NEED_PRIVILEGE
 from support.servers import Clock, Request, serving
 from video_features import WeightsError, load
 from video_features.cli.main import cli
@@ -76,7 +78,7 @@ def cut(file: Path) -> None:
 
 def swap(index: Path) -> None:
     """Move a tensor from the first shard into the second, but not in the index."""
-    first, second = (load_file(index.with_name(name)) for name in SHARDS[:2])
+    first, second = (safetensors.torch.load(index.with_name(name).read_bytes()) for name in SHARDS[:2])
     name = next(iter(first))
     save_file({**second, name: first.pop(name)}, index.with_name(SHARDS[1]))
     save_file(first, index.with_name(SHARDS[0]))
@@ -226,6 +228,8 @@ def test_commands_list_verify_and_repair_shards(hub: Hub, index: Path, monkeypat
 
     path = Path(listed()["path"])
     assert listed()["size_bytes"] == sum(file.stat().st_size for file in index.parent.iterdir())
+    if not path.is_symlink():  # the cache has a digest only as the name of a link's target
+        pytest.skip(SYMLINKS_NEED_PRIVILEGE)
     assert f"sha256 {sha256}  as published" in invoke("verify", *args).stdout
     for damaged in (path.with_name(SHARDS[1]), path):
         damaged.write_bytes(damaged.read_bytes()[:-1] + b"x")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import http.server
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -262,7 +263,7 @@ def test_checkpoint_that_changes_before_it_is_loaded_is_refused(
     extractor = resnet.ResNet.build(resnet.ResNet.Settings(model_name="resnet18", weights=path), predict=False)
     assert len(extractor.streams[0].local_weights.sha256) == 64
     torch.save({name: tensor + 1 for name, tensor in read_checkpoint(path).items()}, path)
-    with pytest.raises(WeightsError, match=f"^{path}: the file changed during the run; rerun the command$"):
+    with pytest.raises(WeightsError, match=re.escape(f"{path}: the file changed during the run; rerun the command")):
         extractor.on(Device("cpu"))
 
 

@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from plugins.colour import change_stream
 from support.media_files import tones, write_audio, write_video
+from support.platforms import native, portable
 from support.s3_server import s3
 from support.viewer_run import write_features
 from video_features import OutputError, SettingsError, Video, convert, extract, find_duplicates, read_list
@@ -160,14 +161,14 @@ def test_command_shows_samples_without_a_threshold() -> None:
     write("a", [[0, 0, 1], [1, 0, 0]])
     write("b", [[0.96, 0.28, 0]])
     shown = " ".join(CliRunner().invoke(cli, ["duplicates", "out", "--with-flat"]).stdout.split())
-    assert "0.97 0 0.95 1 0.960 videos/b.mp4 0.0–1.0 s videos/a.mp4 1.0–2.0 s 0.9 1 0.85" in shown
+    assert "0.97 0 0.95 1 0.960 videos/b.mp4 0.0–1.0 s videos/a.mp4 1.0–2.0 s 0.9 1 0.85" in portable(shown)
     assert shown.endswith("duplicates out --with-flat --threshold COSINE") and not Path("out/duplicates").exists()
     assert CliRunner().invoke(cli, ["duplicates", "out", "--threshold", "0.95"]).exit_code == 0
     assert Path("out/duplicates/pairs.csv").read_text().splitlines() == [
         "video,start,end,twin,twin_start,twin_end,similarity,group",
-        "/videos/b.mp4,0.0,1.0,/videos/a.mp4,1.0,2.0,0.96,0",
+        native("/videos/b.mp4,0.0,1.0,/videos/a.mp4,1.0,2.0,0.96,0"),
     ]
-    assert [video.path for video in read_list("out/duplicates/keep.csv")] == ["/videos/a.mp4"]
+    assert [video.path for video in read_list("out/duplicates/keep.csv")] == [native("/videos/a.mp4")]
     assert "recognizing them needs the model" in find_duplicates("out").warnings[0]
 
 
@@ -183,7 +184,7 @@ def test_parquet_report_inside_a_dataset_folder(place: str, request: pytest.Fixt
         io.BytesIO(open_storage(parse_location(root)).read("duplicates/pairs.parquet"))
     ).to_pylist()
     (pair,) = find_duplicates(root, 0.9).pairs  # the table is not taken for features
-    assert tuple(row.values()) == astuple(pair) == ("/videos/b.mp4", 0, 2, "/videos/a.mp4", 2, 4, 1, 0)
+    assert tuple(row.values()) == astuple(pair) == (native("/videos/b.mp4"), 0, 2, native("/videos/a.mp4"), 2, 4, 1, 0)
 
 
 @pytest.mark.parametrize(

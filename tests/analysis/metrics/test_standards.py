@@ -31,7 +31,7 @@ from video_features.models.i3d.modeling_i3d import InceptionI3d
 from video_features.outputs.provenance import Provenance, WeightsMetadata, get_recorded_settings
 from video_features.runner.request import Request
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
 
 Standin = Callable[[str, str], Path]
 GOLDEN = dict(np.load(synthetic_weights.GOLDEN / "standards.npz"))

@@ -21,6 +21,7 @@ from click.testing import CliRunner
 
 from support.dataset_hub import Hub, serve_fake_hub
 from support.packed_datasets import extracted, videos
+from support.platforms import IS_WINDOWS
 from support.servers import Clock
 from video_features import OutputError, SettingsError, extract, push
 from video_features.cli.main import cli
@@ -79,8 +80,8 @@ def test_datasets_library_loads_every_config(tmp_path: Path, monkeypatch: pytest
         ("b", "ViT-B/32", 3, "v"),
         ("c", "ViT-B_32", 4, "v"),
         ("d", "OWNER/NAME", 5, "v"),
-        ("[v2] 50%25 #1 ü*", "x", 6, "v"),
-        ("_e/__f@g", "<a>:b\\c|d?e*", 7, "v"),
+        ("[v2] 50%25 #1 ü" if IS_WINDOWS else "[v2] 50%25 #1 ü*", "x", 6, "v"),
+        ("_e/__f@g", "a:b" if IS_WINDOWS else "<a>:b\\c|d?e*", 7, "v"),
     ):
         npy = write_model_outputs(tmp_path / "npy" / str(size), model, (size,), video)
         assert {outcome.status for outcome in convert(npy, "parquet", tmp_path / "out" / folder)} == {"done"}
@@ -141,9 +142,10 @@ def test_too_many_files_in_a_folder_are_refused_until_packed(
     for words in (["--dry-run"], []):
         result = CliRunner().invoke(cli, ["push", str(folder), TARGET, *words])
         assert result.exit_code == 1 and hub.uploaded == []
-        assert f"{folder}/colour: has 10 files to upload, and the Hugging Face Hub takes up to 9" in result.stderr
+        assert f"{folder / 'colour'}: has 10 files to upload, and the Hugging Face Hub takes up to 9" in result.stderr
     commands = re.findall("`video-features (.*?)`", result.stderr)
-    assert commands == [f"convert '{folder}' --to {format}", f"push '{folder}-{format}' {TARGET}"]
+    expected = [["convert", str(folder), "--to", format], ["push", f"{folder}-{format}", TARGET]]
+    assert [shlex.split(command) for command in commands] == expected
     for command in commands:
         assert CliRunner().invoke(cli, shlex.split(command)).exit_code == 0
     assert len(hub.files) == 2

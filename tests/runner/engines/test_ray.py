@@ -237,7 +237,7 @@ def test_worker_rejects_an_unshared_output_folder(tmp_path: Path, monkeypatch: p
     monkeypatch.chdir(tmp_path)  # restores the working directory, which the worker changes
     run = RunSettings(engine="ray", output_path=tmp_path / "out")
     with pytest.raises(
-        OutputError, match=r"/out: does not exist on \S+; with engine=ray it must be the absolute path of"
+        OutputError, match=r"out: does not exist on \S+; with engine=ray it must be the absolute path of"
     ):
         RayWorker(WorkerConfig({}, run), 1, str(tmp_path)).ready()
     assert not (tmp_path / "out").exists(), "the worker must not create the folder"

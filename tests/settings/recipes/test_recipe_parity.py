@@ -27,7 +27,7 @@ from video_features.models import synchformer
 from video_features.models.i3d import modeling_i3d as i3d
 from video_features.models.pwc import modeling_pwc as pwc
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
 
 Standin = Callable[[str, str], Path]
 Floats = npt.NDArray[np.float32]

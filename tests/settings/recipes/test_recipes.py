@@ -16,6 +16,7 @@ import torch
 from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
+from support.platforms import portable
 from video_features import SettingsError, extract, load_features, plan
 from video_features.cli.main import cli
 from video_features.runner.request import Request
@@ -324,4 +325,4 @@ def test_recipes_on_the_command_line(recipe: Path, video: Path) -> None:
     explained = CliRunner().invoke(cli, ["recipes", "thumos14-i3d"]).output
     assert "i3d.stack_size: 16" in explained and "{video}.npy  i3d.rgb ‖ i3d.flow" in explained
     planned = CliRunner().invoke(cli, ["extract", "--recipe", str(recipe), str(video), "--dry-run"]).output
-    assert "→ output/mine/more/a.npz: features (2, 5, 2560), vectors (15, 1280)" in planned
+    assert "→ output/mine/more/a.npz: features (2, 5, 2560), vectors (15, 1280)" in portable(planned)

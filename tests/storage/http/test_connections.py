@@ -18,6 +18,7 @@ import trustme
 from huggingface_hub import constants
 from huggingface_hub.utils._http import default_client_factory
 
+from support.platforms import IS_WINE
 from support.servers import Clock, Request, serving, set_proxies
 from video_features import VideoFeaturesError, load
 from video_features.media.remote_files import read_remote
@@ -194,6 +195,7 @@ def test_certifi_is_trusted_if_python_has_no_certificates(
 
 @pytest.mark.parametrize("download", ["weights", "hub", "video"], indirect=True)
 @pytest.mark.parametrize("fault", ["unknown authority", "other host"])
+@pytest.mark.skipif(IS_WINE, reason="Wine's certificate store accepts any certificate")
 def test_wrong_certificate_is_rejected(
     download: Callable[[str], bytes], authority: tuple[trustme.CA, Path], monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:

@@ -1,0 +1,51 @@
+"""FFmpeg converts YUV to RGB with other rounding on ARM than on x86. These tests bound the effect, on any CPU."""
+
+import platform
+from itertools import islice
+
+import numpy as np
+import pytest
+
+from support.synthetic_weights import GOLDEN
+from support.x86_colors import convert_as_on_x86
+from video_features import load
+from video_features.media import iter_frames, open_source
+from video_features.media.rendering.frame_converter import FrameConverter
+
+pytestmark = pytest.mark.slow
+FRAMES = 3
+
+
+def read_frames(path):
+    with open_source(path) as source:
+        return np.stack([frame.rgb for frame in islice(iter_frames(source), FRAMES)]).astype(int)
+
+
+@pytest.mark.parametrize("name", ["bikes", "bigbuckbunny", "carphone"])
+def test_pixels_are_within_two_levels_of_x86(name, request, monkeypatch):
+    path = request.getfixturevalue(name)
+    native = read_frames(path)
+    monkeypatch.setattr(FrameConverter, "_convert", convert_as_on_x86)
+    assert np.abs(native - read_frames(path)).max() <= 2
+
+
+def embed_bikes(bikes):
+    """Return the features of the first frames, our embeddings of two of them, and the reference's on x86."""
+    features = load("timm", model_name="tf_efficientnet_lite0", device="cpu").extract(bikes, end_seconds=0.24)
+    with np.load(GOLDEN / "pipelines.npz") as golden:
+        expected = golden["bikes|timm:model_name=tf_efficientnet_lite0:batch_size=16|timm"][:2]  # of every fifth frame
+    return features, features.embeddings[::5], expected
+
+
+def test_embeddings_are_close_to_x86_and_record_the_architecture(bikes):
+    features, actual, expected = embed_bikes(bikes)
+    cosines = (actual * expected).sum(axis=1) / np.linalg.norm(actual, axis=1) / np.linalg.norm(expected, axis=1)
+    assert cosines.min() > 0.997
+    names = {"x86_64": "x86_64", "AMD64": "x86_64", "aarch64": "arm64", "arm64": "arm64", "ARM64": "arm64"}
+    assert features.record["versions"]["architecture"] == names[platform.machine()]
+
+
+def test_equal_pixels_give_equal_embeddings(bikes, monkeypatch):
+    monkeypatch.setattr(FrameConverter, "_convert", convert_as_on_x86)
+    _, actual, expected = embed_bikes(bikes)
+    assert np.abs(actual - expected).max() <= 1e-3 * np.abs(expected).max()

@@ -1,0 +1,43 @@
+"""What tests need in order to run on every operating system and CPU."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import platform
+import signal
+import sys
+
+import pytest
+
+IS_WINDOWS = sys.platform == "win32"
+IS_WINE = IS_WINDOWS and hasattr(ctypes.windll.ntdll, "wine_get_version")
+IS_X86 = platform.machine().lower() in ("x86_64", "amd64")
+FORBIDDEN_ON_WINDOWS = set('<>:"|?*')
+SYMLINKS_NEED_PRIVILEGE = "Windows allows symlinks only in Developer Mode, and Wine 8 has none"
+
+
+def native(text: str) -> str:
+    """Spell the paths in a message with this system's separator."""
+    return text.replace("/", os.sep)
+
+
+def portable(text: object) -> str:
+    """Spell the paths in a message with forward slashes."""
+    return str(text).replace(os.sep, "/")
+
+
+def is_allowed_name(name: str) -> bool:
+    return not IS_WINDOWS or FORBIDDEN_ON_WINDOWS.isdisjoint(name)
+
+
+def skip_on_windows(reason: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(IS_WINDOWS, reason=reason)
+
+
+def press_ctrl_c() -> None:
+    """Interrupt this process, from any thread."""
+    if IS_WINDOWS:  # there, `os.kill` terminates the process
+        signal.raise_signal(signal.SIGINT)
+    else:
+        os.kill(os.getpid(), signal.SIGINT)
