@@ -15,6 +15,7 @@ concurrency:
   cancel-in-progress: true
 
 env:
+  INSTALLER: uv pip
   UV_TORCH_BACKEND: cpu  # the small build of PyTorch
   OMP_WAIT_POLICY: PASSIVE  # as in the Makefile
 
@@ -28,25 +29,31 @@ jobs:
         with:
           python-version: "3.13"
       - run: python -m pip install uv
-      - run: uv pip install --system --editable ".[demo,dev]"
-      - run: ruff check .
-      - run: ruff format --check .
-      - run: mypy
-      - run: lint-imports
+      - run: make lint resolve
 
-  tests:
+  linux:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest, macos-latest, windows-latest]
         python: ["3.10", "3.13"]
-        include:
-          - os: ubuntu-latest
-            only: ""
-          - os: macos-latest
-            only: not processes and not slow
-          - os: windows-latest
-            only: not processes and not slow
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: python -m pip install uv
+      - run: scripts/debian.sh ffmpeg
+      - run: make test
+
+  # The Makefile assumes POSIX. `make test-windows` runs the same tests under Wine.
+  desktop:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+        python: ["3.10", "3.13"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:
@@ -56,7 +63,8 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: python -m pip install uv
       - run: uv pip install --system --editable ".[demo,dev]"
-      - run: pytest --dist loadscope --numprocesses 2 -m "${{ matrix.only }}"
+      - run: pytest --dist loadscope --numprocesses 2 -m "not processes and not slow"
+      - run: pytest tests/platforms
 
   lowest:
     runs-on: ubuntu-latest
@@ -66,8 +74,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.10"
-      - run: python -m pip install uv nox
-      - run: nox --session lowest
+      - run: make test-lowest
 
   docs:
     runs-on: ubuntu-latest
@@ -77,6 +84,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
+      - run: python -m pip install uv
       - run: make docs
 
   build:
@@ -87,6 +95,4 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
-      - run: python -m pip install build twine
-      - run: python -m build
-      - run: twine check --strict dist/*
+      - run: make dist

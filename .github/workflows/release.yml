@@ -22,11 +22,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
-      - run: python -m pip install build twine
-      - run: python -m build
-      - run: twine check --strict dist/*
-      - name: The tag is the version
-        run: test -f "dist/video_features-${GITHUB_REF_NAME#v}.tar.gz"
+      - run: make dist TAG="$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:
           name: dist

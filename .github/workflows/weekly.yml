@@ -10,6 +10,7 @@ permissions:
   contents: read
 
 env:
+  INSTALLER: uv pip
   UV_TORCH_BACKEND: cpu  # the small build of PyTorch
 
 jobs:
@@ -26,7 +27,7 @@ jobs:
       - run: python -m pip install uv
       - run: uv pip install --system .
       - id: list
-        run: python -c 'import json; from video_features import registry; print("names=" + json.dumps(registry.names()))' >> "$GITHUB_OUTPUT"
+        run: python scripts/list_features.py >> "$GITHUB_OUTPUT"
 
   # One job for each feature: together, the checkpoints would not fit on a runner's disk.
   doctor:
@@ -43,19 +44,27 @@ jobs:
         with:
           python-version: "3.13"
       - run: python -m pip install uv
-      - run: uv pip install --system ".[demo,transformers]"
-      - run: video-features doctor "$FEATURE"
+      - run: make doctor FEATURE="$FEATURE"
         env:
           FEATURE: ${{ matrix.feature }}
 
   published-figures:
     runs-on: ubuntu-latest
-    timeout-minutes: 20
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
       - run: python -m pip install uv
-      - run: uv pip install --system ".[openvino]"
-      - run: PYTHONPATH=tests python -m support.published_figures
+      - run: make test-published
+
+  newest:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: make test-newest

@@ -1,0 +1,61 @@
+#!/usr/bin/env bash
+# Creates a Windows environment that runs under Wine: `scripts/windows.sh FOLDER EXTRAS`, in the project's root.
+# FOLDER/python then starts Windows' python.exe, which imports the package from src/.
+#
+# Wine has Windows' paths, code pages, file sharing rules and process creation. It does not have all of NTFS's naming
+# rules, and accepts any TLS certificate. Compare a failure with Microsoft's documentation before you fix it.
+set -euo pipefail
+folder=$(realpath --canonicalize-missing "$1")
+extras=$2
+
+scripts/debian.sh wine wine64 gcc-mingw-w64-x86-64-win32
+rm -rf "$folder"
+mkdir -p "$folder"
+
+# Python 3.12 needs CopyFile2, which Wine 8 lacks.
+micromamba create --yes --quiet --no-pyc --channel conda-forge --platform win-64 --prefix "$folder/conda" python=3.11
+site=$folder/conda/Lib/site-packages
+uv pip install --quiet --target "$site" --python-platform windows --python-version 3.11 \
+    --constraint constraints.txt ".[$extras]"
+rm -r "$site/video_features"
+printf '%s\n' "Z:$PWD/src" "import no_symlinks" >"$site/video_features.pth"
+cat >"$site/no_symlinks.py" <<'PYTHON'
+"""Wine 8 reports success but creates no link. Fail instead, as Windows does outside Developer Mode."""
+import os
+
+def symlink(*arguments, **options):
+    raise OSError(0, "A required privilege is not held by the client", None, 1314)
+
+os.symlink = symlink
+PYTHON
+
+cat >"$folder/python" <<'LAUNCHER'
+#!/usr/bin/env bash
+set -o pipefail
+here=$(dirname "$(realpath "$0")")
+export WINEPREFIX=$here/wine WINEDEBUG=-all LANG=C.UTF-8
+export WINEPATH="Z:$here/conda;Z:$here/conda/Library/bin"
+# Use Microsoft's C runtime, which NumPy needs, and do not offer to download Mono and Gecko.
+export WINEDLLOVERRIDES='ucrtbase,vcruntime140,vcruntime140_1,msvcp140,vcomp140,concrt140=n,b;mscoree,mshtml='
+export KMP_AFFINITY=disabled  # Wine does not report the NUMA layout to Intel's OpenMP
+export HF_HUB_ETAG_TIMEOUT=600  # whatever the host has set must fit Windows' 32 bits of milliseconds
+# Python under Wine accepts pipes as standard streams, but no files.
+wine "$here/conda/python.exe" "$@" </dev/null 2>&1 | cat
+LAUNCHER
+chmod +x "$folder/python"
+"$folder/python" -c '' >/dev/null  # creates the Wine prefix
+WINEPREFIX=$folder/wine WINEDEBUG=-all wine winecfg -v win10
+# The share \\localhost\C$, which Windows has by default.
+mkdir -p "$folder/wine/dosdevices/unc/localhost"
+ln -s ../../../drive_c "$folder/wine/dosdevices/unc/localhost/C\$"
+
+# Rust's standard library (safetensors, tokenizers) takes random bytes from a DLL that Wine 8 lacks.
+x86_64-w64-mingw32-gcc -shared -x c - -ladvapi32 -o "$folder/wine/drive_c/windows/system32/bcryptprimitives.dll" <<'C'
+#include <windows.h>
+#include <ntsecapi.h>
+
+__declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE buffer, SIZE_T length) {
+    return RtlGenRandom(buffer, (ULONG)length);
+}
+C
+"$folder/python" -c 'import platform, safetensors, torch; print(platform.platform(), "with PyTorch", torch.__version__)'
