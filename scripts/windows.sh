@@ -18,16 +18,8 @@ site=$folder/conda/Lib/site-packages
 uv pip install --quiet --target "$site" --python-platform windows --python-version 3.11 \
     --constraint constraints.txt ".[$extras]"
 rm -r "$site/video_features"
-printf '%s\n' "Z:$PWD/src" "import no_symlinks" >"$site/video_features.pth"
-cat >"$site/no_symlinks.py" <<'PYTHON'
-"""Wine 8 reports success but creates no link. Fail instead, as Windows does outside Developer Mode."""
-import os
-
-def symlink(*arguments, **options):
-    raise OSError(0, "A required privilege is not held by the client", None, 1314)
-
-os.symlink = symlink
-PYTHON
+printf '%s\n' "Z:$PWD/src" "import wine_fixes" >"$site/video_features.pth"
+cp scripts/wine_fixes.py "$site"
 
 cat >"$folder/python" <<'LAUNCHER'
 #!/usr/bin/env bash

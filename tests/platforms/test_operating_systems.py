@@ -112,7 +112,7 @@ def test_spellings_of_a_drive_path_mean_one_video(tmp_path):
     assert run_trouble(video, tmp_path / "out") == ["done"]
     for spelling in (video.as_posix(), str(video)[0].swapcase() + str(video)[1:], video.as_uri()):
         assert run_trouble(spelling, tmp_path / "out") == ["skipped"], spelling
-        assert load_features(tmp_path / "out", spelling).name == "a"
+        assert load_features(tmp_path / "out", video=spelling).name == "a"
 
 
 @on_windows

@@ -140,7 +140,7 @@ def _assign_unique_names(videos: Iterable[CatalogVideo]) -> None:
     for depth in range(1, 100):
         by_name: defaultdict[str, list[CatalogVideo]] = defaultdict(list)
         for video in ambiguous:
-            video.name = "/".join(video.location.rstrip("/").split("/")[-depth:])
+            video.name = "/".join(video.location.replace("\\", "/").rstrip("/").split("/")[-depth:])
             by_name[video.name].append(video)
         ambiguous = [video for group in by_name.values() if len(group) > 1 for video in group]
     for video in ambiguous:  # URLs that differ only in their query, or equal arrays

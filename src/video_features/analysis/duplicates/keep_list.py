@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
-from pathlib import PurePosixPath
+from pathlib import PurePosixPath, PureWindowsPath
 
 from ...errors import SettingsError
 from ...media.video_spec import Video
@@ -56,4 +56,5 @@ def _to_list_entry(saved: SavedOutput) -> Video:
         (float(segment.start), None if segment.end is None else float(segment.end)) if segment else (None, None)
     )
     video = Video(path, start_seconds=start, end_seconds=end)
-    return video if video.named(PurePosixPath(path).stem) == name else replace(video, id=name)
+    stem = PureWindowsPath(path).stem  # accepts both separators
+    return video if video.named(stem) == name else replace(video, id=name)
