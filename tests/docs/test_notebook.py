@@ -23,6 +23,7 @@ def test_the_notebook_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     notebook.cells.remove(install)
     for cell in notebook.cells:  # OpenVINO would take several seconds to convert the model
         cell.source = cell.source.replace('output_path="features"', 'output_path="features", runtime="torch"')
+    monkeypatch.delenv("MPLBACKEND")  # the kernel shows figures inline
     monkeypatch.setenv("IPYTHONDIR", str(tmp_path / "ipython"))
     NotebookClient(notebook, timeout=120, resources={"metadata": {"path": str(tmp_path)}}).execute()
     embeddings = np.load(tmp_path / "features" / "timm" / "tf_efficientnet_lite0" / "bikes_timm.npy")

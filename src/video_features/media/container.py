@@ -12,6 +12,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import av
 import av.error
+import av.logging
 
 from ..errors import MediaError
 from .audio.channel_layouts import detach_custom_layouts
@@ -52,6 +53,7 @@ class Container:
         self.location = identity.location
         self.warnings = warnings or SourceWarnings(identity.location)
         self._file = file
+        _avoid_logging_deadlock()
         self.handle = self._open(hwaccel)
         self.custom_layouts = detach_custom_layouts(self.handle)  # {stream index: channel layout}
 
@@ -219,3 +221,12 @@ def ffmpeg_error_text(error: Exception) -> str:
     if isinstance(error, av.error.UndefinedError) or getattr(error, "errno", None) == errno.EPERM:
         return "FFmpeg rejected the data"
     return getattr(error, "strerror", None) or str(error)
+
+
+def _avoid_logging_deadlock() -> None:
+    """Turn off the logging of PyAV 17, the last for Python 3.10. Importing an older torchvision turns it on.
+
+    That version frees a decoder while it holds the GIL, and so waits forever for a thread that is logging an error.
+    """
+    if av.__version__.startswith("17.") and av.logging.get_level() is not None:
+        av.logging.set_level(None)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import warnings
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 import numpy as np
@@ -76,7 +78,8 @@ def export_to_openvino(
             inputs = tuple(leaf.new_zeros(*leaf.shape[:-1], traced_length) for leaf in example())
             axes = tuple({leaf.dim() - 1: torch.export.Dim.AUTO} for leaf in inputs)
             program = torch.export.export(flat, inputs, dynamic_shapes=(axes,), strict=False)
-        decoder = TorchFXPythonDecoder.from_exported_program(program, dynamic_shapes=False)
+        with _without_decomposition_warnings():
+            decoder = TorchFXPythonDecoder.from_exported_program(program, dynamic_shapes=False)
         # `openvino.convert_model` would do the same, but also send telemetry from a forked process.
         frontend = FrontEndManager().load_by_framework("pytorch")
         converted = frontend.convert(frontend.load(decoder))
@@ -87,6 +90,26 @@ def export_to_openvino(
     _rewrite_tanh_gelu(converted)
     _soften_attention_masks(converted)
     return converted, expected
+
+
+@contextmanager
+def _without_decomposition_warnings() -> Iterator[None]:
+    """OpenVINO 2026.4 warns of operators that a newer PyTorch has dropped, through the root logger.
+
+    That would also give a handler to a root logger that has none.
+    """
+
+    def is_relevant(record: logging.LogRecord) -> bool:
+        return "not found in decomp table" not in str(record.msg)
+
+    root, placeholder = logging.getLogger(), logging.NullHandler()
+    root.addFilter(is_relevant)
+    root.addHandler(placeholder)
+    try:
+        yield
+    finally:
+        root.removeHandler(placeholder)
+        root.removeFilter(is_relevant)
 
 
 def _rewrite_tanh_gelu(model: Any) -> None:

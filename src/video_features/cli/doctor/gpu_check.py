@@ -112,7 +112,7 @@ def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:
     if extractor.audio is not None:
         return "not used (no frames are decoded)"
     if not run.has_gpu_decoder:
-        return "not used (the decoder=nvdec warning gives the reason)"
+        return "not used (the warning above gives the reason)"
     return f"partly used ({run.warnings[0]})" if run.warnings else "used"
 
 
