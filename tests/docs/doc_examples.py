@@ -147,6 +147,7 @@ def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     def load_text_encoder(family: Any, path: Path) -> Any:
         return lambda texts: np.ones((len(texts), 512), np.float32)
 
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
     monkeypatch.setattr(StreamRunner, "load", load)
     monkeypatch.setattr("video_features.models.speech.Speech.build", build_fake_speech)
     monkeypatch.setattr("video_features.models.clip.Clip.load_text_encoder", load_text_encoder)

@@ -67,6 +67,9 @@ def calls(folder: Path) -> Iterator[tuple[Any, str, dict[str, Any]]]:
 
 def read_without_location(path: Path) -> Any:
     """Return a file's bytes, or a sidecar without the place of its video, which a run updates for a moved one."""
+    if path.suffix == ".npz":  # the ZIP headers depend on the version of Python
+        with np.load(path) as arrays:
+            return {name: (array.dtype, array.shape, array.tobytes()) for name, array in arrays.items()}
     if path.suffix != ".json":
         return path.read_bytes()
     metadata = json.loads(path.read_bytes())
