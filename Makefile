@@ -26,6 +26,8 @@ ACTIONLINT := .venv-actionlint
 PARALLEL := --dist loadscope --numprocesses logical --maxprocesses 3
 PYTEST := $(BIN)/pytest $(PARALLEL)
 QUICK := -m "not processes and not slow"
+# On Windows and in older NumPy, idle threads of OpenBLAS spin, and starve the other test processes.
+ONE_BLAS_THREAD := OPENBLAS_NUM_THREADS=1
 # Waiting threads of PyTorch sleep instead of spinning, so that the other test process can use the core.
 export OMP_WAIT_POLICY := PASSIVE
 # Python keeps the modules that it has compiled, although containers often turn that off: half the start of a process.
@@ -76,15 +78,14 @@ test-lowest: | $(UV)
 	$(UV) pip install --python $(LOWEST) --resolution lowest-direct --upgrade --editable '.[$(USER_EXTRAS)]'
 	$(UV) pip freeze --python $(LOWEST) --exclude-editable --exclude tqdm >$(LOWEST)/lowest.txt
 	$(UV) pip install --python $(LOWEST) --constraint $(LOWEST)/lowest.txt --editable '.[dev]'
-	$(LOWEST)/bin/pytest $(PARALLEL) $(QUICK)
+	$(ONE_BLAS_THREAD) $(LOWEST)/bin/pytest $(PARALLEL) $(QUICK)
 
 # Fails if the extras cannot be installed together on the oldest Python.
 resolve: | $(UV)
 	$(UV) pip compile --quiet --all-extras --python-version 3.10 --constraint constraints.txt pyproject.toml >/dev/null
 
-# Nothing keeps a test process on one core there, so that the threads of OpenBLAS would spin against each other.
 test-windows: smoke-windows
-	OPENBLAS_NUM_THREADS=1 $(WINDOWS)/python -m pytest $(PARALLEL) $(QUICK)
+	$(ONE_BLAS_THREAD) $(WINDOWS)/python -m pytest $(PARALLEL) $(QUICK)
 
 smoke-windows: $(WINDOWS)/.ready
 	$(WINDOWS)/python -m pytest tests/platforms
