@@ -12,6 +12,7 @@ INSTALL := $(INSTALLER) install --constraint constraints.txt
 # Further environments: the newest releases, the oldest that pyproject.toml allows, and other platforms.
 NEWEST := .venv-newest
 NEWEST_PYTHON ?= $(PYTHON)
+NEWEST_TESTS ?= tests/weights tests/runtimes tests/models
 LOWEST := .venv-lowest
 LOWEST_PYTHON ?= 3.10
 USER_EXTRAS := classify,datasets,demo,heif,lance,otio,quality,ray,remote,speech,tvl1,view,xlsx
@@ -66,7 +67,7 @@ test-newest: | $(UV)
 	$(NEWEST)/bin/video-features demo -o $$(mktemp -d)
 	$(NEWEST)/bin/video-features doctor timm --model tf_efficientnet_lite0
 	$(NEWEST)/bin/video-features doctor timm shots
-	$(NEWEST)/bin/pytest $(PARALLEL) tests/weights tests/runtimes tests/models
+	$(NEWEST)/bin/pytest $(PARALLEL) $(NEWEST_TESTS)
 
 # The core comes first, because some extras need newer versions of its dependencies.
 # The test tools may then upgrade nothing but tqdm.
