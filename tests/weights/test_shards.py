@@ -79,7 +79,7 @@ def cut(file: Path) -> None:
 def swap(index: Path) -> None:
     """Move a tensor from the first shard into the second, but not in the index."""
     first, second = (safetensors.torch.load(index.with_name(name).read_bytes()) for name in SHARDS[:2])
-    name = next(iter(first))
+    name = min(first)
     save_file({**second, name: first.pop(name)}, index.with_name(SHARDS[1]))
     save_file(first, index.with_name(SHARDS[0]))
 
