@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gc
+import io
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import datasets
 import duckdb
@@ -272,3 +275,21 @@ def test_command_exits_cleanly_with_an_open_hdf5_shard(tmp_path: Path) -> None:
     """The HDF5 library crashes the interpreter at exit unless its files are collected first."""
     extracted(videos(2), tmp_path, "hdf5")
     assert subprocess.run(command("status", tmp_path, "--verify")).returncode == 0
+
+
+def test_remote_hdf5_is_read_without_garbage_collection(tmp_path: Path) -> None:
+    """A collection in fsspec's thread would wait for h5py's lock, whose holder waits for that thread."""
+    from video_features.outputs.formats import hdf5
+
+    class RemoteFile(io.BytesIO):
+        def readinto(self, buffer: Any) -> int:
+            was_collecting.append(gc.isenabled())
+            return super().readinto(buffer)
+
+    was_collecting: list[bool] = []
+    extracted(videos(1), tmp_path, "hdf5")
+    (path,) = tmp_path.rglob("*.h5")
+    reader = hdf5.FORMAT.open(RemoteFile(path.read_bytes()))
+    assert reader.read_video("v0", 0, 1)["colour"].shape == (1, 5)
+    reader.close()
+    assert was_collecting and not any(was_collecting) and gc.isenabled()

@@ -16,10 +16,15 @@ _first_pid = os.getpid()
 _owner_pid: int | None = None
 
 
-def on_fork(*, before: Callable[[], object] = lambda: None, in_child: Callable[[], object]) -> None:
+def on_fork(
+    *,
+    before: Callable[[], object] = lambda: None,
+    in_parent: Callable[[], object] = lambda: None,
+    in_child: Callable[[], object],
+) -> None:
     """Register hooks for every fork. The child has no other threads, so a lock that one of them held stays locked."""
     if hasattr(os, "register_at_fork"):
-        os.register_at_fork(before=before, after_in_child=in_child)
+        os.register_at_fork(before=before, after_in_parent=in_parent, after_in_child=in_child)
 
 
 def mark_as_own_process() -> None:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import gc
+import io
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any
 
@@ -11,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 from h5py import h5a, h5d, h5g, h5p, h5s, h5t
 
+from ..._utils.process import on_fork
 from ...results import TEXTS_KEY
 from ._datasets import DatasetFormat, ShardReader, VideoArrays
 
@@ -22,6 +27,8 @@ LINK_PROPS = h5p.create(h5p.LINK_CREATE)
 LINK_PROPS.set_char_encoding(h5t.CSET_UTF8)
 DATASET_PROPS = h5p.create(h5p.DATASET_CREATE)
 DATASET_PROPS.set_obj_track_times(False)  # makes the files reproducible
+_REMOTE_READ_LOCK = threading.Lock()  # costs nothing, as h5py serializes all calls anyway
+on_fork(before=_REMOTE_READ_LOCK.acquire, in_parent=_REMOTE_READ_LOCK.release, in_child=_REMOTE_READ_LOCK.release)
 
 
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
@@ -57,15 +64,37 @@ def _escape_group_name(name: str) -> str:
     return name.replace("%", "%25").replace("/", "%2F")
 
 
+@contextmanager
+def _reading(file: IO[bytes]) -> Iterator[None]:
+    """Pause garbage collection while h5py reads a remote file.
+
+    h5py holds its global lock while it waits for fsspec's thread. If that thread collected an h5py object, it would
+    wait for the same lock. See https://docs.h5py.org/en/stable/high/file.html#python-file-like-objects.
+    """
+    if isinstance(file, io.BufferedReader):  # a local file
+        yield
+        return
+    with _REMOTE_READ_LOCK:
+        was_enabled = gc.isenabled()
+        gc.disable()
+        try:
+            yield
+        finally:
+            if was_enabled:
+                gc.enable()
+
+
 class Hdf5Reader(ShardReader):
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        self._hdf5 = h5py.File(file, "r")
-        self.index: str = self._hdf5[INDEX_DATASET][()].tobytes().decode()
+        with _reading(file):
+            self._hdf5 = h5py.File(file, "r")
+            self.index: str = self._hdf5[INDEX_DATASET][()].tobytes().decode()
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
-        group = self._hdf5[f"{VIDEOS_GROUP}/{_escape_group_name(name)}"]
-        return {key: (array.asstr() if array.dtype.hasobject else array)[()] for key, array in group.items()}
+        with _reading(self._file):
+            group = self._hdf5[f"{VIDEOS_GROUP}/{_escape_group_name(name)}"]
+            return {key: (array.asstr() if array.dtype.hasobject else array)[()] for key, array in group.items()}
 
     def close(self) -> None:
         self._hdf5.close()
