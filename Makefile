@@ -144,7 +144,7 @@ $(BIN)/python:
 $(UV): | $(BIN)/python
 	$(BIN)/python -m pip install uv
 
-$(WINDOWS)/.ready: pyproject.toml constraints.txt scripts/windows.sh | $(UV)
+$(WINDOWS)/.ready: pyproject.toml constraints.txt scripts/windows.sh scripts/wine_fixes.py | $(UV)
 	scripts/windows.sh $(WINDOWS) demo,dev
 	touch $@
 

@@ -13,7 +13,8 @@ if [[ ${#missing[@]} == 0 ]]; then
 fi
 
 echo "Installing ${missing[*]}"
-apt=(env DEBIAN_FRONTEND=noninteractive apt-get --yes --quiet=2)
+# Parallel make targets take turns: apt-get fails if another one is running.
+apt=(flock /var/lib/apt env DEBIAN_FRONTEND=noninteractive apt-get --yes --quiet=2)
 if [[ $EUID != 0 ]]; then
     apt=(sudo "${apt[@]}")
 fi

@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Builds a container image and runs it as docs/install.md describes, without Docker or a registry. Needs root.
+# Builds a container image and runs it as docs/install.md describes, without Docker or a registry.
 #
 #     scripts/image.sh DOCKERFILE [NAME=VALUE]...
 #
 # NAME=VALUE are build arguments. With EXCLUDE, only the commands that need no model are run.
 set -euo pipefail
+if [[ $EUID != 0 ]]; then
+    exec sudo --preserve-env "$0" "$@"
+fi
 dockerfile=$1
 build_arguments=("${@:2}")
 

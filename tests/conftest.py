@@ -72,6 +72,7 @@ def pytest_configure() -> None:
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job
         signal.signal(signal.SIGINT, signal.default_int_handler)
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(GUARD_FOLDER)]))
+    os.environ[network_guard.LOG_VARIABLE] = str(NETWORK_LOG)  # for the imports of test modules
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # or S3 clients without credentials ask the cloud provider
     os.environ["HF_UPDATE_DOWNLOAD_COUNTS"] = "0"  # or `datasets` reports every load, even of local files
     os.environ["MPLBACKEND"] = "agg"  # no windows

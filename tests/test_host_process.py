@@ -139,7 +139,10 @@ def weights(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def run_script(folder: Path, text: str, *arguments: object) -> None:
     (folder / "script.py").write_text(PREAMBLE + text, encoding="utf-8")
-    environment = {**os.environ, "PYTHONPATH": str(Path(video_features.__file__).parents[1])}
+    environment = {
+        **os.environ,
+        "PYTHONPATH": os.pathsep.join([str(Path(video_features.__file__).parents[1]), os.environ["PYTHONPATH"]]),
+    }
     command = [sys.executable, "script.py", *map(str, arguments)]
     with subprocess.Popen(command, cwd=folder, env=environment, start_new_session=True) as process:
         try:

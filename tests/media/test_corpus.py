@@ -70,7 +70,11 @@ def outcomes(corpus_items: dict[str, Items], outputs: Path) -> Outcomes:
     }
     sources = [Path(__file__).parents[1], Path(video_features.__file__).parents[1]]
     command = [sys.executable, "-X", "faulthandler", "-m", "plugins.run"]
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sources)), "OMP_NUM_THREADS": "1"}
+    environment = {
+        **os.environ,
+        "PYTHONPATH": os.pathsep.join([*map(str, sources), os.environ["PYTHONPATH"]]),
+        "OMP_NUM_THREADS": "1",
+    }
     process = subprocess.Popen(
         command, env=environment, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE
     )

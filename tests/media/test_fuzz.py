@@ -27,7 +27,11 @@ TIMEOUT_SECONDS = 400  # many times the usual duration
 
 def fuzz(*words: object) -> subprocess.CompletedProcess[str]:
     sources = [TESTS, Path(video_features.__file__).parents[1]]
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sources)), "OMP_NUM_THREADS": "1"}
+    environment = {
+        **os.environ,
+        "PYTHONPATH": os.pathsep.join([*map(str, sources), os.environ["PYTHONPATH"]]),
+        "OMP_NUM_THREADS": "1",
+    }
     command = [sys.executable, "-m", "support.fuzz", *map(str, words)]
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
 

@@ -226,7 +226,11 @@ def test_unknown_feature_is_an_error_and_not_an_empty_pass(repository: Repositor
 def test_command_exits_with_1_if_nothing_can_be_downloaded(repository: Repository) -> None:
     result = subprocess.run(
         [sys.executable, "-m", "support.published_figures", "--repository-url", repository.url],
-        env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[1]), "PYTHONUTF8": "1"},
+        env={
+            **os.environ,
+            "PYTHONPATH": os.pathsep.join([str(Path(__file__).parents[1]), os.environ["PYTHONPATH"]]),
+            "PYTHONUTF8": "1",
+        },
         capture_output=True,
         encoding="utf-8",
         check=False,

@@ -1,7 +1,8 @@
 """Refuses lookups, connections and listening sockets beyond loopback, and logs them so that the test fails.
 
 conftest.py imports this module, and puts its folder on PYTHONPATH so that child processes do too. The guard is active
-while the environment names a log file. It sees Python's sockets; `make test-offline` also confines native code.
+while the environment names a log file. It sees Python's sockets. `make test-offline` also confines native code, such
+as the lookup within `socket.connect`, and children with another PYTHONPATH.
 """
 
 import ipaddress
@@ -35,6 +36,8 @@ def find_outside_host(event, arguments):
             return None
     elif event == "socket.gethostbyaddr":
         host = arguments[0]
+    elif event == "socket.getnameinfo":
+        host = arguments[0][0]
     elif event in ADDRESSED and isinstance(arguments[1], tuple):  # a Unix socket has a path instead
         host = arguments[1][0]
     else:
