@@ -149,7 +149,7 @@ $(WINDOWS)/.ready: pyproject.toml constraints.txt scripts/windows.sh scripts/win
 	touch $@
 
 $(ARM)/.ready: pyproject.toml constraints.txt scripts/arm.sh | $(UV)
-	scripts/arm.sh $(ARM) demo
+	scripts/arm.sh $(ARM) demo,remote
 	touch $@
 
 $(ACTIONLINT):

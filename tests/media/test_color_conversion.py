@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from fractions import Fraction
 from pathlib import Path
@@ -13,6 +12,8 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
+from support.ffmpeg_cli import needs_ffmpeg
+from support.platforms import RGB_ROUNDING
 from video_features import SettingsError, extract, load
 from video_features.media import ReadOptions, iter_samples, open_source
 
@@ -38,7 +39,6 @@ OPTIONS: dict[str, tuple[dict[str, Any], str, tuple[int, int]]] = {
     "deinterlaced": ({"deinterlace": True}, "yadif", (96, 128)),
     "resized": ({"shorter_side": 48}, "scale=64:48", (48, 64)),
 }
-needs_ffmpeg = pytest.mark.skipif(shutil.which("ffmpeg") is None, reason="the ffmpeg command is not installed")
 
 
 def write(path: Path, tag: int = 1, *, pix_fmt: str = "yuv420p", levels: int = LIMITED) -> Path:
@@ -78,7 +78,7 @@ def test_tagged_colors_match_ffmpeg(tmp_path: Path, name: str) -> None:
     for options, filters, size in OPTIONS.values():
         found = read(path, colours="tagged", **options)
         difference = np.subtract(found, by_ffmpeg(path, filters, size), dtype=int)
-        assert np.abs(difference).max() <= (1 if options else 0), options
+        assert np.abs(difference).max() <= RGB_ROUNDING + (1 if options else 0), options
     by_default = np.subtract(read(path), read(path, colours="tagged"), dtype=int)
     assert (np.abs(by_default).max() > 0) == (matrix != "bt601")
 
@@ -87,7 +87,8 @@ def test_tagged_colors_match_ffmpeg(tmp_path: Path, name: str) -> None:
 @pytest.mark.parametrize("pix_fmt", PIXELS)
 def test_full_and_limited_range_are_respected(tmp_path: Path, pix_fmt: str) -> None:
     path = write(tmp_path / "a.mkv", pix_fmt=pix_fmt, levels=PIXELS[pix_fmt])
-    assert np.array_equal(read(path, colours="tagged"), by_ffmpeg(path, "null", (96, 128)))
+    difference = np.subtract(read(path, colours="tagged"), by_ffmpeg(path, "null", (96, 128)), dtype=int)
+    assert np.abs(difference).max() <= RGB_ROUNDING
 
 
 @needs_ffmpeg
@@ -98,7 +99,7 @@ def test_default_matrix_is_bt601(tmp_path: Path) -> None:
             assert np.array_equal(read(tagged, **options), read(tagged, colours="tagged", **options))
             continue
         expected = by_ffmpeg(untagged, filters, size)
-        assert np.abs(np.subtract(read(tagged, **options), expected, dtype=int)).max() <= 1, options
+        assert np.abs(np.subtract(read(tagged, **options), expected, dtype=int)).max() <= RGB_ROUNDING + 1, options
 
 
 def test_colours_setting_is_saved_only_when_not_default(tmp_path: Path, installed_families: None) -> None:

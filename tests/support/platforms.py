@@ -13,6 +13,8 @@ import pytest
 IS_WINDOWS = sys.platform == "win32"
 IS_WINE = IS_WINDOWS and hasattr(ctypes.windll.ntdll, "wine_get_version")
 IS_X86 = platform.machine().lower() in ("x86_64", "amd64")
+# Levels by which two builds of FFmpeg may differ in RGB. Their x86 code is the same; ARM's has changed over time.
+RGB_ROUNDING = 0 if IS_X86 else 3
 FORBIDDEN_ON_WINDOWS = set('<>:"|?*')
 SYMLINKS_NEED_PRIVILEGE = "Windows allows symlinks only in Developer Mode, and Wine 8 has none"
 
