@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from support.media_files import gray_frames, write_video
+from support.platforms import IS_WINDOWS
 from video_features import SettingsError
 from video_features.cli import reference
 from video_features.cli.dotlist import parse_dotlist
@@ -32,6 +33,8 @@ RESNET = ["feature_type=resnet", "video_paths=a.mp4"]
 def test_dashed_options_get_the_corrected_command(words: str, corrected: str) -> None:
     with pytest.raises(SettingsError, match=r"^expected key=value, found '--") as raised:
         dotlist_to_request(parse_dotlist(words.split()))
+    if IS_WINDOWS:
+        corrected = corrected.replace("'", '"')
     assert str(raised.value).endswith(f": write {corrected}")
 
 
