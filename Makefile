@@ -18,8 +18,9 @@ LOWEST_PYTHON ?= 3.10
 USER_EXTRAS := classify,datasets,demo,heif,lance,otio,quality,ray,remote,speech,tvl1,view,xlsx
 WINDOWS := .venv-windows
 ARM := .venv-arm
-ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conversion.py tests/media/test_video.py \
-	tests/extraction/preprocessing/test_device_transform.py tests/models/test_sscd.py::test_features_match_original_code
+ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conversion.py tests/media/test_yuv_planes.py \
+	tests/extraction/preprocessing/test_device_transform.py::test_matches_cpu_on_real_videos \
+	tests/models/test_sscd.py::test_features_match_original_code
 ACTIONLINT := .venv-actionlint
 
 # tests/conftest.py says which tests go to the same test process, and in which order.
@@ -149,7 +150,7 @@ $(WINDOWS)/.ready: pyproject.toml constraints.txt scripts/windows.sh scripts/win
 	touch $@
 
 $(ARM)/.ready: pyproject.toml constraints.txt scripts/arm.sh | $(UV)
-	scripts/arm.sh $(ARM) demo,remote
+	scripts/arm.sh $(ARM) demo
 	touch $@
 
 $(ACTIONLINT):

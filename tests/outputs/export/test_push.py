@@ -74,6 +74,9 @@ def write_model_outputs(folder: Path, model: str, rows: tuple[int, ...] = (5,), 
 
 
 def test_datasets_library_loads_every_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    special_model, special_config = "<a>:b\\c|d?e*", "colour _a__b_c_d_e_"
+    if IS_WINDOWS:  # a model's name is also that of a folder
+        special_model, special_config = "a:b", "colour a_b"
     for folder, model, size, video in (
         ("a", "RN50", 1, "v"),
         ("a", "RN50", 2, "w"),  # another table in the same folder
@@ -81,7 +84,7 @@ def test_datasets_library_loads_every_config(tmp_path: Path, monkeypatch: pytest
         ("c", "ViT-B_32", 4, "v"),
         ("d", "OWNER/NAME", 5, "v"),
         ("[v2] 50%25 #1 ü" if IS_WINDOWS else "[v2] 50%25 #1 ü*", "x", 6, "v"),
-        ("_e/__f@g", "a:b" if IS_WINDOWS else "<a>:b\\c|d?e*", 7, "v"),
+        ("_e/__f@g", special_model, 7, "v"),
     ):
         npy = write_model_outputs(tmp_path / "npy" / str(size), model, (size,), video)
         assert {outcome.status for outcome in convert(npy, "parquet", tmp_path / "out" / folder)} == {"done"}
@@ -103,7 +106,7 @@ def test_datasets_library_loads_every_config(tmp_path: Path, monkeypatch: pytest
         "colour ViT-B_32": ("ViT-B_32", 4),  # as it was
         "colour OWNER_NAME": ("OWNER/NAME", 5),
         "colour x": ("x", 6),
-        "colour _a__b_c_d_e_": ("<a>:b\\c|d?e*", 7),
+        special_config: (special_model, 7),
     }
     (example,) = re.findall(r'load_dataset\("me/my-videos", "(.*)"\)', card)
     assert example in found
