@@ -15,6 +15,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from test_video import MATRICES, with_matrix
 
+from support.platforms import IS_X86, RGB_ROUNDING
 from video_features.extraction.preprocessing.device_transform import yuv_to_rgb
 from video_features.media import Frame, ReadOptions, iter_samples, open_source
 
@@ -61,7 +62,10 @@ def read(path: Path, **options: Any) -> list[Frame]:
 def assert_converted_alike(frames: list[Frame]) -> None:
     planes = [each for frame in frames if (each := frame.planes())]
     found = yuv_to_rgb(planes, torch.device("cpu")).permute(0, 2, 3, 1)
-    assert np.array_equal(found, np.stack([frame.rgb for frame in frames]))
+    difference = np.abs(found.numpy().astype(int) - np.stack([frame.rgb for frame in frames]))
+    if not IS_X86:  # a last odd column, which a rotation may move to any edge, repeats its neighbor there
+        difference = difference[:, 1:-1, 1:-1]
+    assert difference.max(initial=0) <= RGB_ROUNDING
 
 
 @settings(max_examples=60, deadline=None)

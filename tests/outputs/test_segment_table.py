@@ -4,6 +4,7 @@ import csv
 import json
 import pickle
 from fractions import Fraction
+from pathlib import Path
 
 import numpy as np
 import pandas as pd
@@ -174,7 +175,8 @@ def test_foreign_tables_keep_their_further_columns(name, content, columns, tmp_p
     (tmp_path / "v.mp4").touch()
     (tmp_path / name).write_text(content)
     table = read_segment_table(tmp_path / name, video_root=tmp_path)
-    assert list(table) == [SegmentRow(f"{tmp_path}/v.mp4", 1.5, 3.5, columns)]
+    (row,) = table
+    assert Path(row.path) == tmp_path / "v.mp4" and row == SegmentRow(row.path, 1.5, 3.5, columns)
 
 
 @pytest.mark.parametrize("format", ["csv", "json", "parquet"])

@@ -6,10 +6,11 @@ from itertools import islice
 import numpy as np
 import pytest
 
+from support.media_files import write_video
 from support.synthetic_weights import GOLDEN
 from support.x86_colors import convert_as_on_x86
 from video_features import load
-from video_features.media import iter_frames, open_source
+from video_features.media import ReadOptions, iter_frames, iter_samples, open_source
 from video_features.media.rendering.frame_converter import FrameConverter
 
 pytestmark = pytest.mark.slow
@@ -27,6 +28,15 @@ def test_pixels_are_within_two_levels_of_x86(name, request, monkeypatch):
     native = read_frames(path)
     monkeypatch.setattr(FrameConverter, "_convert", convert_as_on_x86)
     assert np.abs(native - read_frames(path)).max() <= 2
+
+
+@pytest.mark.parametrize("colours", ["bt601", "tagged"])
+def test_last_column_of_an_odd_width_is_converted(colours, tmp_path):
+    """FFmpeg leaves it uninitialized, except on x86."""
+    path = write_video(tmp_path / "a.mkv", [np.full((34, 51, 3), 100, np.uint8)], codec="ffv1")
+    with open_source(path) as source:
+        (frame,) = iter_samples(source, source.frame_track(ReadOptions(colours=colours)))
+        assert frame.rgb.shape == (34, 51, 3) and np.abs(frame.rgb.astype(int) - 100).max() <= 2
 
 
 def embed_bikes(bikes):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import platform
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -11,6 +12,7 @@ from pathlib import Path
 
 # `datasets` uses `multiprocess`, a fork of the standard module.
 MULTIPROCESSING_MODULES = ("multiprocessing.process", "multiprocess.process")
+ARCHITECTURE_NAMES = {"amd64": "x86_64", "aarch64": "arm64"}  # operating systems use different names
 
 _first_pid = os.getpid()
 _owner_pid: int | None = None
@@ -39,6 +41,12 @@ def is_user_worker() -> bool:
         return False
     modules = [sys.modules[name] for name in MULTIPROCESSING_MODULES if name in sys.modules]
     return os.getpid() != _first_pid or any(module.parent_process() is not None for module in modules)
+
+
+def get_architecture() -> str:
+    """Return the CPU architecture, such as "x86_64" or "arm64"."""
+    machine = platform.machine().lower()
+    return ARCHITECTURE_NAMES.get(machine, machine)
 
 
 def available_cpus(root: Path = Path("/")) -> int:

@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
+from .._utils.process import get_architecture
 from ..media import Identity, MediaSource, Track
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
@@ -49,7 +50,6 @@ REVISION = 2  # likewise, for preprocessing, models and pooling; see `runner.res
 FIRST_REVISION = 1
 REVISION_KEY = "video_features_revision"  # among the versions
 ARCHITECTURE_KEY = "architecture"  # likewise. FFmpeg's conversion to RGB rounds differently on x86 and ARM
-ARCHITECTURE_NAMES = {"amd64": "x86_64", "aarch64": "arm64"}  # operating systems use different names
 
 
 @dataclass(frozen=True)
@@ -333,11 +333,10 @@ def get_revision(versions: Mapping[str, str]) -> int:
 
 @cache
 def get_library_versions() -> dict[str, str]:
-    machine = platform.machine().lower()
     versions = {
         "python": platform.python_version(),
         REVISION_KEY: str(REVISION),
-        ARCHITECTURE_KEY: ARCHITECTURE_NAMES.get(machine, machine),
+        ARCHITECTURE_KEY: get_architecture(),
     }
     versions |= {name: importlib.metadata.version(name) for name in RECORDED_LIBRARIES}
     for name in OPTIONAL_LIBRARIES:

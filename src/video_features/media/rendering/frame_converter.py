@@ -14,6 +14,7 @@ from av.sidedata.sidedata import Type
 from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
+from ..._utils.process import get_architecture
 from ...errors import MediaError
 from ..container import Container
 from ..source import RGB, DecodedFrame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
@@ -30,6 +31,7 @@ CUDA_FORMAT = "cuda"  # FFmpeg's pixel format for frames in GPU memory
 YUV420_FORMATS = ("yuv420p", "yuvj420p")
 Orientation = tuple[bool, tuple[int, ...]]  # whether to transpose a frame, and which axes to flip afterward
 SIDE_DATA_TYPES = 64  # an upper bound: FFmpeg 8 has 32 types
+PAIRWISE_FORMATS = ("yuv420p", "yuvj420p", "yuva420p", "yuv422p", "yuvj422p")
 
 
 class FrameConverter:
@@ -114,7 +116,8 @@ class FrameConverter:
 
     def _convert(self, decoded: VideoFrame, format: str, *, is_transposed: bool) -> npt.NDArray[Any]:
         if self._scaler is not None:
-            return self._scaler.to_rgb(decoded, is_transposed=is_transposed, format=format).to_ndarray()
+            scaled = self._scaler.to_rgb(decoded, is_transposed=is_transposed, format=format)
+            return _fill_odd_column(scaled, decoded).to_ndarray()
         try:
             reformatter = self._reformatters.pop()
         except IndexError:
@@ -145,9 +148,24 @@ def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str
 
     This matches OpenCV before version 5, and so the reference implementation. PyAV's default varies by version.
     """
-    return reformatter.reformat(
+    converted = reformatter.reformat(
         decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601
     )
+    return _fill_odd_column(converted, decoded)
+
+
+def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:
+    """Repeat the neighbor of a last column that FFmpeg left uninitialized.
+
+    Except on x86, its fast conversion writes only pairs of pixels. It takes that path for an even height.
+    """
+    is_odd_width = converted.width % 2 == 1 and converted.width > 1
+    if not is_odd_width or decoded.format.name not in PAIRWISE_FORMATS or get_architecture() == "x86_64":
+        return converted
+    if (converted.width, converted.height) == (decoded.width, decoded.height) and decoded.height % 2 == 0:
+        pixels = converted.to_ndarray()  # a view
+        pixels[:, -1] = pixels[:, -2]
+    return converted
 
 
 def get_yuv_planes(
