@@ -66,7 +66,6 @@ RAY = {
     "RAY_AUTH_TOKEN": "that-of-the-tests",  # otherwise Ray generates one in the home folder
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_USAGE_STATS_REPORT_URL": "http://127.0.0.1:9",  # Ray also reports that reports are turned off
-    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # on every system, this keeps all nodes on the loopback address
     "RAY_DEDUP_LOGS": "0",
     "RAY_ENABLE_UV_RUN_RUNTIME_ENV": "0",
     "RAY_prestart_worker_first_driver": "0",
