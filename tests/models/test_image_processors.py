@@ -9,6 +9,7 @@ import numpy as np
 import PIL.Image
 import pytest
 
+from support.platforms import is_older
 from video_features.models._transformers.image_processors import build_processor_transform, describe_image_processor
 
 transformers = pytest.importorskip("transformers")
@@ -41,6 +42,8 @@ def convert(processor: Any) -> Any:
 
 @pytest.mark.parametrize("name", PROCESSORS)
 def test_processor_is_reproduced_bit_for_bit(name: str) -> None:
+    if name == "deit" and is_older("torch", "2.7"):
+        pytest.skip("with PyTorch 2.6, this processor itself gives other values for large images")
     class_name, options = PROCESSORS[name]
     processor = getattr(transformers, class_name)(**options)
     transform = convert(processor)

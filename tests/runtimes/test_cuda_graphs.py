@@ -14,6 +14,7 @@ import pytest
 import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from support.platforms import is_older
 from video_features.runtimes.cuda_graphs import CudaGraphRunner, capture_cuda_graph
 
 BATCH = [torch.arange(6.0).reshape(2, 3), torch.ones(2)]
@@ -136,6 +137,7 @@ def streams(monkeypatch: pytest.MonkeyPatch) -> Streams:
     return streams
 
 
+@pytest.mark.skipif(is_older("torch", "2.8"), reason="CUDA graphs are used from PyTorch 2.8 on")
 def test_a_failed_capture_leaves_the_stream_and_the_memory_as_they_were(
     streams: Streams, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,6 +173,7 @@ class Recording(TorchDispatchMode):
             result.copy_(operation())
 
 
+@pytest.mark.skipif(is_older("torch", "2.8"), reason="CUDA graphs are used from PyTorch 2.8 on")
 def test_replay_takes_new_inputs_and_preserves_previous_results(
     streams: Streams, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,4 +1,4 @@
-"""What tests need in order to run on every operating system and CPU."""
+"""What tests need in order to run on every operating system and CPU, and with old dependencies."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ import os
 import platform
 import signal
 import sys
+from importlib.metadata import version
 
 import pytest
+from packaging.version import Version
 
 IS_WINDOWS = sys.platform == "win32"
 IS_WINE = IS_WINDOWS and hasattr(ctypes.windll.ntdll, "wine_get_version")
@@ -31,6 +33,10 @@ def portable(text: object) -> str:
 
 def is_allowed_name(name: str) -> bool:
     return not IS_WINDOWS or FORBIDDEN_ON_WINDOWS.isdisjoint(name)
+
+
+def is_older(package: str, first: str) -> bool:
+    return Version(version(package)) < Version(first)
 
 
 def skip_on_windows(reason: str) -> pytest.MarkDecorator:
