@@ -142,6 +142,7 @@ def run_script(folder: Path, text: str, *arguments: object) -> None:
     environment = {
         **os.environ,
         "PYTHONPATH": os.pathsep.join([str(Path(video_features.__file__).parents[1]), os.environ["PYTHONPATH"]]),
+        "CI": "true",  # turns off the telemetry of OpenVINO, which a script may import before our package
     }
     command = [sys.executable, "script.py", *map(str, arguments)]
     with subprocess.Popen(command, cwd=folder, env=environment, start_new_session=True) as process:
