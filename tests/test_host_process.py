@@ -97,6 +97,7 @@ import logging, os, random, signal, warnings
 from concurrent.futures import ThreadPoolExecutor
 # What these libraries do on import is their own business.
 import cv2, timm, torch._dynamo, torch.export, transformers.modeling_utils, transformers.utils.auto_docstring
+sys.modules["openvino_telemetry"] = None  # or the next import would send it
 import openvino.frontend.pytorch.fx_decoder
 
 def get_state():
@@ -117,7 +118,7 @@ def get_state():
     }
 
 logging.getLogger("openvino"), logging.getLogger("video_features")
-names = {"root", *logging.root.manager.loggerDict}
+names = {"root", *logging.root.manager.loggerDict} - {"torch.__trace"}  # whose handler removes itself on first use
 before = get_state()
 for runtime in ("torch", "openvino"):
     load(runtime).extract(FRAMES, source_fps=1)
@@ -142,7 +143,6 @@ def run_script(folder: Path, text: str, *arguments: object) -> None:
     environment = {
         **os.environ,
         "PYTHONPATH": os.pathsep.join([str(Path(video_features.__file__).parents[1]), os.environ["PYTHONPATH"]]),
-        "CI": "true",  # turns off the telemetry of OpenVINO, which a script may import before our package
     }
     command = [sys.executable, "script.py", *map(str, arguments)]
     with subprocess.Popen(command, cwd=folder, env=environment, start_new_session=True) as process:
