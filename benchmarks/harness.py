@@ -22,8 +22,12 @@ from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
+import numpy as np
+
 if TYPE_CHECKING:
     import resource
+
+    import numpy.typing as npt
 
 CACHE = Path(os.environ.get("VIDEO_FEATURES_BENCHMARKS") or Path(tempfile.gettempdir(), "video-features-benchmarks"))
 VIDEO_FEATURES = (sys.executable, "-m", "video_features")
@@ -80,6 +84,11 @@ def video_1080p(seconds: int = 120) -> Path:
 def short_clip() -> Path:
     """The first 4 s of the excerpt."""
     return cached("short_clip.mp4", lambda path: ffmpeg("-i", excerpt_1080p(), "-frames:v", 120, "-c", "copy", path))
+
+
+def ten_seconds() -> Path:
+    """The first 10 s of the excerpt."""
+    return cached("ten_seconds.mp4", lambda path: ffmpeg("-i", excerpt_1080p(), "-frames:v", 300, "-c", "copy", path))
 
 
 def slide_show() -> Path:
@@ -166,6 +175,12 @@ def median(timings: Iterable[Timing]) -> Timing:
     """Return the run of median duration; of two in the middle, the slower one."""
     ordered = sorted(timings, key=lambda timing: timing.seconds)
     return ordered[len(ordered) // 2]
+
+
+def min_cosine(embeddings: npt.NDArray[np.float32], expected: npt.NDArray[np.float32]) -> float:
+    """Return the lowest cosine between corresponding embeddings (N, D)."""
+    norms = np.linalg.norm(embeddings, axis=1) * np.linalg.norm(expected, axis=1)
+    return float(((embeddings * expected).sum(axis=1) / norms).min())
 
 
 def machine(*packages: str) -> str:

@@ -1,6 +1,6 @@
 """Embeds a video at 1 fps without this library, as the documentation of each decoder and model suggests.
 
-    python benchmarks/peers/embed_frames.py torchcodec|decord2 MODEL VIDEO OUTPUT.npy
+    python benchmarks/peers/embed_frames.py torchcodec|decord2 MODEL fp32|bf16 VIDEO OUTPUT.npy
 
 The decoder uses all cores and fetches only the sampled frames. The model runs in eager PyTorch, in batches.
 """
@@ -58,11 +58,11 @@ def load_siglip(name: str) -> Encoder:
     return lambda frames: model(**processor(images=frames, return_tensors="pt")).pooler_output
 
 
-def main(decoder: str, model: str, video: str, output: str) -> None:
+def main(decoder: str, model: str, precision: str, video: str, output: str) -> None:
     read = {"torchcodec": read_with_torchcodec, "decord2": read_with_decord}[decoder]
     encode = load_siglip(model) if "siglip" in model else load_timm(model)
-    with torch.inference_mode():
-        np.save(output, torch.cat([encode(frames) for frames in read(video)]).numpy())
+    with torch.inference_mode(), torch.autocast("cpu", torch.bfloat16, enabled=precision == "bf16"):
+        np.save(output, torch.cat([encode(frames) for frames in read(video)]).float().numpy())
 
 
 if __name__ == "__main__":

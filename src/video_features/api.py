@@ -136,6 +136,7 @@ def extract(
     normalize: bool = DEFAULT,
     device: str | None = DEFAULT,
     batch_size: int | None = DEFAULT,
+    fast: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
@@ -177,6 +178,7 @@ def extract(
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
         batch_size: Inputs per forward pass.
+        fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
         dtype: The data type of the stored values. `Features.embeddings` is always float32.
@@ -222,6 +224,7 @@ def extract(
         normalize=normalize,
         device=device,
         batch_size=batch_size,
+        fast=fast,
         precision=precision,
         runtime=runtime,
         dtype=dtype,
@@ -232,7 +235,8 @@ def extract(
         show_pred=show_pred,
     )
     job = Job(Request.from_settings(features, settings, paths))
-    return warn_if_unconsumed(job.outcomes(ProgressObserver(job.total, began) if progress else None), "extract")
+    observer = ProgressObserver(job.total, began, job.suggest_fast) if progress else None
+    return warn_if_unconsumed(job.outcomes(observer), "extract")
 
 
 def load(
@@ -251,6 +255,7 @@ def load(
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     normalize: bool = DEFAULT,
     batch_size: int | None = DEFAULT,
+    fast: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
@@ -277,6 +282,7 @@ def load(
         pool: How a transformer's tokens are pooled. Each feature supports some choices.
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
         batch_size: Inputs per forward pass.
+        fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
         dtype: The data type of the stored values. `Features.embeddings` is always float32.
@@ -310,6 +316,7 @@ def load(
         pool=pool,
         normalize=normalize,
         batch_size=batch_size,
+        fast=fast,
         precision=precision,
         runtime=runtime,
         dtype=dtype,

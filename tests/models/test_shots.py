@@ -17,11 +17,14 @@ import torch
 
 from docs.doc_examples import Runner
 from support.edited_film import edited, small_frames
+from support.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media_files import tones, write_audio, write_video
 from video_features import convert, extract, load, load_features, plan, read_list
 from video_features.cli.demo import packaged_video
 from video_features.extraction.stream_runner import StreamRunner
+from video_features.media import ReadOptions, open_source
 from video_features.media.media_file import MediaFile
+from video_features.media.rendering.frame_converter import shrink_to_rgb
 from video_features.models import registry
 from video_features.results.lanes import LaneBuilder
 from video_features.settings import ClipSettings
@@ -75,6 +78,29 @@ def test_real_videos_and_an_edited_film(runtime: str) -> None:
     assert 25 * actual.values["shots"][:-1, 1] == pytest.approx(between[:, 1] - between[:, 0])
     for edit, frames in zip(edits, between, strict=True):
         assert frames == pytest.approx([edit.first, edit.stop], abs=0 if edit.kind == "cut" else 1), edit
+
+
+def test_fast_finds_the_same_cuts_and_shares_a_folder(bikes: Path, tmp_path: Path) -> None:
+    (outcome,) = extract(bikes, "shots", fast=True, output_path=tmp_path)
+    assert in_frames(outcome.features) == [[first, last + 1] for first, last in SCENES["bikes"]]
+    assert outcome.features.record["settings"].items() >= {"window_frames": 300, "shrink_yuv": True}.items()
+    # Features by shot take the saved shots, also without `fast` and from the saved config.
+    outcomes = extract(bikes, "tf_efficientnet_lite0", per="shot", fps=1, output_path=tmp_path)
+    assert [(one.status, len(one.features)) for one in outcomes] == [("skipped", 6), ("done", 6)]
+    (again,) = extract(bikes, "shots", fast=True, window_frames=300, shrink_yuv=True, output_path=tmp_path)
+    assert again.status == "skipped"
+
+
+@needs_ffmpeg
+@pytest.mark.parametrize("rotation", [0, 90, 180])
+def test_shrinking_yuv_matches_ffmpeg(rotation: int, bikes: Path, tmp_path: Path) -> None:
+    video = tmp_path / "rotated.mp4"
+    ffmpeg("-i", bikes, "-t", "1", "-c", "copy", "-metadata:s:v", f"rotate={rotation}", video)
+    raw = ffmpeg("-i", video, "-frames:v", "1", "-s", "48x27", "-pix_fmt", "rgb24", "-f", "rawvideo", "-")
+    with open_source(video) as source:
+        _, frame = next(iter(source.samples([source.frame_track(ReadOptions())])))
+        small = shrink_to_rgb(frame, 48, 27)
+    assert np.abs(small - np.frombuffer(raw, np.uint8).reshape(27, 48, 3).astype(int)).mean() < 2.5  # rounding
 
 
 @pytest.fixture

@@ -20,7 +20,8 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
     dropped = {"configuration"}  # a hash, not a setting
     if provenance.settings.get("segments"):
         dropped |= {"segments", "per", SHOTS, SPEECH}
-    settings = {name: value for name, value in provenance.settings.items() if name.partition(".")[0] not in dropped}
+    requested = provenance.requested_settings
+    settings = {name: value for name, value in requested.items() if name.partition(".")[0] not in dropped}
     local_files: dict[str, str] = {}
     for key, weights in provenance.weights.items():
         # `source` is a URL or the path as the user gave it, which may be relative.

@@ -8,7 +8,7 @@ COMMON_GROUP = "Common options"
 MODEL_GROUP = "Model"  # also takes the settings that no group lists, which are specific to a family
 # {title: settings, in the order shown}
 GROUPS = {
-    COMMON_GROUP: "model_name finetuned_on extraction_fps output_path on_extraction device file_with_video_paths "
+    COMMON_GROUP: "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths "
     "recursive overwrite prune dry_run",
     MODEL_GROUP: "weights pool layer normalize show_pred pred_texts",
     "Sampling and preprocessing": "extraction_total keyframes min_gap_seconds max_gap_seconds min_change stack_size "

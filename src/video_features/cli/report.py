@@ -46,13 +46,16 @@ def run_and_report(
     from ..runner.progress import ProgressObserver
 
     summary = RunSummary(job.total, len(job.names), began, job.root)
-    observer = Observer() if as_json or quiet else ProgressObserver(job.total, began)
+    observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
     suggester = FileSuggester()
+    extracted: Outcome | None = None
     try:
         with logging_redirect_tqdm(tqdm_class=tqdm):
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
             for outcome in job.outcomes(observer):
                 summary.add(outcome)
+                if outcome.status == "done":
+                    extracted = outcome
                 pending.append(outcome)
                 if len(pending) < len(job.names):
                     continue
@@ -72,6 +75,8 @@ def run_and_report(
         if as_json or summary.has_outcomes:
             _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
         raise
+    if extracted is not None:
+        job.convert_in_background(extracted)
     summary.finish(job.num_missing, job.num_pruned)
     if as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")

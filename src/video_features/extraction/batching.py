@@ -64,14 +64,13 @@ class PreprocessingChunk:
         return encodings.result()[index]
 
     def _preprocess(self, items: deque[InputItem], reservation: MemoryReservation) -> Sequence[Any]:
-        preprocess = self._stream.preprocess
         device_transform = None if self._runner is None else self._runner.device_transform
         try:
             with timed("preprocessing"):
                 if device_transform is not None:
                     results: list[Any] = device_transform(items)  # type: ignore[arg-type]  # they are frames
                 else:  # free each frame as soon as it is preprocessed
-                    results = [np.asarray(preprocess(_get_payload(items.popleft()))) for _ in range(len(items))]
+                    results = [np.asarray(_preprocess_item(self._stream, items.popleft())) for _ in range(len(items))]
         finally:
             items.clear()
             reservation.release()
@@ -91,13 +90,14 @@ class PreprocessingChunk:
         return results
 
 
-def _get_payload(item: InputItem) -> Any:
-    """Return the argument for `Stream.preprocess`."""
+def _preprocess_item(stream: Stream, item: InputItem) -> Array:
     if isinstance(item, TimedEmbedding):
-        return item.value
+        return stream.preprocess(item.value)
     if isinstance(item, FrameWithAudio):
-        return item.rgb, item.samples
-    return item.rgb if isinstance(item, Frame) else item.samples
+        return stream.preprocess((item.rgb, item.samples))
+    if isinstance(item, Frame):
+        return stream.preprocess_frame(item)
+    return stream.preprocess(item.samples)
 
 
 def estimate_frame_bytes(items: Sequence[InputItem]) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, fields
@@ -27,12 +28,12 @@ from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
 from ..results.transcript import split_sentences
-from ..runtimes.base import Placement
+from ..runtimes.base import ModelSpec, Placement
 from ..runtimes.devices import Device
-from ..runtimes.model_runner import resolve_runtime
+from ..runtimes.model_runner import has_native_bf16, resolve_runtime, starts_in_pytorch
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
-from ..settings.feature_settings import get_segmentation_settings
+from ..settings.feature_settings import get_segmentation_settings, is_fast, select_at_default
 from ..settings.parsing import get_model_name, parse_settings
 from ..settings.visual_settings import FirstClipSettings, explain_per_frame_setting, get_keyframe_gaps, get_min_change
 from ..storage.disk_cache import code_digest
@@ -50,6 +51,8 @@ from .segmentation import Segmentation, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
 from .stream import ModelIdentity, Stream, flatten_streams
 from .stream_runner import StreamRunner, choose_batch_size
+
+log = logging.getLogger(__name__)
 
 
 class SegmentProvider(Protocol):
@@ -75,6 +78,7 @@ class Extractor:
         splitting: For audio models whose windows depend on the content. `audio` is then the longest window.
         requested_settings: What it was built from. `settings` adds defaults, and names a checkpoint folder without
             its path.
+        fast_settings: The values that `fast` may give to settings.
         segmenter: The extractor of `shots` or `speech`, set on loading if `segments` is "shots" or "sentences".
         table: The segment table, set on loading if `segments` is a file.
         restore: Set by `load`. Recreates the extractor from its settings, and is pickled in its place.
@@ -89,11 +93,13 @@ class Extractor:
     splitting: AudioSplitting | None = field(default=None, repr=False)
     name: str = field(default="", init=False, repr=False, compare=False)
     requested_settings: FeatureSettings | None = field(default=None, init=False, repr=False, compare=False)
+    fast_settings: dict[str, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     segmenter: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
     restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)
     deferred_load: Callable[[], object] | None = field(default=None, init=False, repr=False, compare=False)
     _runners: dict[ModelIdentity, StreamRunner] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _placement: Placement | None = field(default=None, init=False, repr=False, compare=False)
     _decoding_gpu: int | None = field(default=None, init=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -126,7 +132,9 @@ class Extractor:
 
     def on(self, device: Device) -> Extractor:
         """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails."""
-        placement = self.placement(device)
+        self._placement = placement = self.placement(device)
+        if is_fast(self.settings):
+            log.info("%s: %s", self.name, self._describe_fast_choice())
         if device.type != "cpu":
             use_all_cores()
         self._decoding_gpu = _choose_decoding_gpu(self.settings, device)
@@ -152,9 +160,36 @@ class Extractor:
 
     def placement(self, device: Device) -> Placement:
         """Return the device, runtime and precision. Raises SettingsError if `device` does not support them."""
-        placement = Placement(device, self.settings.runtime, self.settings.precision, self.settings.tf32)
+        settings = self.settings
+        precision = settings.precision
+        if is_fast(settings):
+            precision = self.find_faster_settings(device).get("precision", precision)
+        placement = Placement(device, settings.runtime, precision, settings.tf32)
         resolve_runtime(placement)
         return placement
+
+    def find_faster_settings(self, device: Device) -> dict[str, Any]:
+        """Return the settings that `fast` would still change on `device`."""
+        faster = select_at_default(self.settings, self.fast_settings)
+        if "precision" in faster and not has_native_bf16(device):
+            del faster["precision"]
+        return faster
+
+    def _describe_fast_choice(self) -> str:
+        provenance = self.provenance()
+        choices = [f"{name}={provenance.settings[name]}" for name in provenance.fast or ()]
+        text = f"fast uses {', '.join(choices)}" if choices else "fast changes nothing"
+        if "precision" not in self.fast_settings:
+            return f"{text}; the model is not known to keep its accuracy in bf16"
+        if provenance.settings["precision"] == "fp32":
+            return f"{text}; the device has no bf16"
+        return text
+
+    def list_first_runs(self, device: Device) -> list[ModelSpec]:
+        """Return the models that have never run, and would therefore start in PyTorch instead of OpenVINO."""
+        placement, key = self.placement(device), model_cache_key(self.settings)
+        specs = [self.get_runner(stream).describe_model(key) for stream in self.all_streams()]
+        return [spec for spec in specs if spec.first_run_inputs and starts_in_pytorch(spec.key, placement)]
 
     @property
     def predicts(self) -> bool:
@@ -269,6 +304,8 @@ class Extractor:
             local |= self.splitting.local_weights
         weights = {key: WeightsMetadata.from_weights(file) for key, file in local.items()}
         settings = get_recorded_settings(self.settings)
+        if self._placement is not None and "precision" in settings:
+            settings["precision"] = self._placement.precision
         for stream in self.streams:
             if stream.configuration:
                 settings["configuration"] = stream.configuration
@@ -280,7 +317,18 @@ class Extractor:
                 settings["per"] = per
             compared = segmenter.provenance().get_compared_settings()
             settings |= {f"{segmenter.feature}.{name}": value for name, value in compared.items()}
-        return Provenance(self.feature, settings, weights, get_library_versions())
+        return Provenance(self.feature, settings, weights, get_library_versions(), self._find_replaced(settings))
+
+    def _find_replaced(self, recorded: dict[str, Any]) -> dict[str, Any] | None:
+        """Return the value of `Provenance.fast`."""
+        if not is_fast(self.settings):
+            return None
+        replaced = {}
+        for name, value in self.fast_settings.items():
+            if recorded.get(name) == value:
+                setting = self.settings.__dataclass_fields__[name]
+                replaced[name] = setting.default if setting.metadata["is_recorded_by_default"] else None
+        return replaced
 
     @property
     def extras(self) -> ExtraFiles:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import numpy as np
 
 from ..errors import MediaError, SettingsError
+from ..media import Frame
 from ..media.timeline.segments import Segment
 from ..media.timeline.windows import Window
 from ..runtimes.base import Array
@@ -72,8 +73,8 @@ class Stream:
         items → preprocess → window → collate → model → postprocess → embeddings
 
     A stream is an immutable description; the `Extractor` holds the loaded model, as a `StreamRunner`. For what the
-    fields cannot express, a subclass overrides `at`, `get_margin`, `get_usual_length`, `generate_embeddings` or
-    `create_chain`.
+    fields cannot express, a subclass overrides `at`, `preprocess_frame`, `get_margin`, `get_usual_length`,
+    `generate_embeddings` or `create_chain`.
 
     Attributes:
         key: The name of the output array. For a feature with one stream, the feature name.
@@ -189,6 +190,10 @@ class Stream:
     def at(self, fps: Fraction) -> Stream:
         """Return the stream for a video with this average frame rate. It shares the loaded model."""
         return self
+
+    def preprocess_frame(self, frame: Frame) -> Array:
+        """Call `preprocess` on a frame. A model that needs few pixels can skip the conversion to RGB at full size."""
+        return self.preprocess(frame.rgb)
 
     def get_margin(self) -> int:
         """Return how often the first and the last item are repeated, for models that need context on both sides."""

@@ -20,6 +20,9 @@ if TYPE_CHECKING:
     from torch import nn
 
 DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
+# OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
+FIRST_RUN_FRAMES = 128
+FIRST_RUN_WINDOWS = 32  # of several frames, or of audio
 
 
 class StreamRunner:
@@ -39,14 +42,22 @@ class StreamRunner:
         weights, name, setting = self.stream.weights, self.stream.model, self.stream.weights_setting
         return resolve_weights(weights, model=name, setting=setting, command=self.fetch_command)
 
-    def load(self, placement: Placement, cache_key: str) -> None:
-        """Load the model. `cache_key` and the weights together identify it in the cache of converted models."""
+    def describe_model(self, cache_key: str) -> ModelSpec:
+        """`cache_key` and the weights together identify the model in the cache of converted models."""
         stream, weights = self.stream, self.local_weights
         classes = "zero-shot" if stream.prompts else stream.labels
         key = f"{stream.key} {stream.model} {weights.sha256}{stream.configuration} {classes} {cache_key}"
-        head = None if stream.prompts is None else stream.prompts.load_head(weights.path, key)
         passes_are_long = stream.window != Window() or stream.steps is not None or stream.is_autoregressive
-        spec = ModelSpec(stream.model, self._build_model, key, passes_are_long, stream.get_usual_length())
+        first_run_inputs = FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
+        if stream.encodes:  # one runtime cannot use the encodings of another
+            first_run_inputs = 0
+        usual_length = stream.get_usual_length()
+        return ModelSpec(stream.model, self._build_model, key, passes_are_long, usual_length, first_run_inputs)
+
+    def load(self, placement: Placement, cache_key: str) -> None:
+        """Load the model. See `describe_model` for `cache_key`."""
+        stream, spec = self.stream, self.describe_model(cache_key)
+        head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
         self.model = ModelRunner(spec, placement, head)
         if (device := getattr(self.model.runtime, "preprocessing_device", None)) is not None:
             from .preprocessing.device_transform import DeviceTransform, can_transform_on_device
@@ -68,7 +79,9 @@ def choose_batch_size(stream: Stream, model: ModelRunner, requested: int | None)
     """Return the number of windows per forward pass, given the user's batch size or None for the default."""
     if requested is not None:
         return min(requested, model.runtime.max_rows or requested)
-    return default_batch_size(stream.window.size, model.device, outputs_are_images=stream.is_frame_sized)
+    return default_batch_size(
+        stream.window.size, model.device, precision=model.precision, outputs_are_images=stream.is_frame_sized
+    )
 
 
 def _collates_tensors(stream: Stream) -> bool:

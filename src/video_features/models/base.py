@@ -35,6 +35,7 @@ from ..settings import (
     setting,
     unknown_name_message,
 )
+from ..settings.feature_settings import is_fast, select_at_default
 from ..settings.parsing import get_model_name, get_model_setting
 from ..weights import Weights, select_weights
 
@@ -71,6 +72,8 @@ class ModelFamily(ABC):
         returns_logits: Whether the module of `build_model` itself returns a pair: embeddings, and logits or None.
         stream_class: A subclass of `Stream`, for a model that needs one of its methods overridden.
         is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
+        tolerates_bf16: Whether embeddings in bf16 keep a cosine of 0.999 with those in fp32, so that `fast` may use it.
+        fast_settings: Other values that `fast` gives to settings, because they leave the results practically the same.
         card: Text and citations for the family's page in the documentation.
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.
         settings: The settings of this instance.
@@ -87,6 +90,8 @@ class ModelFamily(ABC):
     returns_logits: ClassVar[bool] = False
     stream_class: type[Stream] = Stream
     is_normalized: bool = False
+    tolerates_bf16: bool = False
+    fast_settings: ClassVar[Mapping[str, Any]] = {}
     predicts = False
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
@@ -157,9 +162,15 @@ class ModelFamily(ABC):
         """Build the extractor for these settings, without loading weights."""
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
+        if is_fast(settings):
+            settings = replace(settings, **select_at_default(settings, cls.fast_settings))
         model = cls(settings)
         model.predicts = predict
-        return model.create_extractor()
+        extractor = model.create_extractor()
+        extractor.fast_settings = dict(cls.fast_settings)
+        if model.tolerates_bf16:  # applied on loading, since it depends on the device
+            extractor.fast_settings["precision"] = "bf16"
+        return extractor
 
     def create_extractor(self) -> Extractor:
         """Return the extractor of `get_streams`."""

@@ -69,6 +69,8 @@ CHECKPOINTS = {
 }
 # {model type: what to use instead}. These mask random patches, or take patches instead of images.
 UNSUPPORTED_TYPES = {"vit_mae": "timm, as vit_base_patch16_224.mae", "siglip2": "clip, as ViT-B-16-SigLIP2/webli"}
+# Measured with trained weights by benchmarks/fast.py. Synthetic weights prove nothing: ResNet-50 fails only if trained.
+BF16_TYPES = ("siglip", "dinov2", "vit")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -121,6 +123,7 @@ class HfImage(TransformersModel, FrameModel):
             if self.pool == "cls" and not has_class_token:
                 raise SettingsError(f"pool=cls: {name} has no class token; give mean or tokens")
         self.dimension = (*self.grid, shape[-1]) if self.pool == "tokens" else shape[-1]
+        self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.pool is None and settings.layer is None
         return settings
 
     def get_labels(self) -> list[str] | None:

@@ -22,7 +22,7 @@ from . import registry
 log = logging.getLogger(__name__)
 
 # An added feature takes these settings from the feature that needs it.
-INHERITED_SETTINGS = {SHOTS: ("runtime", "video_stream", "decoder"), SPEECH: ("runtime", "audio_stream")}
+INHERITED_SETTINGS = {SHOTS: ("fast", "runtime", "video_stream", "decoder"), SPEECH: ("runtime", "audio_stream")}
 
 
 def add_segmenting_features(
@@ -78,7 +78,9 @@ def _find_saved_provenance(feature: str, root: Location | None) -> Provenance | 
 
 def _restore_settings(provenance: Provenance, settings_class: type[FeatureSettings]) -> dict[str, Any]:
     names = {field.name for field in fields(settings_class)} - {"segments"}  # a table is recorded as its hash
-    settings = {name: value for name, value in provenance.settings.items() if name in names}
+    settings = {name: value for name, value in provenance.requested_settings.items() if name in names}
+    if provenance.fast is not None:
+        settings["fast"] = True
     for weights in provenance.weights.values():
         if provenance.model_name and (folder := Path(weights.file).parent).name == provenance.model_name:
             settings["model_name"] = str(folder)  # a checkpoint folder is recorded without its path

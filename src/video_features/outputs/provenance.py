@@ -79,12 +79,15 @@ class Provenance:
         settings: The JSON values of the settings that affect the features.
         weights: The checkpoint of each stream, by key.
         versions: The versions of Python and the relevant libraries, the REVISION and the CPU architecture.
+        fast: With the setting `fast`, the defaults that it replaced in `settings` (None for one that is not recorded).
+            Its choices depend on the machine and hardly change the values, so outputs are compared without them.
     """
 
     feature: str
     settings: dict[str, Any]
     weights: dict[str, WeightsMetadata]
     versions: dict[str, str]
+    fast: dict[str, Any] | None = None
 
     @property
     def revision(self) -> int:
@@ -99,28 +102,48 @@ class Provenance:
         """The feature and its model: `clip ViT-B/32`."""
         return f"{self.feature} {self.model_name}".rstrip()
 
+    @property
+    def requested_settings(self) -> dict[str, Any]:
+        """The settings as they would be without `fast`."""
+        settings = dict(self.settings)
+        for name, default in (self.fast or {}).items():
+            if default is None:
+                settings.pop(name, None)
+            else:
+                settings[name] = default
+        return settings
+
     def get_compared_settings(self) -> dict[str, Any]:
         """Return the settings and weight hashes that must match for an output to be reused.
 
         Settings that are None are omitted, because legacy metadata predates some of them.
         """
         hashes = {f"weights of {key}": weights.sha256 for key, weights in self.weights.items()}
-        return {name: value for name, value in {**self.settings, **hashes}.items() if value is not None}
+        return {name: value for name, value in {**self.requested_settings, **hashes}.items() if value is not None}
+
+    def is_approximation_of(self, other: Provenance) -> bool:
+        """Return whether `fast` changed these settings, and the other ones ask for exact values."""
+        return bool(self.fast) and other.fast is None
 
     def get_fingerprint(self) -> str:
         """Return a hash of the settings and weights. Dataset formats save it with each video."""
         hashes = {key: weights.sha256 for key, weights in self.weights.items()}
-        return short_hash(json.dumps([self.settings, hashes], sort_keys=True, default=str), 16)
+        return short_hash(json.dumps([self.requested_settings, hashes], sort_keys=True, default=str), 16)
 
     def as_json(self) -> dict[str, Any]:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}
-        return {**vars(self), "settings": dict(self.settings), "weights": weights, "versions": dict(self.versions)}
+        data = {"feature": self.feature, "settings": dict(self.settings), "weights": weights}
+        data["versions"] = dict(self.versions)
+        if self.fast is not None:
+            data["fast"] = dict(self.fast)
+        return data
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> Provenance:
         """Raises KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
         weights = {key: _from_known_keys(WeightsMetadata, item) for key, item in data["weights"].items()}
-        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})))
+        fast = dict(data["fast"]) if "fast" in data else None
+        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})), fast)
 
 
 @dataclass(frozen=True)

@@ -48,17 +48,20 @@ from ..models.loading import (
 from ..outputs.datasets.background_packing import create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import get_model_folder
-from ..outputs.provenance import Provenance, get_recorded_settings
+from ..outputs.provenance import OutputMetadata, Provenance, get_recorded_settings
 from ..outputs.readers.saved_videos import get_fingerprint
 from ..outputs.run_log import RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import Features, Outcome
-from ..runtimes.devices import Device
+from ..runtimes.devices import CPU, Device
+from ..runtimes.openvino_cache import OpenVinoCache
 from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot
+from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name
 from ..storage.locations import URL_PREFIX, Location, display_location
 from ..weights.resolve import find_local_weights
+from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
 from .engines.base import Observer
 from .engines.executor_factory import check_engine_output_path, choose_executor, get_local_devices, probing_in_worker
@@ -143,6 +146,8 @@ class Job:
         for extractor in extractors:
             for device in devices:
                 extractor.placement(device)  # fail early if the runtime does not support the device
+        self._devices = devices
+        self._first_runs = {one.name: one.list_first_runs(CPU) for one in extractors} if CPU in devices else {}
         if self.root is None:
             self._check_needs_no_files()
         self._run_log = None if self.root is None else RunLog(self.root)
@@ -230,6 +235,31 @@ class Job:
         if is_large_run and reuser is not None and reuser.has_local_videos:
             with suppress(VideoFeaturesError):  # the outcomes have reported it
                 self.num_missing = count_missing(open_run_index(run, self.features), self.features)
+
+    def suggest_fast(self) -> None:
+        """Log a hint if `fast` would speed up this run."""
+        for extractor in self._checker.extractors:
+            if not is_fast(extractor.settings) and any(map(extractor.find_faster_settings, self._devices)):
+                log.info("%s runs faster here with fast (--fast), with practically the same results", extractor.name)
+                return
+
+    def convert_in_background(self, outcome: Outcome) -> None:
+        """After a first run that was too short to convert its models, let another process do so for the next run.
+
+        Args:
+            outcome: That of a video that was extracted, which serves as the example input.
+        """
+        names = [
+            name
+            for name, specs in self._first_runs.items()
+            if any(OpenVinoCache(spec.key).is_awaiting_conversion for spec in specs)
+        ]
+        if not names or outcome.features is None:
+            return
+        source = OutputMetadata.from_json(outcome.features.record).source
+        if source.is_local:
+            log.info("Converting %s to OpenVINO in the background, so that later runs are faster", " and ".join(names))
+            start_conversion(self._config, names, source)
 
     def _prune(self, failed_paths: Iterable[str]) -> None:
         index = open_run_index(self._run, self.features, with_unfinished=True)

@@ -12,7 +12,7 @@ import sys
 import time
 import warnings
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
@@ -25,6 +25,7 @@ from .engines.base import Observer
 
 BAR_DELAY_SECONDS, BAR_INTERVAL_SECONDS = 0.3, 0.1  # a run that skips every video ends before the bar appears
 LINE_DELAY_SECONDS, LINE_INTERVAL_SECONDS = 10.0, 30.0
+LONG_RUN_SECONDS = 60.0  # of decoding
 FULL_TEXT_COLUMNS = 100  # narrower terminals get a shorter text
 MAX_NAME_CHARS, MIN_NAME_CHARS = 32, 8
 
@@ -44,10 +45,14 @@ class ProgressObserver(Observer):
     Args:
         total: The number of videos, if known.
         started_at: When the run started, in `time.monotonic()` seconds. By default, now.
+        on_long_run: Called once, when the run has been extracting for a while.
     """
 
-    def __init__(self, total: int | None, started_at: float | None = None) -> None:
+    def __init__(
+        self, total: int | None, started_at: float | None = None, on_long_run: Callable[[], None] | None = None
+    ) -> None:
         super().__init__()
+        self._on_long_run = on_long_run
         self._total = total
         self._started_at = time.monotonic() if started_at is None else started_at
         self._decoding_since: float | None = None
@@ -74,6 +79,9 @@ class ProgressObserver(Observer):
     def progress(self, worker: str, task: Task, seconds: float, length: float | None) -> None:
         if self._decoding_since is None:
             self._decoding_since = time.monotonic()
+        if self._on_long_run is not None and time.monotonic() - self._decoding_since >= LONG_RUN_SECONDS:
+            self._on_long_run()
+            self._on_long_run = None
         self._decoding.pop(worker, None)
         self._decoding[worker] = _Decoding(escape_unprintable(PurePath(task.location).name), seconds, length)
         self._update()

@@ -198,7 +198,7 @@ def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run
         return False
     for output in expected.outputs:
         metadata = output.metadata
-        if metadata.provenance.get_compared_settings() != wanted:
+        if metadata.provenance.get_compared_settings() != wanted or metadata.provenance.is_approximation_of(provenance):
             continue
         has_other_rate = run.source_fps is not None and metadata.source.fps != float(as_fraction(run.source_fps))
         if has_other_rate and not saved.is_missing:

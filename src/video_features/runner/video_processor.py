@@ -117,6 +117,8 @@ class VideoProcessor:
                 for extractor in self.checker.extractors:
                     if models := ", ".join(stream.model for stream in extractor.all_streams()):
                         runtime = describe_runtime(extractor.placement(device))
+                        if extractor.list_first_runs(device):
+                            runtime = "PyTorch (first run)"
                         log.info("Loading %s on %s with %s", models, describe_device(device), runtime)
                     extractor.on(device)
             self._is_loaded = True

@@ -68,6 +68,8 @@ class ModelSpec:
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
         usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
             for this length, and once for all others.
+        first_run_inputs: How many inputs PyTorch computes in the model's very first run, before converting it to
+            OpenVINO pays off.
     """
 
     model: str
@@ -75,6 +77,7 @@ class ModelSpec:
     key: str
     passes_are_long: bool = False
     usual_length: int | None = None
+    first_run_inputs: int = 0
 
     def build(self) -> nn.Module:
         """Build the model on the CPU. Raises WeightsError if the weights do not match it."""

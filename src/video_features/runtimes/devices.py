@@ -23,7 +23,8 @@ from .thread_pools import CORES_PER_GPU_PROCESS, get_num_cores
 
 log = logging.getLogger(__name__)
 
-DEFAULT_FRAMES_PER_BATCH = {"cuda": 128, "mps": 16}  # a CPU gains nothing from batching
+DEFAULT_FRAMES_PER_BATCH = {"cuda": 128, "mps": 16}  # in fp32, a CPU gains nothing from batching
+BF16_FRAMES_PER_BATCH = 8  # on a CPU, whose bf16 units otherwise wait for the weights to arrive from memory
 LARGEST_DEFAULT_BATCH = max(DEFAULT_FRAMES_PER_BATCH.values())
 DEFAULT_FLOW_BATCH_SIZE = 4  # on a GPU; memory grows with the square of the frame size
 MAX_PROCESSES_PER_GPU = 4
@@ -215,9 +216,15 @@ def is_out_of_memory(error: BaseException) -> bool:
     return isinstance(error, RuntimeError) and any(message in str(error) for message in OUT_OF_MEMORY_MESSAGES)
 
 
-def default_batch_size(window_size: int, device: Device, *, outputs_are_images: bool = False) -> int:
+def default_batch_size(
+    window_size: int, device: Device, *, precision: str = "fp32", outputs_are_images: bool = False
+) -> int:
     """Return the default number of windows per batch. `ModelRunner` halves it if GPU memory runs out."""
-    frames = DEFAULT_FRAMES_PER_BATCH.get(device.type, 1)
+    if device.type == "cpu":
+        is_batched = precision == "bf16" and not outputs_are_images
+        frames = BF16_FRAMES_PER_BATCH if is_batched else 1
+    else:
+        frames = DEFAULT_FRAMES_PER_BATCH[device.type]
     return min(frames, DEFAULT_FLOW_BATCH_SIZE) if outputs_are_images else max(1, frames // window_size)
 
 

@@ -7,6 +7,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
@@ -14,7 +15,9 @@ import numpy as np
 from ..errors import SettingsError
 from .base import Array, ModelSpec, Placement, Runtime
 from .cache_limit import get_cache_limit
-from .devices import has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
+from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
+from .nvidia import query_gpus
+from .openvino_cache import OpenVinoCache
 from .session import Session
 
 if TYPE_CHECKING:
@@ -24,6 +27,8 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
+CONVERT_FIRST_VARIABLE = "VIDEO_FEATURES_CONVERT_FIRST"
+MIN_BF16_CAPABILITY = 80  # Ampere
 SPAWN_ADVICE = (
     'start the workers with "spawn": DataLoader(…, multiprocessing_context="spawn"), '
     'multiprocessing.get_context("spawn").Pool(), or for datasets, multiprocess.set_start_method("spawn")'
@@ -33,23 +38,38 @@ SPAWN_ADVICE = (
 class ModelRunner:
     """Runs a model in the requested runtime. If a batch exceeds GPU memory, the batch size is halved from then on.
 
+    A model's very first run starts in PyTorch, because converting it to OpenVINO takes longer than a short video does.
+    The runner converts it once the run turns out to be long.
+
     With `head`, the model's second output is an embedding, from which `head` computes the logits.
     """
 
     def __init__(self, spec: ModelSpec, placement: Placement, head: Callable[[Array], Array] | None = None) -> None:
         self.head = head
         self.device = placement.device
+        self.precision = placement.precision
         self._spec, self._placement = spec, placement
-        self._runtime = create_runtime(spec, placement)
         self._pid = os.getpid()
-        self._fork_locks: dict[int, threading.Lock] = {}  # by process, so that none is inherited while it is held
+        self._locks: dict[int, threading.Lock] = {}  # by process, so that none is inherited while it is held
         self._max_batch_size = sys.maxsize
+        self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
+        self._num_inputs = 0  # that it has computed
+        if spec.first_run_inputs and starts_in_pytorch(spec.key, placement):
+            self._unconverted_model = spec.build()
+            self._runtime = create_torch_runtime(spec, placement, self._unconverted_model)
+            OpenVinoCache(spec.key).mark_as_run()
+        else:
+            self._runtime = create_runtime(spec, placement)
+
+    @property
+    def _lock(self) -> threading.Lock:
+        return self._locks.setdefault(os.getpid(), threading.Lock())
 
     @property
     def runtime(self) -> Runtime:
         """The runtime for this process. Raises SettingsError in a forked process if none can run there."""
         if self._pid != os.getpid():
-            with self._fork_locks.setdefault(os.getpid(), threading.Lock()):
+            with self._lock:
                 if self._pid != os.getpid():
                     self._recover_from_fork()
         return self._runtime
@@ -68,11 +88,28 @@ class ModelRunner:
             self._runtime = create_runtime(self._spec, self._placement)
         self._pid = os.getpid()
 
+    def end_first_run(self) -> None:
+        """Switch from PyTorch to OpenVINO, if this is the model's first run."""
+        with self._lock:
+            if self._unconverted_model is not None:
+                self._runtime = create_runtime(self._spec, self._placement, self._unconverted_model)
+                self._max_batch_size = self._runtime.max_rows or sys.maxsize  # batches were sized for PyTorch
+                self._unconverted_model = None
+
+    def _choose_runtime(self, num_inputs: int) -> Runtime:
+        """Return the runtime for the next inputs."""
+        if self._unconverted_model is not None:
+            self._num_inputs += num_inputs
+            if self._num_inputs > self._spec.first_run_inputs:
+                self.end_first_run()
+        return self.runtime
+
     def __call__(self, inputs: Sequence[Any], size: int | None = None) -> tuple[Array, Array | None]:
         """See `Runtime.forward`. `size` is the full batch size, for runtimes that pad."""
+        runtime = self._choose_runtime(len(inputs))
         outputs = [
             (features[:count], None if second is None else self._logits(second[:count]))
-            for count, (features, second) in self._run_splitting(self.runtime.forward, inputs, size)
+            for count, (features, second) in self._run_splitting(runtime, runtime.forward, inputs, size)
         ]
         return concatenate_outputs(outputs)
 
@@ -83,7 +120,8 @@ class ModelRunner:
         """See `Runtime.encode`."""
         results: list[Any] = []
         total_bytes = 0
-        for count, (encodings, num_bytes) in self._run_splitting(self.runtime.encode, items, size):
+        runtime = self.runtime
+        for count, (encodings, num_bytes) in self._run_splitting(runtime, runtime.encode, items, size):
             results += encodings[:count]
             total_bytes += num_bytes
         return results, total_bytes
@@ -92,21 +130,23 @@ class ModelRunner:
         self, function: Callable[[Session, Sequence[Any]], Sequence[T]], inputs: Sequence[Any], size: int | None = None
     ) -> list[T]:
         """Call `function`, which returns one result per input, in a session. Padding repeats the last input."""
+        runtime = self._choose_runtime(len(inputs))
 
         def run(batch: Sequence[Any]) -> Sequence[T]:
-            with self.runtime.session() as session:
+            with runtime.session() as session:
                 return function(session, batch)
 
-        return [result for count, results in self._run_splitting(run, inputs, size) for result in results[:count]]
+        batches = self._run_splitting(runtime, run, inputs, size)
+        return [result for count, results in batches for result in results[:count]]
 
     def _run_splitting(
-        self, run: Callable[[Sequence[Any]], T], inputs: Sequence[Any], size: int | None
+        self, runtime: Runtime, run: Callable[[Sequence[Any]], T], inputs: Sequence[Any], size: int | None
     ) -> Iterator[tuple[int, T]]:
         """Yield the unpadded size and the result of each sub-batch that fits in memory; usually there is one."""
         start = 0
         while start < len(inputs):
             batch = inputs[start : start + self._max_batch_size]
-            full_size = len(batch) if size is None or not self.runtime.pads else min(size, self._max_batch_size)
+            full_size = len(batch) if size is None or not runtime.pads else min(size, self._max_batch_size)
             padded = [*batch, *[batch[-1]] * (full_size - len(batch))]
             try:
                 result = run(padded)
@@ -128,19 +168,26 @@ def concatenate_outputs(outputs: Sequence[tuple[Array, Array | None]]) -> tuple[
     return np.concatenate(features), None if logits[0] is None else np.concatenate(logits)
 
 
-def create_runtime(spec: ModelSpec, placement: Placement) -> Runtime:
-    """Load the model in the requested runtime. Raises WeightsError if the weights do not match it."""
+def starts_in_pytorch(cache_key: str, placement: Placement) -> bool:
+    """Return whether a model has never run, and `runtime=auto` would have to convert it first."""
+    if placement.runtime != "auto" or os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
+        return False
+    return resolve_runtime(placement) == "openvino" and not OpenVinoCache(cache_key).has_run
+
+
+def create_runtime(spec: ModelSpec, placement: Placement, model: nn.Module | None = None) -> Runtime:
+    """Load the model in the requested runtime, unless it is given. Raises WeightsError if the weights do not match."""
     name = resolve_runtime(placement)
     if name == "openvino":
         from .openvino import OpenVinoRuntime
 
-        return OpenVinoRuntime(spec, placement, lambda model: create_torch_runtime(spec, placement, model))
+        return OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement), model)
     if name == "compile" and is_compiler_inherited():
         log.warning(
             "%s: torch.compile does not survive a fork; running uncompiled. To compile, %s", spec.model, SPAWN_ADVICE
         )
         name = "torch"
-    return create_torch_runtime(spec, placement, compiled=name == "compile")
+    return create_torch_runtime(spec, placement, model, compiled=name == "compile")
 
 
 def resolve_runtime(placement: Placement) -> str:
@@ -161,8 +208,11 @@ def resolve_runtime(placement: Placement) -> str:
                 "runtime=openvino cannot run in a process that was forked after OpenVINO was used: leave out "
                 f"runtime, so that the workers use PyTorch, or {SPAWN_ADVICE}"
             )
-        if precision == "bf16":
-            _check_native_bf16()
+        if precision == "bf16" and not has_native_bf16(device):
+            raise SettingsError(
+                "precision=bf16 needs a CPU with bf16 instructions (AVX-512 BF16 or AMX), and this one has none: use "
+                "precision=fp32, or runtime=torch, which emulates bf16"
+            )
         get_cache_limit()  # report an invalid limit before any work is done
     return name
 
@@ -171,14 +221,16 @@ def describe_runtime(placement: Placement) -> str:
     return {"torch": "PyTorch", "compile": "torch.compile", "openvino": "OpenVINO"}[resolve_runtime(placement)]
 
 
-def _check_native_bf16() -> None:
+def has_native_bf16(device: Device) -> bool:
+    """Return whether a device is known to have bf16 instructions. For a CPU, it takes OpenVINO to find out."""
+    if device.type == "cuda":
+        gpus, index = query_gpus(), device.index or 0
+        return index < len(gpus) and gpus[index].capability >= MIN_BF16_CAPABILITY
+    if device.type != "cpu" or not has_openvino() or is_openvino_inherited():
+        return False
     from .openvino import cpu_capabilities
 
-    if "BF16" not in cpu_capabilities():
-        raise SettingsError(
-            "precision=bf16 needs a CPU with bf16 instructions (AVX-512 BF16 or AMX), and this one has none: use "
-            "precision=fp32, or runtime=torch, which emulates bf16"
-        )
+    return "BF16" in cpu_capabilities()
 
 
 def create_torch_runtime(

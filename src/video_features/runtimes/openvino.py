@@ -22,7 +22,7 @@ from openvino import properties
 
 from ..errors import one_line_message
 from .base import Array, iter_leaves, retained_bytes, stack_arrays, stack_inputs
-from .devices import mark_openvino_used
+from .devices import BF16_FRAMES_PER_BATCH, mark_openvino_used
 from .fallbacks import report_fallback
 from .openvino_cache import OpenVinoCache
 from .session import NumpySession, Session
@@ -38,6 +38,8 @@ log = logging.getLogger(__name__)
 
 VERSION = openvino.__version__.partition("-")[0]
 PRECISIONS = {"fp32": openvino.Type.f32, "bf16": openvino.Type.bf16}
+# Larger batches are no faster per input, take more memory and fill less often.
+MAX_BATCH_SIZES = {"fp32": 4, "bf16": BF16_FRAMES_PER_BATCH}
 # Per method. Each holds the activations of its passes: hundreds of megabytes for optical flow, which has one shape per
 # frame size. An evicted model is compiled again from the disk cache.
 MAX_COMPILED_SHAPES = 4
@@ -51,16 +53,24 @@ class OpenVinoRuntime:
 
     pads = True
     survives_fork = False
-    max_rows: int | None = 4  # batches of 16 are no faster per input, take four times the memory and fill less often
     _compile_lock = threading.Lock()  # shared by all models: each compilation uses all cores
 
-    def __init__(self, spec: ModelSpec, placement: Placement, fallback: Callable[[nn.Module | None], Runtime]) -> None:
+    def __init__(
+        self,
+        spec: ModelSpec,
+        placement: Placement,
+        fallback: Callable[[nn.Module | None], Runtime],
+        model: nn.Module | None = None,
+    ) -> None:
         self.name = f"openvino {VERSION} {placement.precision} on cpu"
+        self.max_rows: int | None = MAX_BATCH_SIZES[placement.precision]
         self._spec = spec
         self._precision = placement.precision
-        self._cache = OpenVinoCache(f"{VERSION} {spec.key}")
+        self._cache = OpenVinoCache(spec.key, VERSION)
         # Build now to fail early on mismatched weights. Those of a cached model have matched before.
-        self._model: nn.Module | None = None if self._cache.exists else spec.build()
+        if model is None and not self._cache.list_shapes():
+            model = spec.build()
+        self._model = model
         self._make_fallback = fallback
         self._has_failed = False
         self._pytorch: Runtime | None = None
@@ -72,7 +82,7 @@ class OpenVinoRuntime:
 
     def prepare(self, size: int) -> None:
         """Compile the cached model for this batch size, if there is exactly one."""
-        shapes = [shape for shape in self._cache.shapes() if _is_forward_shape(shape, size)]
+        shapes = [shape for shape in self._cache.list_shapes() if _is_forward_shape(shape, size)]
         if len(shapes) == 1:
             with self._compile_lock:
                 if shapes[0] not in self._compiled and (compiled := self._load(shapes[0])) is not None:
@@ -218,6 +228,7 @@ def _get_core() -> Any:
     return core
 
 
+@cache
 def cpu_capabilities() -> list[str]:
     """Return the types that the CPU supports natively, such as FP32, INT8 and BF16."""
     return openvino.Core().get_property("CPU", "OPTIMIZATION_CAPABILITIES")

@@ -1,16 +1,17 @@
-"""The disk cache of models converted to OpenVINO: one folder per model, with one subfolder per input shape."""
+"""The disk cache of models converted to OpenVINO: one folder per model, with one subfolder per input shape.
+
+A model that has run, but is not converted yet, has an empty folder.
+"""
 
 from __future__ import annotations
 
 import json
 import logging
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
-
-import openvino
 
 from ..errors import one_line_message
 from ..storage.atomic_write import atomic_write, short_hash
@@ -24,25 +25,43 @@ MANIFEST = "manifest.json"  # the shape, and the digests of the other files
 
 
 class OpenVinoCache:
-    """The conversions of one model, keyed by a `shape` string (method and input shapes). Safe across processes."""
+    """The conversions of one model, keyed by a `shape` string (method and input shapes). Safe across processes.
 
-    def __init__(self, key: str) -> None:
+    Args:
+        version: OpenVINO's version. Only `load` and `save` need it.
+    """
+
+    def __init__(self, key: str, version: str = "") -> None:
         self._folder = cache_entry_path(OPENVINO_CACHE_FOLDER, key)
+        self._version = version
 
     @property
-    def exists(self) -> bool:
+    def has_run(self) -> bool:
+        """Whether the model has run before."""
         with suppress(OSError):  # another user's folder may be unreadable
             return self._folder.is_dir()
         return False
 
-    def shapes(self) -> Iterator[str]:
-        for manifest in self._folder.glob(f"*/{MANIFEST}"):
-            with suppress(OSError, ValueError, KeyError, TypeError):
-                yield str(json.loads(manifest.read_text(encoding="utf-8"))["shape"])
+    @property
+    def is_awaiting_conversion(self) -> bool:
+        return self.has_run and not self.list_shapes()
+
+    def mark_as_run(self) -> None:
+        with suppress(OSError):  # a read-only cache
+            self._folder.mkdir(parents=True, exist_ok=True)
+
+    def list_shapes(self) -> set[str]:
+        """Return the shapes that any version of OpenVINO has converted."""
+        shapes = set()
+        with suppress(OSError):
+            for manifest in self._folder.glob(f"*/{MANIFEST}"):
+                with suppress(OSError, ValueError, KeyError, TypeError):
+                    shapes.add(str(json.loads(manifest.read_text(encoding="utf-8"))["shape"]))
+        return shapes
 
     def load(self, shape: str, compile_file: Callable[[Path], Any]) -> Any | None:
         """Return the compiled model for a shape, or None if it is missing or damaged."""
-        folder = self._folder / short_hash(shape)
+        folder = self._get_entry(shape)
         try:
             if not folder.is_dir():
                 return None
@@ -58,7 +77,9 @@ class OpenVinoCache:
 
     def save(self, shape: str, model: Any) -> None:
         """Write a model atomically. A failure is only logged."""
-        folder = self._folder / short_hash(shape)
+        import openvino
+
+        folder = self._get_entry(shape)
         try:
             with atomic_write(folder) as temporary:
                 temporary.mkdir()
@@ -70,6 +91,9 @@ class OpenVinoCache:
                 log.warning("%s: converted models cannot be cached there (%s)", self._folder, one_line_message(error))
         else:
             evict_cache_entries(keep=folder)
+
+    def _get_entry(self, shape: str) -> Path:
+        return self._folder / short_hash(f"{self._version} {shape}")
 
 
 def _check_digests(folder: Path) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Literal, get_args
@@ -82,10 +83,16 @@ class FeatureSettings:
     batch_size: int | None = setting(
         None,
         "Inputs per forward pass.  [default: on a GPU, 128 frames' worth, or less if memory runs out; on a CPU 1, "
-        "because larger batches are no faster]",
+        "because larger batches are no faster, or 8 frames' worth in bf16]",
         metavar="N",
         changes_values=False,
         bounds=BATCH_SIZE_BOUNDS,
+    )
+    fast: bool = setting(
+        False,
+        "Replace defaults with the fastest settings that give practically the same results: bf16 if the device has it "
+        "and the model tolerates it (cosine of at least 0.999), and longer windows for shots. Samples the same frames.",
+        changes_values=False,
     )
     runtime: Literal["auto", "torch", "compile", "openvino"] = setting(
         "auto",
@@ -136,17 +143,28 @@ class FeatureSettings:
         return False
 
 
+def _get_base_setting(settings: FeatureSettings, name: str) -> Any:
+    """Return a setting of `FeatureSettings`, or None if a plug-in has an unrelated one of the same name."""
+    is_inherited = settings.__dataclass_fields__.get(name) is FeatureSettings.__dataclass_fields__[name]
+    return getattr(settings, name) if is_inherited else None
+
+
+def is_fast(settings: FeatureSettings) -> bool:
+    return bool(_get_base_setting(settings, "fast"))
+
+
+def select_at_default(settings: FeatureSettings, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return those of `values` whose setting has its default."""
+    fields = settings.__dataclass_fields__
+    return {name: value for name, value in values.items() if getattr(settings, name) == fields[name].default}
+
+
 def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, str | None]:
-    """Return `segments` and `per`, ignoring a plug-in's unrelated settings of the same names.
+    """Return `segments` and `per`.
 
     per=sentence is short for segments=sentences with per=shot, and is returned as that.
     """
-    segments, per = (
-        getattr(settings, name)
-        if settings.__dataclass_fields__.get(name) is FeatureSettings.__dataclass_fields__[name]
-        else None
-        for name in ("segments", "per")
-    )
+    segments, per = _get_base_setting(settings, "segments"), _get_base_setting(settings, "per")
     if per and per.startswith("sentence"):
         return segments or "sentences", per.replace("sentence", "shot")
     return segments or (per and "shots"), per

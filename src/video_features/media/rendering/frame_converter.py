@@ -17,7 +17,7 @@ from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 from ..._utils.process import get_architecture
 from ...errors import MediaError
 from ..container import Container
-from ..source import RGB, DecodedFrame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
+from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop
 from .frame_filters import BT601, Cropper, Scaler, create_scaler
@@ -97,7 +97,7 @@ class FrameConverter:
         return self._stream_tags if tags.transfer == ColorTags().transfer else tags
 
     def _render(self, decoded: VideoFrame, tags: ColorTags, orientation: Orientation) -> RGB:
-        is_transposed, flipped_axes = orientation
+        is_transposed = orientation[0]
         if _has_16_bits(decoded):
             if self._renderer.options.bit_depth is not None:
                 decoded.make_writable()  # the decoder may still use its buffer as a reference
@@ -112,7 +112,7 @@ class FrameConverter:
             rgb = self._renderer.composite(rgb, alpha)
         elif decoded.format.has_palette or any(component.is_alpha for component in decoded.format.components):
             rgb = self._renderer.composite(rgb, self._convert(decoded, "rgba", is_transposed=is_transposed)[..., 3])
-        return np.ascontiguousarray(np.flip(rgb.swapaxes(0, 1) if is_transposed else rgb, flipped_axes))
+        return np.ascontiguousarray(_orient(rgb, orientation))
 
     def _convert(self, decoded: VideoFrame, format: str, *, is_transposed: bool) -> npt.NDArray[Any]:
         if self._scaler is not None:
@@ -152,6 +152,28 @@ def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str
         decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601
     )
     return _fill_odd_column(converted, decoded)
+
+
+def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
+    """Resize a frame with FFmpeg's bicubic filter and then convert it to RGB, which is much faster than the reverse.
+
+    Returns:
+        uint8 (height, width, 3) as displayed, or None if the frame needs more than BT.601's matrix, as HDR does.
+    """
+    planes, decoded = frame.planes(), frame.decoded()
+    if planes is None or decoded is None or planes.layout.matrix != BT601:
+        return None
+    if decoded.is_transposed:
+        width, height = height, width
+    small = VideoReformatter().reformat(
+        decoded.pixels, width, height, "rgb24", Colorspace.ITU601, Colorspace.ITU601, "BICUBIC", threads=1
+    )
+    return _orient(small.to_ndarray(), (decoded.is_transposed, decoded.mirrored)).copy()
+
+
+def _orient(rgb: RGB, orientation: Orientation) -> RGB:
+    is_transposed, flipped_axes = orientation
+    return np.flip(rgb.swapaxes(0, 1) if is_transposed else rgb, flipped_axes)
 
 
 def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:

@@ -83,6 +83,11 @@ def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, s
     old, new = stored.provenance.get_compared_settings(), provenance.get_compared_settings()
     if source.fps is not None:  # set only for stills: a video file has its own frame rate
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
+    if old == new and stored.provenance.is_approximation_of(provenance):
+        return (
+            "was extracted with fast; set fast (--fast) to keep the features, or overwrite (--overwrite) to compute "
+            "them exactly"
+        )
     if old == new:
         return None
     changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]

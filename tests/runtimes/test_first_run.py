@@ -1,0 +1,84 @@
+"""A model's first run starts in PyTorch, and leaves the conversion to a long run or to a background process."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from support.waiting import wait_until
+from video_features import load_features
+from video_features.extraction import WithHead
+from video_features.runtimes.base import ModelSpec, Placement
+from video_features.runtimes.devices import CPU
+from video_features.runtimes.model_runner import ModelRunner
+from video_features.storage.disk_cache import cache_folder
+
+pytestmark = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+
+SPEC = ModelSpec("relu", lambda: WithHead(nn.ReLU(), None), "relu", first_run_inputs=2)
+
+
+@pytest.fixture(autouse=True)
+def empty_cache(tmp_path, monkeypatch):
+    monkeypatch.delenv("VIDEO_FEATURES_CONVERT_FIRST")
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path / "torch"))
+
+
+def list_runtimes(runner, count):
+    """Return the runtime of each of several passes, whose results must all be right."""
+    names = []
+    for number in range(count):
+        features, _ = runner([np.array([-1, number], np.float32)], 1)
+        assert features.tolist() == [[0, number]]
+        names.append(runner.runtime.name.split()[0])
+    return names
+
+
+def test_long_first_run_switches_to_openvino():
+    assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 4) == ["torch", "torch", "openvino", "openvino"]
+
+
+def test_second_run_converts_if_nothing_else_has():
+    assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 2) == ["torch", "torch"]
+    assert not list(cache_folder().rglob("*.xml"))
+    assert list_runtimes(ModelRunner(SPEC, Placement(CPU)), 1) == ["openvino"]
+
+
+def test_conversion_can_be_asked_for(monkeypatch):
+    assert list_runtimes(ModelRunner(SPEC, Placement(CPU, "openvino")), 1) == ["openvino"]
+    monkeypatch.setenv("VIDEO_FEATURES_CONVERT_FIRST", "1")
+    other = ModelSpec("relu", SPEC.build_model, "other", first_run_inputs=2)
+    assert list_runtimes(ModelRunner(other, Placement(CPU)), 1) == ["openvino"]
+
+
+def test_batch_that_was_sized_for_pytorch_is_split():
+    runner = ModelRunner(SPEC, Placement(CPU))
+    batch = torch.linspace(-1, 1, 18).reshape(9, 2)
+    features, _ = runner(list(batch.numpy()), 9)
+    assert features.tolist() == batch.relu().tolist()
+    assert len(list(cache_folder().rglob("*.xml"))) == 1, "the last part is padded, and needs no second conversion"
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+def test_command_converts_in_the_background(carphone, tmp_path):
+    def run(folder):
+        arguments = ["extract", "tf_efficientnet_lite0", carphone, "--fps", "1", "-o", tmp_path / folder]
+        environment = {**os.environ, "PYTHONWARNINGS": "error::ResourceWarning"}
+        command = [sys.executable, "-m", "video_features", *arguments]
+        result = subprocess.run(command, capture_output=True, text=True, check=True, env=environment)
+        return result.stderr, load_features(tmp_path / folder)
+
+    messages, first = run("first")
+    assert "with PyTorch (first run)" in messages and "in the background" in messages and "Warning" not in messages
+    assert first.record["runtime"]["timm"].startswith("torch")
+    wait_until(lambda: list(cache_folder().glob("openvino/*/[!.]*/manifest.json")))
+    messages, second = run("second")
+    assert "Converting" not in messages and second.record["runtime"]["timm"].startswith("openvino")
+    np.testing.assert_allclose(second.embeddings, first.embeddings, atol=1e-4 * np.abs(first.embeddings).max())
