@@ -28,7 +28,7 @@ from video_features.runtimes import openvino, openvino_export
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import Device
 from video_features.runtimes.model_runner import ModelRunner, create_runtime, resolve_runtime
-from video_features.runtimes.openvino import VERSION, OpenVinoRuntime
+from video_features.runtimes.openvino import OpenVinoRuntime
 from video_features.runtimes.pytorch import TorchRuntime, to_channels_last
 from video_features.runtimes.thread_pools import plan_concurrency
 from video_features.storage.disk_cache import cache_folder, short_hash
@@ -275,7 +275,7 @@ def test_a_large_error_of_bf16_is_not_taken_for_a_wrong_conversion(
 def test_damaged_conversion_is_redone(runtime: str, damage: str, caplog: pytest.LogCaptureFixture) -> None:
     model, batch = UnequalSides(), np.random.default_rng(0).standard_normal((1, 3), np.float32)
     expected = ModelRunner(spec(lambda: model, damage), CPU)(batch)
-    (folder,) = (cache_folder() / "openvino").glob(f"{short_hash(f'{VERSION} {damage}')}/*")
+    (folder,) = (cache_folder() / "openvino").glob(f"{short_hash(damage)}/*")
     name, _, is_missing = damage.partition(" ")
     if is_missing:
         (folder / name).unlink()

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import json
 import logging
+import mmap
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
+from pathlib import Path
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any
 
@@ -168,7 +170,19 @@ class OpenVinoRuntime:
             return self._pytorch
 
     def _load(self, shape: str) -> Any | None:
-        return self._cache.load(shape, lambda file: self._compile(_get_core().read_model(file), self._precision))
+        return self._cache.load(shape, self._compile_file)
+
+    def _compile_file(self, xml: Path) -> Any:
+        """Compile a cached model. That copies most weights into another layout, so the file's pages are given back."""
+        with xml.with_suffix(".bin").open("rb") as file:
+            if not hasattr(mmap, "MADV_DONTNEED") or not file.read(1):  # Windows, or a model without weights
+                return self._compile(_get_core().read_model(xml), self._precision)
+            mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
+        weights = openvino.Tensor(np.frombuffer(mapping, np.uint8), shared_memory=True)
+        compiled = self._compile(_get_core().read_model(xml.read_bytes(), weights), self._precision)
+        compiled.mapped_weights = mapping  # it still refers to those that it has not copied
+        mapping.madvise(mmap.MADV_DONTNEED)
+        return compiled
 
     def _convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
         """Convert, compile, verify and cache the model for this batch."""
@@ -201,7 +215,9 @@ class OpenVinoRuntime:
     def _create_requests(self, compiled: Any) -> SimpleQueue[Any]:
         requests: SimpleQueue[Any] = SimpleQueue()
         for _ in range(self._concurrency()[0]):
-            requests.put(compiled.create_infer_request())
+            request = compiled.create_infer_request()
+            request.owner = compiled  # keeps its `mapped_weights` alive
+            requests.put(request)
         return requests
 
     def _concurrency(self) -> tuple[int, int]:
