@@ -20,8 +20,7 @@ import numpy as np
 from harness import print_table
 
 from video_features import extract, find_duplicates
-from video_features.analysis.duplicates.blank_embeddings import compute_blank_embeddings
-from video_features.analysis.duplicates.embedding_store import store_embeddings
+from video_features.analysis.duplicates.embedding_store import compute_blank_embeddings, store_embeddings
 from video_features.analysis.duplicates.find_duplicates import DEFAULT_SHARE
 from video_features.analysis.duplicates.matching import DuplicateMatcher
 from video_features.cli.demo import packaged_video

@@ -456,7 +456,7 @@ FAULTS = [
     # Settings, commands and the viewer
     Fault(
         "a number out of bounds is accepted",
-        "settings/bounds.py",
+        "settings/validation.py",
         "bounds.minimum <= value <= bounds.maximum:",
         "value <= bounds.maximum:",
         "settings/test_any_value.py",
@@ -505,7 +505,7 @@ FAULTS = [
     ),
     Fault(
         "the viewer is served to other sites",
-        "viewer/access_guard.py",
+        "viewer/app.py",
         "return self._app if is_local else",
         "return self._app if host else",
         "viewer/test_viewer_app.py",
@@ -513,7 +513,7 @@ FAULTS = [
     # Labels and tables
     Fault(
         "the classifier is tested on its training data",
-        "analysis/classification/evaluation.py",
+        "analysis/classification/classification.py",
         "samples.vectors[~is_test], targets[~is_test]",
         "samples.vectors, targets",
         "analysis/test_classify.py -k chance",

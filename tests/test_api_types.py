@@ -20,8 +20,8 @@ from video_features.models import registry
 from video_features.outputs import formats
 from video_features.runner.request import Request
 from video_features.settings import RunSettings
-from video_features.settings.choices import get_choices, literal_values
 from video_features.settings.parsing import get_setting_names
+from video_features.settings.validation import get_choices, literal_values
 
 FRAMES = np.zeros((20, 4, 6, 3), np.uint8)
 CALLS: dict[Callable[..., Any], tuple[Any, ...]] = {

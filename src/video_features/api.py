@@ -12,9 +12,8 @@ import numpy as np
 import numpy.typing as npt
 
 from ._utils.iterators import warn_if_unconsumed
-from .analysis.classification.classification import Classification
+from .analysis.classification.classification import Classification, Evaluation
 from .analysis.classification.classify import classify
-from .analysis.classification.evaluation import Evaluation
 from .analysis.duplicates.duplicate_pairs import Duplicates, Pair
 from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
@@ -22,6 +21,7 @@ from .analysis.metrics.comparison import Comparison, Score
 from .analysis.search.search import search
 from .analysis.search.text_embeddings import TextEmbedder
 from .analysis.table.table import table
+from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
 from .extraction import Extractor
 from .inputs.segment_tables import read_segment_table
@@ -38,7 +38,6 @@ from .outputs.readers.saved_videos import SavedVideo
 from .outputs.segments import SegmentRow, SegmentTable
 from .results import Features, Outcome, Prediction, align
 from .runner.convert import convert
-from .runner.cut import Clip, cut
 from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
 from .runner.progress import ProgressObserver

@@ -60,6 +60,11 @@ class WriteError(OutputError):
     """Writing outputs failed, for example because the disk is full."""
 
 
+def missing_extra_message(subject: str, extra: str) -> str:
+    """Return the message for something that needs an optional dependency."""
+    return f'{subject} needs an extra: pip install "video_features[{extra}]"'
+
+
 def missing_dependency_error(feature: str, error: ImportError) -> SettingsError:
     """Return the error for a feature whose libraries are missing or broken."""
     return SettingsError(f"{feature}: its package cannot be imported ({one_line_message(error)})")

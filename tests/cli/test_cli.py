@@ -14,9 +14,8 @@ from click.testing import CliRunner, Result
 from support.media_files import gray_frames, write_video
 from video_features import SettingsError, Video
 from video_features.cli import reference as reference_cli
-from video_features.cli.dotlist import parse_dotlist
 from video_features.cli.main import cli
-from video_features.cli.reference import dotlist_to_request
+from video_features.cli.reference import dotlist_to_request, parse_dotlist
 from video_features.models import registry
 
 MAIN = Path(__file__).parents[2] / "main.py"

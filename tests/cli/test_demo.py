@@ -17,8 +17,8 @@ from PIL import Image
 from support.media_files import gray_frames, write_video
 from video_features.cli.demo import demo_runner as demo
 from video_features.cli.demo import demo_videos
-from video_features.cli.demo.findings import confident_labels, most_frequent_labels, most_similar_pair
-from video_features.cli.demo.panel import pairs_by_distance
+from video_features.cli.demo.figure import pairs_by_distance
+from video_features.cli.demo.video_timeline import confident_labels, most_frequent_labels, most_similar_pair
 from video_features.cli.main import cli
 from video_features.results import ClassScore, Prediction
 from video_features.results.vectors import cosine_similarity_matrix

@@ -13,8 +13,7 @@ from support.media_files import gray_frames, write_video
 from support.platforms import IS_WINDOWS
 from video_features import SettingsError
 from video_features.cli import reference
-from video_features.cli.dotlist import parse_dotlist
-from video_features.cli.reference import dotlist_to_request
+from video_features.cli.reference import dotlist_to_request, parse_dotlist
 
 RESNET = ["feature_type=resnet", "video_paths=a.mp4"]
 

@@ -41,7 +41,7 @@ OWNERS = {
     **{f"cli/{name}": name for name in cli.commands if name != "config"},
     "cli/": "extract",
     "outputs/export/segment_exports": "convert",
-    "runner/cut/": "cut",
+    "cutting/": "cut",
     "runner/engines/": "extract",
     "runner/job": "extract",
     "settings/recipes/": "extract",

@@ -11,9 +11,8 @@ from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
 from video_features.cli import config, reference
-from video_features.cli.dotlist import parse_dotlist
 from video_features.cli.main import cli
-from video_features.cli.reference import dotlist_to_request
+from video_features.cli.reference import dotlist_to_request, parse_dotlist
 
 # The keys of each file, with the defaults of the reference tool.
 FRAMES = {"batch_size": "1", "extraction_fps": "null", "extraction_total": "null"}

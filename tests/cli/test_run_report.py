@@ -15,7 +15,7 @@ from support.media_files import gray_frames, write_video
 from video_features import WeightsError, extract
 from video_features.cli.error_handling import _TextFormatter
 from video_features.cli.main import cli
-from video_features.cli.summary import RunSummary, format_duration
+from video_features.cli.report import RunSummary, format_duration
 from video_features.results import Outcome
 from video_features.runner.video_processor import VideoProcessor
 

@@ -19,7 +19,7 @@ import pytest
 
 from plugins import dictation
 from support.media_files import gray_frames, tones, write_audio
-from video_features.cli import dotlist, reference
+from video_features.cli import reference
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
 from video_features.extraction import Extractor, Stream
@@ -203,7 +203,7 @@ def parse(words: list[str]) -> None:
             _write(Path(word.removeprefix("config=")), "feature_type: resnet\nvideo_paths: a.mp4\n")
     if words[0] == "main.py":
         if words[1:]:
-            reference.dotlist_to_request(dotlist.parse_dotlist(words[1:]))
+            reference.dotlist_to_request(reference.parse_dotlist(words[1:]))
         return
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(click.Command, "invoke", lambda command, context: None)

@@ -20,7 +20,7 @@ from family_info import FamilyInfo  # noqa: E402
 from family_pages import render_page  # noqa: E402
 from site_pages import generate_files  # noqa: E402
 
-from video_features.settings.choices import list_choices  # noqa: E402
+from video_features.settings.validation import list_choices  # noqa: E402
 from video_features.settings.visual_settings import VisualSettings  # noqa: E402
 
 __all__ = ["fake_models", "videos", "workdir"]

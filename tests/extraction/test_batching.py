@@ -84,7 +84,7 @@ def test_the_next_clip_is_read_while_the_flow_of_a_clip_is_computed(recorder: Re
     extractor.streams = [flow.changed(over=flow, window=Window(300, 300), preprocess=np.asarray, collate=sum)]
     frames = np.zeros((600, 8, 8, 3), np.uint8)
     frames[590] = 7
-    rows = extractor.on(Device("cpu")).extract(frames, source_fps=25).values["colour"]
+    rows = extractor.load_on(Device("cpu")).extract(frames, source_fps=25).values["colour"]
     assert all(waits) and rows[:, 0].tolist() == [0, 7]
 
 
@@ -184,7 +184,7 @@ def test_decoding_runs_ahead_of_the_model_by_a_bounded_amount(
         may_continue.set()
 
     recorder.before = lambda batch: may_continue.wait(2 * TIMEOUT_SECONDS)
-    extractor = colour.build(colour.Settings(batch_size=1), predict=False).on(Device("cpu"))
+    extractor = colour.build(colour.Settings(batch_size=1), predict=False).load_on(Device("cpu"))
     with open_source(path) as source:
         monkeypatch.setattr(type(source), "samples", counted(type(source).samples))
         threading.Thread(target=watch).start()

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from support.platforms import is_allowed_name
 from support.table_forms import FORMS, Form, workbook
 from video_features import SettingsError, Video, read_list
-from video_features.cli import dotlist, reference
+from video_features.cli import reference
 from video_features.cli.main import cli
 from video_features.inputs.video_lists import iter_list
 from video_features.outputs.segments import SegmentRow, render_segments
@@ -53,7 +53,7 @@ def by_reference(form: Form, patch: pytest.MonkeyPatch) -> list[Video]:
     args = ["feature_type=resnet", "file_with_video_paths=list", "device=cpu"]
     args += [] if form.video_root is None else [f"video_root={form.video_root}"]
     args += [] if form.source_fps is None else [f"source_fps={form.source_fps}"]
-    return list(reference.dotlist_to_request(dotlist.parse_dotlist(args)).videos)  # type: ignore[arg-type]
+    return list(reference.dotlist_to_request(reference.parse_dotlist(args)).videos)  # type: ignore[arg-type]
 
 
 INTERFACES = (by_python, by_standard_input, by_command, by_reference)

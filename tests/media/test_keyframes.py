@@ -26,9 +26,9 @@ from support.media_files import write_video
 from support.servers import serving
 from video_features import Features, MediaError, SettingsError
 from video_features._utils.log_once import log_once
+from video_features.extraction.sampling.keyframe_sampler import KeyframeSelector
 from video_features.media import Frame, open_source
 from video_features.media.seeking.packet_index import PacketIndex
-from video_features.media.timeline.keyframe_selection import KeyframeSelector
 from video_features.media.timeline.segments import Segment
 from video_features.media.timeline.windows import Window
 from video_features.media.video.video_track import VideoFileTrack

@@ -118,7 +118,7 @@ def test_gpu_embeddings_match_cpu_embeddings(
     codecs = gpu()
     monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", ["cpu"])
     monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
-    extractor = load("resnet", device="cpu", decoder="nvdec", **settings).on(Device("cuda", GPU))
+    extractor = load("resnet", device="cpu", decoder="nvdec", **settings).load_on(Device("cuda", GPU))
     found = extractor.extract(bikes, **part).values["resnet"]
     assert codecs and len(found) and found.any() and np.array_equal(found, expected)
 
@@ -192,7 +192,7 @@ def test_damage_detection_uses_the_cpu(
 ) -> None:
     codecs = gpu()
     monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
-    extractor = load("colour", device="cpu", decoder="nvdec", damaged="fail").on(Device("cuda", GPU))
+    extractor = load("colour", device="cpu", decoder="nvdec", damaged="fail").load_on(Device("cuda", GPU))
     with pytest.raises(MediaError, match="is damaged"):
         extractor.extract(FILES["damaged"](tmp_path))
     assert not codecs and "the CPU decodes all videos, as damaged=fail has to detect" in caplog.text

@@ -68,7 +68,7 @@ def extractor(
         collate=np.stack,
     )
     made = Extractor(feature="given", settings=settings, streams=[stream], sound=sound)
-    return made.on(Device("cpu"))
+    return made.load_on(Device("cpu"))
 
 
 def frames(folder: Path, **settings: Any) -> Extractor:

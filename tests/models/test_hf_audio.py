@@ -22,7 +22,7 @@ from support.pooling import check_pooled_norm
 from support.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2, small_wavlm
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.media.media_file import MediaFile
-from video_features.models._transformers.audio_processors import build_audio_transform, describe_audio_processor
+from video_features.models._transformers.processors import build_audio_transform, describe_audio_processor
 
 transformers = pytest.importorskip("transformers")
 

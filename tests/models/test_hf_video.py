@@ -24,7 +24,7 @@ from support.servers import Request, serving
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
 from video_features.models import hf_video
-from video_features.models._transformers.image_processors import apply_image_processor, describe_image_processor
+from video_features.models._transformers.processors import apply_image_processor, describe_image_processor
 
 transformers = pytest.importorskip("transformers")
 

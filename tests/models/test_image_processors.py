@@ -10,7 +10,7 @@ import PIL.Image
 import pytest
 
 from support.platforms import is_older
-from video_features.models._transformers.image_processors import build_processor_transform, describe_image_processor
+from video_features.models._transformers.processors import build_processor_transform, describe_image_processor
 
 transformers = pytest.importorskip("transformers")
 

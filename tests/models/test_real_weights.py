@@ -72,7 +72,7 @@ def test_dinov2(frames):
     inputs = transformers.AutoImageProcessor.from_pretrained(name)(list(frames), return_tensors="pt")
     with torch.no_grad():
         expected = transformers.AutoModel.from_pretrained(name).eval()(**inputs).pooler_output
-    # A resized pixel may differ from the processor's by 1: see models/_transformers/image_processors.py.
+    # A resized pixel may differ from the processor's by 1: see models/_transformers/processors.py.
     assert_close(features.values["hf_image"], expected, 1e-2)
 
 

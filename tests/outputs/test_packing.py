@@ -198,7 +198,7 @@ def test_replacing_videos_rewrites_each_a_bounded_number_of_times(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(packer, "MAX_SHARD_VIDEOS", 5)
-    monkeypatch.setattr("video_features.outputs.datasets.background_packing.MAX_SHARD_VIDEOS", 5)
+    monkeypatch.setattr("video_features.outputs.datasets.packer.MAX_SHARD_VIDEOS", 5)
     extracted(given := videos(30), tmp_path, "parquet")
     written: list[int] = []
     original = packer.Packer._write_shard

@@ -9,8 +9,7 @@ import pytest
 
 from support.transcripts import make_transcript
 from video_features import SettingsError
-from video_features.results.cues import split_cues
-from video_features.results.transcript import join_words, locate_words, split_sentences, strip_spacing
+from video_features.results.transcript import join_words, locate_words, split_cues, split_sentences, strip_spacing
 
 LONG_SENTENCE = (
     "When the learning rate is too large, gradient descent overshoots the minimum again and again, and the loss "

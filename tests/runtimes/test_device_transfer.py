@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 import torch
 
-from video_features.runtimes import device_transfer
-from video_features.runtimes.device_transfer import stack_on_device
+from video_features.runtimes import pytorch
+from video_features.runtimes.pytorch import stack_on_device
 
 GPU = torch.device("cuda", 1)
 
@@ -32,9 +32,9 @@ def cuda(monkeypatch: pytest.MonkeyPatch) -> Iterator[mock.MagicMock]:
     monkeypatch.setattr(torch, "empty", pinned)
     monkeypatch.setattr(torch.Tensor, "to", moved)
     monkeypatch.setattr(torch.Tensor, "record_stream", cuda.record_stream)
-    device_transfer._get_copy_stream.cache_clear()
+    pytorch._get_copy_stream.cache_clear()
     yield cuda
-    device_transfer._get_copy_stream.cache_clear()
+    pytorch._get_copy_stream.cache_clear()
 
 
 @pytest.mark.parametrize("dtype", ["uint8", "int64", "bool", "float16", "float32"])

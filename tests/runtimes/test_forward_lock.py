@@ -67,7 +67,7 @@ def test_preprocessing_is_retried_after_a_pass_frees_memory(step: str, monkeypat
         build_network=lambda path: WithHead(nn.Identity(), head=None),
         row_shape=(3,),
     )
-    extractor = colour.build(colour.Settings(runtime="torch"), predict=False).on(CPU)
+    extractor = colour.build(colour.Settings(runtime="torch"), predict=False).load_on(CPU)
     frames = np.arange(9, dtype=np.uint8).reshape(3, 1, 1, 3)
     with ThreadPoolExecutor(1) as thread:
         other = thread.submit(make_runtime(greedy).forward, ROWS)

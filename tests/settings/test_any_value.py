@@ -19,8 +19,8 @@ from video_features.inputs.video_lists import read_list
 from video_features.models import registry
 from video_features.runner.request import Request
 from video_features.settings import RunSettings
-from video_features.settings.bounds import get_bounds
 from video_features.settings.parsing import ByteSize, get_setting_names
+from video_features.settings.validation import get_bounds
 
 QUIET = settings(
     max_examples=80,

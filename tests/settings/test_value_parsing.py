@@ -12,8 +12,7 @@ import pytest
 
 from video_features import SettingsError
 from video_features.cli import config
-from video_features.cli.dotlist import parse_dotlist
-from video_features.cli.reference import dotlist_to_request
+from video_features.cli.reference import dotlist_to_request, parse_dotlist
 from video_features.runner.request import Request
 from video_features.settings.parsing import parse_settings
 

@@ -94,9 +94,9 @@ class ForkedWorker:
 
 def _work(videos: list[Path], out: Path | str, format: str, environment: dict[str, str]) -> None:
     from video_features import extract
-    from video_features.outputs.datasets import background_packing, packer
+    from video_features.outputs.datasets import packer
 
-    packer.MAX_SHARD_VIDEOS = background_packing.MAX_SHARD_VIDEOS = VIDEOS_PER_SHARD
+    packer.MAX_SHARD_VIDEOS = packer.MAX_SHARD_VIDEOS = VIDEOS_PER_SHARD
     os.environ.update(environment)  # the fork server may have an older environment
     for _ in extract(videos, "trouble", output_path=out, on_extraction=f"save_{format}", device="cpu"):
         pass

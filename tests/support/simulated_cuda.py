@@ -40,7 +40,7 @@ def simulated_cuda() -> Iterator[None]:
         "torch.Tensor.record_stream": mock.Mock(),
         "torch.Tensor.numpy": _zeros,
         # Its cache must not keep a mock for a real GPU.
-        "video_features.runtimes.device_transfer._get_copy_stream": mock.Mock(),
+        "video_features.runtimes.pytorch._get_copy_stream": mock.Mock(),
     }
     with ExitStack() as stack:
         for name, function in replaced.items():

@@ -264,7 +264,7 @@ def test_checkpoint_that_changes_before_it_is_loaded_is_refused(
     assert len(extractor.streams[0].local_weights.sha256) == 64
     torch.save({name: tensor + 1 for name, tensor in read_checkpoint(path).items()}, path)
     with pytest.raises(WeightsError, match=re.escape(f"{path}: the file changed during the run; rerun the command")):
-        extractor.on(Device("cpu"))
+        extractor.load_on(Device("cpu"))
 
 
 def test_build_without_init_draws_no_random_numbers() -> None:

@@ -127,6 +127,104 @@ ALIASES: dict[str, dict[str, str]] = {
     "storage.remote": {"RemoteStorage": "_compat.pickles:StoragePlaceholder"},
 }
 
+# {released module: the module that has its content now}
+MOVED_MODULES = {
+    "analysis.classification.evaluation": "analysis.classification.classification",
+    "analysis.classification.figure": "analysis.classification.classification",
+    "analysis.classification.prediction": "analysis.classification.classifier",
+    "analysis.classification.samples": "analysis.classification.labels",
+    "analysis.duplicates.blank_embeddings": "analysis.duplicates.embedding_store",
+    "analysis.duplicates.keep_list": "analysis.duplicates.find_duplicates",
+    "analysis.duplicates.report_files": "analysis.duplicates.duplicate_pairs",
+    "analysis.duplicates.temporal_alignment": "analysis.duplicates.matching",
+    "analysis.metrics.bootstrap": "analysis.metrics.base",
+    "analysis.metrics.caveats": "analysis.metrics.compare",
+    "analysis.metrics.methods_text": "analysis.metrics.comparison",
+    "analysis.metrics.metric_registry": "analysis.metrics.compare",
+    "analysis.search.class_search": "viewer.search_api",
+    "analysis.search.feature_choice": "analysis.search.queries",
+    "analysis.table.duplicate_columns": "analysis.table.columns",
+    "analysis.table.given_segments": "analysis.table.table_builder",
+    "cli.cut_report": "cli.cut",
+    "cli.demo.canvas": "cli.demo.figure",
+    "cli.demo.findings": "cli.demo.video_timeline",
+    "cli.demo.panel": "cli.demo.figure",
+    "cli.demo.thumbnails": "cli.demo.figure",
+    "cli.dotlist": "cli.reference",
+    "cli.parsed_config": "cli.config",
+    "cli.summary": "cli.report",
+    "extraction.preprocessing.functional": "extraction.preprocessing.image_transform",
+    "inputs.segment_file": "inputs.segment_tables",
+    "inputs.tables.edl": "inputs.tables.label_files",
+    "inputs.tables.timecode_origins": "inputs.video_lists",
+    "media.audio.channel_layouts": "media.audio.downmix",
+    "media.checks.archives": "media.open_source",
+    "media.checks.gaps": "media.video.video_metadata",
+    "media.encoding.frame_formatter": "media.encoding.video_encoder",
+    "media.formats.hls": "media.formats.playlists",
+    "media.parsers.nal_units": "media.parsers.h264",
+    "media.rendering.pillow_images": "media.formats.stills",
+    "media.rendering.tone_mapping": "media.rendering.renderer",
+    "media.seeking.audio_reader": "media.seeking.range_readers",
+    "media.seeking.frame_reader": "media.seeking.range_readers",
+    "media.seeking.keyframes": "media.seeking.seek",
+    "media.single_frame": "media.seeking.range_readers",
+    "media.timeline.keyframe_selection": "extraction.sampling.keyframe_sampler",
+    "media.video.h264_fields": "media.parsers.h264",
+    "models._text.portable_tokenizer": "models._text.text_encoder",
+    "models._transformers.audio_processors": "models._transformers.processors",
+    "models._transformers.image_processors": "models._transformers.processors",
+    "models._transformers.modeling_text": "models._transformers.modeling_transformers",
+    "models.pwc.input_size": "models.pwc",
+    "models.quality.appearance": "models.quality.gray_frames",
+    "models.quality.quality_sampler": "models.quality.quality_chain",
+    "models.raft.input_padding": "models.raft",
+    "models.segmenting_features": "models.loading",
+    "models.speech.alignment": "models.speech.words",
+    "models.timm.hub_models": "models.timm",
+    "outputs.datasets.background_packing": "outputs.datasets.packer",
+    "outputs.datasets.shard_files": "outputs.datasets.dataset",
+    "outputs.export.hub.card_merge": "outputs.export.dataset_card",
+    "outputs.export.hub.dataset_card": "outputs.export.dataset_card",
+    "outputs.export.hub.storage_limits": "outputs.export.hub_upload",
+    "outputs.export.hub.upload": "outputs.export.hub_upload",
+    "outputs.formats._datasets": "outputs.formats._base",
+    "outputs.segments._writing": "outputs.segments._table",
+    "results.cues": "results.transcript",
+    "results.data_frame": "results.features",
+    "runner.cut": "cutting",
+    "runner.cut.clip": "cutting.clip",
+    "runner.cut.clip_encoder": "cutting.clip_encoder",
+    "runner.cut.clip_folder": "cutting.clip_folder",
+    "runner.cut.copying": "cutting.copying",
+    "runner.cut.job": "cutting.job",
+    "runner.cut.metadata_file": "cutting.clip_folder",
+    "runner.cut.naming": "cutting.clip_folder",
+    "runner.cut.settings": "cutting.clip",
+    "runner.cut.source_cutter": "cutting.source_cutter",
+    "runner.cut.table_input": "cutting.table_input",
+    "runner.cut.transcoding": "cutting.transcoding",
+    "runner.engines.local_executor": "runner.engines.executor_factory",
+    "runner.engines.messages": "runner.engines.worker_loop",
+    "runner.engines.worker_process": "runner.engines.process_executor",
+    "runner.resume.legacy_decoding": "runner.resume.legacy_defects",
+    "runner.resume.legacy_ranges": "runner.resume.legacy_defects",
+    "runner.resume.reference_match": "runner.resume.decision",
+    "runtimes.device_transfer": "runtimes.pytorch",
+    "runtimes.session": "runtimes.base",
+    "settings.bounds": "settings.validation",
+    "settings.choices": "settings.validation",
+    "settings.raw_values": "settings.parsing",
+    "storage.http.certificates": "storage.http.connection",
+    "storage.http.hub_retries": "storage.http.retries",
+    "storage.http.proxies": "storage.http.connection",
+    "viewer.access_guard": "viewer.app",
+    "viewer.duplicate_samples": "viewer.overview",
+    "viewer.folder_watcher": "viewer.catalog",
+    "viewer.segment_lanes": "viewer.payloads",
+    "weights.checkpoint_formats": "weights.checkpoint",
+    "weights.revisions": "weights.hub_cache",
+}
 
 MODULE_STYLE_FAMILIES = (
     *("clip", "embeddinggemma", "hf_audio", "hf_image", "hf_video", "i3d", "pe_av", "quality", "shots", "speech"),
@@ -137,9 +235,14 @@ MODULE_STYLE_FAMILIES = (
 ADAPTERS = {
     "extraction": "contract:adapt_extraction",
     **{f"models.{name}": "families:adapt_family" for name in MODULE_STYLE_FAMILIES},
+    "media.formats.stills": "signatures:adapt_stills",
+    "media.media_file": "signatures:adapt_media_file",
+    "media.source": "signatures:adapt_source",
+    "media.timeline.windows": "signatures:adapt_windows",
     "models.pwc": "families:adapt_pwc",
     "models.raft": "families:adapt_raft",
     "models.registry": "signatures:adapt_registry",
+    "runner.video_processor": "signatures:adapt_video_processor",
     "runtimes.base": "signatures:adapt_runtimes",
     "settings": "signatures:adapt_settings",
     "weights": "signatures:adapt_weights",
@@ -164,15 +267,21 @@ def _import_alias(module_name: str, aliases: dict[str, str], name: str) -> Any:
     return getattr(importlib.import_module(f"{PACKAGE}.{module}"), current)
 
 
+def _import_moved(module: str, name: str) -> Any:
+    if name.startswith("__"):  # the import system asks for `__path__`
+        raise AttributeError(name)
+    return getattr(importlib.import_module(f"{PACKAGE}.{module}"), name)
+
+
 class LegacyModuleFinder:
-    """An import hook for the modules of `ALIASES` and `ADAPTERS`, and for their parent packages."""
+    """An import hook for the modules of the three tables, and for their parent packages."""
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         package, _, relative = name.partition(".")
         if package != PACKAGE:
             return None
-        is_listed = relative in ALIASES or relative in ADAPTERS
-        is_package = any(module.startswith(f"{relative}.") for module in ALIASES)
+        is_listed = relative in ALIASES or relative in MOVED_MODULES or relative in ADAPTERS
+        is_package = any(module.startswith(f"{relative}.") for module in (*ALIASES, *MOVED_MODULES))
         if not is_listed and not is_package:
             return None
         for finder in sys.meta_path:
@@ -199,7 +308,9 @@ class _AdaptingLoader:
 
     def exec_module(self, module: ModuleType) -> None:
         relative = module.__name__.removeprefix(f"{PACKAGE}.")
-        if self._loader is None:
+        if relative in MOVED_MODULES:
+            vars(module)["__getattr__"] = partial(_import_moved, MOVED_MODULES[relative])
+        elif self._loader is None:
             vars(module)["__all__"] = list(ALIASES.get(relative, ()))
         else:
             self._loader.exec_module(module)

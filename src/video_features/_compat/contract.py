@@ -14,7 +14,7 @@ from ..extraction.model_card import ModelCard
 from ..extraction.stream import Stream, normalize_embeddings
 from ..extraction.stream_runner import StreamRunner, choose_batch_size
 from ..extraction.time_steps import TimeSteps
-from .signatures import adapt_class, add_attribute_aliases, rename_keywords
+from .signatures import adapt_class, add_attribute_aliases, add_method_aliases, rename_keywords
 
 STREAM_KEYWORDS = {"build_network": "build_model", "row_shape": "embedding_shape"}
 STREAM_ATTRIBUTES = {
@@ -55,6 +55,7 @@ def _adapt_stream(cls: Any) -> None:
 
     adapt_class(cls, STREAM_KEYWORDS, METHOD_FIELD_DEFAULTS, _initialize_stream)
     add_attribute_aliases(cls, STREAM_ATTRIBUTES)
+    add_method_aliases(cls, {"at": "for_frame_rate"})
     cls.changed = changed
     cls.margin = property(lambda self: self.get_margin())
     cls.usual_length = property(lambda self: self.get_usual_length())
@@ -93,7 +94,9 @@ def _complete_stream(stream: Stream, overrides: Mapping[str, Any]) -> None:
     if "collate_at" in overrides:
         collate_at = overrides["collate_at"]
         methods["collate_at"] = staticmethod(collate_at)
-        methods["at"] = Stream.at if collate_at is None else lambda self, fps: self.changed(collate=collate_at(fps))
+        methods["at"] = (
+            Stream.for_frame_rate if collate_at is None else lambda self, fps: self.changed(collate=collate_at(fps))
+        )
     if methods:
         object.__setattr__(stream, "__class__", type(type(stream).__name__, (type(stream),), methods))
 
@@ -120,6 +123,7 @@ def _adapt_extractor(cls: Any) -> None:
 
     adapt_class(cls, {"sound": "audio", "sound_rate": "audio_rate"}, {"previews": False}, _initialize_extractor)
     add_attribute_aliases(cls, {"line": "create_pipeline", "shots": "segmenter"})
+    add_method_aliases(cls, {"on": "load_on", "division": "create_segmentation"})
     cls.previews = False
     cls.get_runner = get_runner
 

@@ -34,6 +34,28 @@ def _forward_attribute(name: str) -> property:
     return property(lambda self: getattr(self, name), lambda self, value: setattr(self, name, value))
 
 
+def add_method_aliases(cls: Any, renamed: Mapping[str, str]) -> None:
+    """Let callers and subclasses use the released names of methods: whichever name a class defines serves as both."""
+    inherited_hook = vars(cls).get("__init_subclass__")
+
+    def link(owner: type) -> None:
+        for old, new in renamed.items():
+            if new in vars(owner):
+                setattr(owner, old, vars(owner)[new])
+            elif old in vars(owner):
+                setattr(owner, new, vars(owner)[old])
+
+    def link_subclass(owner: Any, /, **keywords: Any) -> None:
+        if inherited_hook is None:
+            super(cls, owner).__init_subclass__(**keywords)
+        else:
+            inherited_hook.__func__(owner, **keywords)
+        link(owner)
+
+    link(cls)
+    cls.__init_subclass__ = classmethod(link_subclass)
+
+
 def adapt_class(
     cls: Any,
     renamed: Mapping[str, str],
@@ -107,7 +129,7 @@ def _extend_signature(
     return signature.replace(parameters=sorted((parameters | keywords).values(), key=lambda each: each.kind))
 
 
-def _adapt_function(function: Callable[..., Any], renamed: Mapping[str, str]) -> Callable[..., Any]:
+def adapt_function(function: Callable[..., Any], renamed: Mapping[str, str]) -> Callable[..., Any]:
     @functools.wraps(function)
     def adapted(*arguments: Any, **keywords: Any) -> Any:
         return function(*arguments, **rename_keywords(keywords, renamed))
@@ -118,10 +140,32 @@ def _adapt_function(function: Callable[..., Any], renamed: Mapping[str, str]) ->
 
 
 def adapt_weights(weights: Any) -> None:
-    weights.load_state_dict_strict = _adapt_function(weights.load_state_dict_strict, {"network": "model"})
+    weights.load_state_dict_strict = adapt_function(weights.load_state_dict_strict, {"network": "model"})
     adapt_class(weights.ModelVariants, {"networks": "models"})
     adapt_class(weights.Weights, {"licence": "license"}, {"licence": "unknown"})
     weights.Weights.licence = property(lambda self: self.license or "unknown")
+
+
+def adapt_source(source: Any) -> None:
+    add_method_aliases(source.MediaSource, {"shown": "read_frame_times"})
+
+
+def adapt_stills(stills: Any) -> None:
+    add_method_aliases(stills.Stills, {"shown": "read_frame_times"})
+
+
+def adapt_media_file(media_file: Any) -> None:
+    add_method_aliases(media_file.MediaFile, {"shown": "read_frame_times"})
+
+
+def adapt_windows(windows: Any) -> None:
+    add_method_aliases(windows.AudioWindow, {"least": "min_samples"})
+
+
+def adapt_video_processor(video_processor: Any) -> None:
+    processor = video_processor.VideoProcessor
+    processor.__init__ = adapt_function(processor.__init__, {"bookkeeping": "checker"})
+    add_method_aliases(video_processor.WorkerConfig, {"work": "create_processor"})
 
 
 def adapt_runtimes(base: Any) -> None:
@@ -130,7 +174,7 @@ def adapt_runtimes(base: Any) -> None:
 
 def adapt_settings(settings: Any) -> None:
     renamed = {"changes_network": "changes_model", "names_network": "names_model"}
-    settings.setting = _adapt_function(settings.setting, renamed)
+    settings.setting = adapt_function(settings.setting, renamed)
 
 
 class ModuleFamily:

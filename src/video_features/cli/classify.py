@@ -15,8 +15,7 @@ from . import completion
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
-    from ..analysis.classification.classification import Classification
-    from ..analysis.classification.evaluation import Evaluation
+    from ..analysis.classification.classification import Classification, Evaluation
 
 log = logging.getLogger(__name__)
 

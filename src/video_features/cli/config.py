@@ -1,29 +1,55 @@
 """`video-features config`, and the handling of `--config FILE` and `--recipe NAME` in `video-features extract`."""
+# MERGED parsed_config: Splits a config file or a `key=value` command line into features, paths and settings.
+#
+# The keys of the reference tool (v-iashin/video_features) are accepted too. Those that do not apply here are dropped.
 
 from __future__ import annotations
 
+import logging
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from itertools import chain, islice
 from typing import Any
 
 import click
 
 from ..errors import OutputError, SettingsError, VideoFeaturesError
 from ..models import lookup, registry
-from ..runner.request import check_setting_name
-from ..settings.config_files import FEATURE_KEY, normalize_setting_name, read_config, render_config_template
-from ..settings.parsing import get_setting_names
+from ..models.lookup import Selection, resolve_settings, select_all
+from ..runner.request import Request, check_setting_name, merge_settings
+from ..settings.config_files import (
+    FEATURE_KEY,
+    normalize_setting_name,
+    read_config,
+    render_config_template,
+    split_setting_name,
+)
+from ..settings.parsing import QuotedString, coerce, get_setting_names, list_item_to_str, parse_list
 from ..settings.recipes import find_recipe
 from ..storage.locations import parse_location
 from ..storage.write_guard import WriteGuard
-from .parsed_config import PATH_KEYS, VIDEO_LIST_KEY, ParsedConfig, list_feature_names, parse_config
+
+log = logging.getLogger(__name__)
 
 CONFIG_OPTION = "--config"
 RECIPE_OPTION = "--recipe"
 # The Python API, in contrast, writes no files and starts no processes unless asked to.
 CLI_DEFAULTS = {"output_path": "output", "isolate": True}
+
+# Keys that are not settings. `feature_type` and `video_paths` are the reference tool's spellings.
+FEATURE_TYPE_KEY = "feature_type"
+PATH_KEYS = ("paths", "video_paths")
+VIDEO_LIST_KEY = "file_with_video_paths"
+# Keys of the reference tool that have no effect here, because there are no temporary files.
+IGNORED_KEYS = {"tmp_path", "keep_tmp_files"}
+# Keys of the reference tool that only some features have.
+FEATURE_SPECIFIC_KEYS = {
+    *("model_name", "batch_size", "extraction_fps", "extraction_total", "stack_size", "step_size", "streams"),
+    *("flow_type", "side_size", "resize_to_smaller_edge", "finetuned_on", "pred_texts", "device_ids"),
+}
 
 
 def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
@@ -123,3 +149,138 @@ def config(features: str, output: str | None) -> None:
         raise OutputError(f"{output}: already exists; remove it, or give another --output")
     WriteGuard().write_bytes(output, text.encode())
     click.echo(f"{output}: edit it, then run: video-features extract {CONFIG_OPTION} {output} PATH…", err=True)
+
+
+@dataclass(frozen=True)
+class ParsedConfig:
+    """The contents of a config file or a `key=value` command line.
+
+    Attributes:
+        list_files: Files that list further videos.
+        settings: Raw values, keyed by `name` or `feature.name`.
+        warnings: About keys of the reference tool that do not apply to these features.
+    """
+
+    features: Sequence[str] = ()
+    paths: tuple[str, ...] = ()
+    list_files: tuple[str, ...] = ()
+    settings: dict[str, Any] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
+    is_reference_syntax: bool = False
+
+    def with_overrides(
+        self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None, names: Sequence[str] = ()
+    ) -> ParsedConfig:
+        """Apply command-line arguments on top of this config. Their inputs, if any, replace all of its inputs.
+
+        `names` are those of the run's extractors.
+        """
+        inputs = (paths, () if list_file is None else (list_file,))
+        paths, list_files = inputs if any(inputs) else (self.paths, self.list_files)
+        merged = merge_settings(self.settings, settings, [*registry.names(), *self.features, *names])
+        if self.is_reference_syntax:
+            for text in self.warnings:
+                log.warning(text)
+            if "devices" in settings:
+                merged.pop("device", None)
+            elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
+                merged["device"] = _device_or_cpu(merged["device"])
+        return ParsedConfig(self.features, paths, list_files, merged)
+
+    def to_request(self, features: Sequence[str], defaults: Mapping[str, Any]) -> Request:
+        """Validate the settings and build the request, with `paths` first and then the listed videos."""
+        settings = {**defaults, **self.settings}
+        video_root = settings.pop("video_root", None)
+        if video_root is not None and not self.list_files:
+            raise SettingsError("--video-root DIR needs --from-list FILE")
+        request = Request.from_settings(features, settings, self.paths)
+        if not self.list_files:
+            return request
+        from ..inputs.video_lists import iter_list
+
+        run = request.run
+        videos = chain.from_iterable(iter_list(file, video_root, run.source_fps) for file in self.list_files)
+        first = list(islice(videos, 1 if run.streams_list else None))  # fail early if a list cannot be read
+        if not self.paths and not run.streams_list:
+            return replace(request, videos=first, list_file=self.list_files[0])
+        return replace(request, videos=chain(self.paths, first, videos))
+
+
+def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> ParsedConfig:
+    """Split raw values into features, paths and settings, without checking setting names.
+
+    `features` defaults to those named in `values`. Settings of named features that are not extracted are dropped.
+    """
+    named = select_all(list_feature_names(values))
+    extracted = select_all(features) if features else named
+    rest = {key: value for key, value in values.items() if key not in (FEATURE_KEY, FEATURE_TYPE_KEY)}
+    if named:
+        rest = _keep_extracted(resolve_settings(named, rest), named, extracted)
+    paths = tuple(path for key in PATH_KEYS for path in to_string_tuple(key, rest.pop(key, None)))
+    list_files = to_string_tuple(VIDEO_LIST_KEY, rest.pop(VIDEO_LIST_KEY, None))
+    extracted_features = [selection.feature for selection in extracted.values()]
+    known = {name for feature in extracted_features for name in get_setting_names(registry.family(feature).Settings)}
+    is_reference = FEATURE_TYPE_KEY in values
+    settings, warnings = {}, []
+    for name, value in rest.items():
+        # A section is None if everything in it is commented out.
+        is_empty_section = name in (*extracted, *extracted_features) and value is None
+        if is_empty_section or name in IGNORED_KEYS:
+            continue
+        if is_reference and name in FEATURE_SPECIFIC_KEYS - known:
+            if value is not None:
+                warnings.append(f"{name} has no meaning for {FEATURE_TYPE_KEY}={','.join(extracted)} and is ignored")
+        else:
+            settings[name] = value
+    return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference)
+
+
+def list_feature_names(values: Mapping[str, Any]) -> list[str]:
+    """Return the features and models that raw values name."""
+    names = [name for key in (FEATURE_KEY, FEATURE_TYPE_KEY) for name in to_string_tuple(key, values.get(key))]
+    return registry.split(",".join(names)) if names else []
+
+
+def _keep_extracted(
+    settings: Mapping[str, Any], named: Mapping[str, Selection], extracted: Mapping[str, Selection]
+) -> dict[str, Any]:
+    """Drop the settings of the names that are not extracted. Those of a feature's only name pass to the feature."""
+    named_features = [selection.feature for selection in named.values()]
+    extracted_features = {selection.feature for selection in extracted.values()}
+    kept = {}
+    for key, value in settings.items():
+        name, setting = split_setting_name(key, [*named, *extracted])
+        if not name or name in extracted:
+            kept[key] = value
+        elif named_features.count(named[name].feature) == 1 and named[name].feature in extracted_features:
+            kept[f"{named[name].feature}.{setting}"] = value
+    return kept
+
+
+def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:
+    """Parse one path or name, or a list such as `[a.mp4, b.mp4]`. Raises SettingsError for anything else."""
+    if isinstance(value, str) and not isinstance(value, QuotedString) and value.lstrip().startswith("["):
+        with suppress(ValueError, RecursionError):  # a file name may start with a bracket
+            value = parse_list(value)
+    items = [] if value is None else value if isinstance(value, list) else [value]
+    try:
+        return tuple(map(_to_path_string, items))
+    except ValueError:
+        raise SettingsError(f"{key}: expected a path or a list of paths, found {value!r}") from None
+
+
+def _to_path_string(item: Any) -> str:
+    if not (text := list_item_to_str(item)).strip() or (text == "null" and not isinstance(item, QuotedString)):
+        raise ValueError
+    return text
+
+
+def _device_or_cpu(device: Any) -> str:
+    """Fall back to the CPU with a warning if the device is unavailable, as the reference tool does."""
+    from ..runtimes.devices import choose_device
+
+    try:
+        return str(choose_device(coerce("device", device, str | None)))
+    except SettingsError as error:
+        log.warning("%s; using the CPU instead", error)
+        return "cpu"

@@ -18,15 +18,14 @@ from ..models import lookup, registry
 from ..runner.request import Request
 from ..runtimes.devices import assign_gpu_processes
 from ..settings import RunSettings
-from ..settings.choices import list_choices
 from ..settings.feature_settings import DEFAULT_METAVAR
 from ..settings.parsing import drop_empty_values, get_ordered_fields, get_setting_names, is_model_field
+from ..settings.validation import list_choices
 from ..settings.visual_settings import has_small_footprint
 from . import completion
-from .config import CLI_DEFAULTS, CONFIG_OPTION, load_config_file, prepend_features
+from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
 from .error_handling import check_not_a_path, handle_errors
 from .option_groups import GroupedCommand
-from .parsed_config import ParsedConfig
 from .report import report_dry_run, run_and_report
 
 # Options can also be spelled like the settings: --output_path as well as --output-path.

@@ -2,29 +2,41 @@
 
 Values are YAML, as in an OmegaConf dotlist: `extraction_fps=null`, `video_paths="[a.mp4, b.mp4]"`.
 """
+# MERGED dotlist: Parses the reference tool's `key=value` arguments. Values stay strings; only `null` and quotes are interpreted.
 
 from __future__ import annotations
 
 import difflib
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 import click
+import yaml
 
+from .._utils.hints import shell_quote
 from .._utils.signals import exit_on_interrupt
 from ..errors import SettingsError
 from ..models import registry
 from ..models.lookup import resolve_settings, select
-from ..runner.request import Request
+from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
-from ..settings.parsing import coerce, get_setting_names
+from ..settings.parsing import QuotedString, coerce, drop_empty_values, get_setting_names
+from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..storage.locations import absolute_path
-from .config import CLI_DEFAULTS
-from .dotlist import CONFIG_KEY, parse_dotlist
+from .config import (
+    CLI_DEFAULTS,
+    FEATURE_TYPE_KEY,
+    IGNORED_KEYS,
+    PATH_KEYS,
+    VIDEO_LIST_KEY,
+    parse_config,
+    read_config_values,
+    to_string_tuple,
+)
 from .error_handling import EXIT_OK, handle_errors
-from .parsed_config import FEATURE_TYPE_KEY, IGNORED_KEYS, PATH_KEYS, VIDEO_LIST_KEY, parse_config, to_string_tuple
 from .report import report_dry_run, run_and_report
 
 USAGE = """\
@@ -42,6 +54,8 @@ feature_type is one of: """
 REFERENCE_DEFAULTS = {**CLI_DEFAULTS, "on_extraction": "print"}
 TMP_PATH = "./tmp"  # the reference tool's default
 HELP_FLAGS = ("-h", "--help")
+
+CONFIG_KEY = "config"
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -99,3 +113,55 @@ def _check_names(name: str, feature: str, settings: Mapping[str, Any]) -> None:
             keys = names | IGNORED_KEYS | {CONFIG_KEY, FEATURE_TYPE_KEY, VIDEO_LIST_KEY, *PATH_KEYS}
             see = f"video-features config {feature}"
             raise SettingsError(unknown_name_message(f"key for feature_type={feature}", key, sorted(keys), see=see))
+
+
+def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
+    """Parse the arguments, on top of the values in `config=FILE`. For `--key value`, the error shows the fix."""
+    if option := next((word for word in words if word.startswith("-")), None):
+        raise SettingsError(f"expected key=value, found {option!r}: write {shell_quote(*_to_dotlist_syntax(words))}")
+    values: dict[str, Any] = {}
+    for key, value in map(_split_pair, words):
+        if key in values:
+            click.echo(f"Warning: {key} is given more than once; {key}={value} is used", err=True)
+        values[key] = _parse_value(value)
+    values = drop_empty_values(values)
+    if (file := values.pop(CONFIG_KEY, None)) is None:
+        return values
+    return merge_settings(read_config_values(file, f"{CONFIG_KEY}={file}"), values, registry.names())
+
+
+def _split_pair(word: str) -> tuple[str, str]:
+    key, equals, value = word.partition("=")
+    if not equals or not key.strip():
+        example = f"write {key}=VALUE; " if key.isidentifier() else ""
+        raise SettingsError(f'expected key=value, found {word!r} ({example}quote a word with spaces: "key=a b")')
+    return key, value
+
+
+def _parse_value(text: str) -> str | None:
+    value = text
+    if text.lstrip().startswith(("'", '"')):
+        with suppress(yaml.YAMLError, ValueError, RecursionError):
+            parsed = yaml.load(text, StringLoader)
+            value = parsed if isinstance(parsed, QuotedString) else text
+    return None if value in YAML_NULLS and not isinstance(value, QuotedString) else value
+
+
+def _to_dotlist_syntax(words: Iterable[str]) -> Iterator[str]:
+    """Rewrite `--key value`, `--key=value` and `--key` as `key=value`, leaving other arguments unchanged."""
+    key, values = "", list[str]()
+    for word in (*words, "--"):
+        if key and not word.startswith("-") and "=" not in word:
+            values.append(word)
+            continue
+        if key:
+            joined = ", ".join(values) or "true"
+            yield f"{key}=[{joined}]" if len(values) > 1 else f"{key}={joined}"
+        name, equals, value = word.lstrip("-").partition("=")
+        key, values = "", []
+        if not word.startswith("-"):
+            yield word
+        elif equals:
+            yield f"{name.replace('-', '_')}={value}"
+        else:
+            key = name.replace("-", "_")

@@ -7,8 +7,7 @@ from ..media.timeline.windows import AudioWindow, Window
 from .extractor import Extractor
 from .model_card import ModelCard, Paper
 from .preprocessing.array_ops import as_clip, channels_first, take_crops
-from .preprocessing.functional import Resize, from_pil, resize_bilinear, resized_crops, unit_range
-from .preprocessing.image_transform import ImageTransform
+from .preprocessing.image_transform import ImageTransform, Resize, from_pil, resize_bilinear, resized_crops, unit_range
 from .stream import Stream, identity, normalize_embeddings
 from .time_steps import TimeSteps
 

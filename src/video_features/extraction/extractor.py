@@ -130,7 +130,7 @@ class Extractor:
                 explain_per_frame_setting("keyframes" if uses_keyframes else "min_change", self.feature)
             )
 
-    def on(self, device: Device) -> Extractor:
+    def load_on(self, device: Device) -> Extractor:
         """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails."""
         self._placement = placement = self.placement(device)
         if is_fast(self.settings):
@@ -152,7 +152,7 @@ class Extractor:
         return self
 
     def get_runner(self, stream: Stream) -> StreamRunner:
-        """Return the weights and, after `on`, the loaded model of one of `all_streams`."""
+        """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
         if stream.identity not in self._runners:
             command = fetch_command(self.feature, get_model_name(self.settings))
             self._runners[stream.identity] = StreamRunner(stream, command)
@@ -248,7 +248,7 @@ class Extractor:
         sampler = self.sampler(source)
         fps = getattr(sampler.track, "fps", None)  # audio has none
         return FeaturePipeline(
-            self.streams if fps is None else [stream.at(fps) for stream in self.streams],
+            self.streams if fps is None else [stream.for_frame_rate(fps) for stream in self.streams],
             sampler,
             source,
             Inference(self.get_runner, batcher, self.settings.batch_size),
@@ -256,17 +256,19 @@ class Extractor:
             name=self.name,
             provenance=self.provenance(),
             staging=staging,
-            segmentation=self.division(source, shots),
+            segmentation=self.create_segmentation(source, shots),
         )
 
-    def division(self, source: MediaSource, shots: Features | ShotFollower | None = None) -> Segmentation | None:
+    def create_segmentation(
+        self, source: MediaSource, shots: Features | ShotFollower | None = None
+    ) -> Segmentation | None:
         """Return the segments to process independently, or None if `segments` is unset.
 
         Raises MediaError if there are none, except for the sentences of a video without speech.
         """
         if source.segment is not None:
             warn_if_beyond_end(source, self.track(source), [source.segment])
-        read_frame_times, per = cache(source.shown), get_segmentation_settings(self.settings)[1]
+        read_frame_times, per = cache(source.read_frame_times), get_segmentation_settings(self.settings)[1]
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
         if isinstance(shots, ShotFollower):
             return Segmentation(shots.segments, create_sampler, per)
@@ -341,7 +343,7 @@ class Extractor:
 
     def sampler(self, source: MediaSource) -> Sampler:
         """Return a sampler for the source's time range. Raises MediaError if the video or audio track is missing."""
-        return self.segment_sampler(source, source.segment, source.shown, has_own_grid=False)
+        return self.segment_sampler(source, source.segment, source.read_frame_times, has_own_grid=False)
 
     @property
     def _read_options(self) -> ReadOptions:

@@ -105,7 +105,7 @@ class ShotFollower:
         return self._source.segment or Segment()
 
     def _to_segments(self, *times: tuple[Fraction | float, Fraction | float | None]) -> list[Segment]:
-        """Convert shots as `Extractor.division` does: rounded to floats, and clipped to the source's time range."""
+        """Convert shots as `Extractor.create_segmentation` does: rounded to floats, and clipped to the source's time range."""
         segments = (to_segment(float(start), None if end is None else float(end)) for start, end in times)
         return list(filter(None, (intersect_segments(segment, self._bounds) for segment in segments if segment)))
 

@@ -16,9 +16,8 @@ from ..errors import MediaError, SettingsError
 from ..media import Frame
 from ..media.timeline.segments import Segment
 from ..media.timeline.windows import Window
-from ..runtimes.base import Array
+from ..runtimes.base import Array, Session
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
-from ..runtimes.session import Session
 from ..weights import Weights
 from .preprocessing.array_ops import repeat_last, single_item
 from .sampling.audio_sampler import AudioSampler
@@ -73,7 +72,7 @@ class Stream:
         items → preprocess → window → collate → model → postprocess → embeddings
 
     A stream is an immutable description; the `Extractor` holds the loaded model, as a `StreamRunner`. For what the
-    fields cannot express, a subclass overrides `at`, `preprocess_frame`, `get_margin`, `get_usual_length`,
+    fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`, `get_usual_length`,
     `generate_embeddings` or `create_chain`.
 
     Attributes:
@@ -187,7 +186,7 @@ class Stream:
             frames = (frames - 1) * stream.window.step + stream.window.size
         return frames
 
-    def at(self, fps: Fraction) -> Stream:
+    def for_frame_rate(self, fps: Fraction) -> Stream:
         """Return the stream for a video with this average frame rate. It shares the loaded model."""
         return self
 

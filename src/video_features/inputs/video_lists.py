@@ -3,6 +3,7 @@
 Text files may be UTF-8, UTF-16, or UTF-32 with a byte order mark. A line that is not UTF-8 is treated as a raw file
 name, which Linux allows, or as Windows-1252 if a file of that name exists.
 """
+# MERGED timecode_origins: Deciding whether a row's timecodes count from the file's start timecode or from zero.
 
 from __future__ import annotations
 
@@ -20,6 +21,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ..errors import MediaError, OutputError, SettingsError, escape_unprintable, short_repr
+from ..media.start_timecode import MediaRange, probe_range
+from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..storage import open_storage
@@ -58,12 +61,11 @@ from .tables.columns import (
     find_nested_column,
     inspect_other_columns,
     is_label_table,
+    unpack_ranges,
 )
 from .tables.label_files import CONVERT_HINT, video_stems
-from .tables.packed_ranges import unpack_ranges
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
 from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbook_rows
-from .tables.timecode_origins import TimecodeOrigins
 
 log = logging.getLogger(__name__)
 
@@ -389,3 +391,47 @@ def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
     if not same and column_role(field) not in PATH_ROLES:
         raise SettingsError(f"video_root: no column {{{field}}} among {short_repr(', '.join(cells))}")
     return cell_text(cells[field if field in same else same[0]]) if same else path
+
+
+class TimecodeOrigins:
+    """Converts source timecodes to elapsed ones, caching each file's start timecode."""
+
+    def __init__(self, warn: Callable[[str], None]) -> None:
+        self._warn = warn
+        self._probe = functools.lru_cache(1024)(self._probe_file)
+
+    def to_elapsed(self, timecodes: dict[str, Timecode], path: str, row: TableRow, fps: Decimal) -> dict[str, str]:
+        """Return non-drop timecodes relative to the file's first frame, or {} to keep the row's own."""
+        base = max(1, round(fps))
+        origin, seconds = self._probe(path, row.is_event)[:2] if row.origin is None else (row.origin, None)
+        if origin is None or any(timecode.frames >= base for timecode in timecodes.values()):
+            return {}
+
+        def count(timecode: Timecode) -> int:  # many editors write drop-frame timecodes with colons
+            return timecode._replace(is_drop_frame=timecode.is_drop_frame or origin.is_drop_frame).to_frames(base)
+
+        if not (zero := count(origin)) and not row.is_event:
+            return {}
+        has_drop_frame = any(code.is_drop_frame for code in timecodes.values())
+        if zero and not base % 30 and has_drop_frame and not origin.is_drop_frame:
+            self._warn("the timecodes are drop-frame, but a video's are not; check that the segments are right")
+        day = count(Timecode(hours=24))  # a recording may pass midnight
+        frames = {role: count(code) - zero + day * (count(code) < zero) for role, code in timecodes.items()}
+        if zero and row.origin is None:
+            first = min(map(count, timecodes.values()))
+            length = (seconds or 12 * 3600) * float(fps)
+            # An EDL has source timecodes by definition; other tables usually count from zero.
+            if first < length and (not row.is_event or min(frames.values()) >= length):
+                self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another one")
+                return {}
+            if min(frames.values()) >= length:
+                return {}  # outside the video either way, which extraction reports
+        return {role: str(Timecode.from_frames(number, base)) for role, number in frames.items()}
+
+    def _probe_file(self, path: str, is_event: bool) -> MediaRange:
+        try:
+            return probe_range(path)
+        except MediaError:
+            if is_event:
+                self._warn("a clip cannot be read at its listed path, so it is assumed to start at 00:00:00:00")
+            return MediaRange()

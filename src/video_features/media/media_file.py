@@ -75,7 +75,7 @@ class MediaFile:
             self._audio_tracks[stream.index] = AudioFileTrack(self.container, stream)
         return self._audio_tracks[stream.index]
 
-    def shown(self, options: ReadOptions) -> FrameTimes:
+    def read_frame_times(self, options: ReadOptions) -> FrameTimes:
         return read_frame_times(self.frame_track(options))
 
     def samples(

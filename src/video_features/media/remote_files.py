@@ -18,7 +18,7 @@ from typing import IO, TYPE_CHECKING, Any, TypeVar
 
 from ..errors import MediaError, VideoFeaturesError, format_exception
 from ..storage.filesystems import READ_TIMEOUT_SECONDS, describe_url_error, open_filesystem
-from ..storage.http.proxies import get_proxy
+from ..storage.http.connection import get_proxy
 from ..storage.http.retries import (
     MAX_RETRY_WAIT_SECONDS,
     RetryableError,
@@ -272,7 +272,7 @@ def _describe_proxy(url: str) -> str:
 
 
 def _describe_connection_error(error: aiohttp.ClientConnectorError, url: str) -> str:
-    from ..storage.http.certificates import CERTIFICATE_ADVICE, is_certificate_error
+    from ..storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
 
     server, cause = url_host(url), error.os_error
     if is_certificate_error(error):

@@ -323,7 +323,7 @@ class FrameTrack(Track, Protocol):
     def frame_count(self) -> int:
         """Return the number of frames: as declared, else from duration and rate, else by counting packets.
 
-        It is exact only if `is_length_stated`. See also `MediaSource.shown`.
+        It is exact only if `is_length_stated`. See also `MediaSource.read_frame_times`.
         """
 
 
@@ -365,7 +365,7 @@ class MediaSource(Protocol):
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         """Return the audio track, the same object for equal options. Raises MediaError if there is none."""
 
-    def shown(self, options: ReadOptions) -> FrameTimes:
+    def read_frame_times(self, options: ReadOptions) -> FrameTimes:
         """Return the real presentation time of every frame, regardless of the header. May read the entire source.
 
         Raises:

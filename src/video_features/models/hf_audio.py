@@ -23,8 +23,8 @@ from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
 from ..weights import Weights
-from ._transformers.audio_processors import build_extractor_transform, describe_audio_processor
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
+from ._transformers.processors import build_extractor_transform, describe_audio_processor
 from .base import AudioModel
 
 if TYPE_CHECKING:

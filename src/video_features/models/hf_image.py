@@ -23,7 +23,7 @@ from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PatchPool, PatchSettings
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
-from ._transformers.image_processors import build_processor_transform, inspect_image_processor
+from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import FrameModel
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from ..settings import Bounds, ClipSettings, ResizeSettings, setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
-from ._transformers.image_processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
+from ._transformers.processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
 from .base import ClipModel
 
 if TYPE_CHECKING:

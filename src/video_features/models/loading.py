@@ -1,36 +1,43 @@
 """Builds extractors from settings, connects them to their source of segments, and loads their weights."""
+# MERGED segmenting_features: Adds the features that others are segmented by: `shots` for segments=shots, and `speech` for segments=sentences.
 
 from __future__ import annotations
 
 import logging
 import pickle
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import fields, replace
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
 from .._utils.process import is_user_worker
-from ..errors import SettingsError
+from ..errors import OutputError, SettingsError
 from ..extraction import Extractor
-from ..inputs.segment_file import SegmentFile
+from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
-from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES
+from ..outputs.provenance import Provenance
+from ..outputs.readers.discovery import iter_outputs
+from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES, SENTENCES, SHOTS, SPEECH
 from ..runtimes.base import building_models
 from ..runtimes.devices import choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
-from ..storage.locations import absolute_path, is_remote
+from ..settings.visual_settings import RENDERING_SETTINGS, VisualSettings
+from ..storage.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
 from . import registry
 from .lookup import suggesting_feature
-from .segmenting_features import add_segmenting_features
 
 log = logging.getLogger(__name__)
 
 MAX_RESTORED_EXTRACTORS = 8  # that a worker keeps loaded between tasks
+
+# An added feature takes these settings from the feature that needs it.
+INHERITED_SETTINGS = {SHOTS: ("fast", "runtime", "video_stream", "decoder"), SPEECH: ("runtime", "audio_stream")}
 
 
 def build_extractors(
@@ -97,9 +104,9 @@ def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extr
         )
     device = choose_device(run.device)
     if extractor.segmenter is not None:
-        extractor.segmenter.on(device)
+        extractor.segmenter.load_on(device)
     extractor.restore = partial(restore_extractor, extractor.feature, _pickle_settings(extractor, run))
-    return extractor.on(device)
+    return extractor.load_on(device)
 
 
 def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
@@ -197,3 +204,65 @@ def has_several_videos(videos: Iterable[Video]) -> bool:
     paths = (video.key()[0] for video in videos)
     first = next(paths, None)
     return first is None or any(path != first for path in paths)
+
+
+def add_segmenting_features(
+    features: Mapping[str, FeatureSettings],
+    root: Location | None = None,
+    feature_by_name: Mapping[str, str] | None = None,
+) -> dict[str, FeatureSettings]:
+    """Prepend `shots` or `speech` if another feature takes its segments from them.
+
+    Args:
+        root: The output folder. Shots and transcripts that are already saved there keep their settings.
+        feature_by_name: The feature of each key of `features` that is a model.
+    """
+    features, added = dict(features), {}
+    present = {name: (feature_by_name or {}).get(name, name) for name in features}
+    for key, feature in present.items():
+        if feature == SPEECH and get_segmentation_settings(features[key])[0] == SENTENCES:  # meant for the others
+            features[key] = replace(features[key], segments=None)
+    for settings in features.values():
+        name = SEGMENTING_FEATURES.get(get_segmentation_settings(settings)[0] or "")
+        if name is not None and name not in present.values() and name not in added:
+            added[name] = _derive_settings(name, settings, root)
+    return added | features
+
+
+def _derive_settings(feature: str, user: FeatureSettings, root: Location | None) -> FeatureSettings:
+    """Return the settings of an added feature, given those of the feature that uses its segments."""
+    settings_class: type[FeatureSettings] = registry.family(feature).Settings
+    inherited = {name: getattr(user, name) for name in INHERITED_SETTINGS[feature] if hasattr(user, name)}
+    provenance = _find_saved_provenance(feature, root)
+    saved = {} if provenance is None else _restore_settings(provenance, settings_class)
+    if feature == SHOTS and saved:
+        saved.setdefault("decoder", "cpu")  # the default is not recorded
+    if feature == SHOTS and isinstance(user, VisualSettings):
+        rendering = {name: getattr(user, name) for name in sorted(set(RENDERING_SETTINGS) - user.shadowed_settings)}
+        if not saved:  # new shots are detected in the same frames
+            inherited |= rendering
+        elif root and (others := [name for name in rendering if rendering[name] and name not in saved]):
+            text = "shots keep their saved settings, without %s; to apply it to them too, delete %s"
+            log.warning(text, " and ".join(others), display_location(join_location(root, SHOTS)))
+    for stream in inherited.keys() & {"video_stream", "audio_stream"}:  # another stream has other cuts or words
+        saved.pop(stream, None)
+    return settings_class(**inherited | saved)
+
+
+def _find_saved_provenance(feature: str, root: Location | None) -> Provenance | None:
+    with suppress(OutputError):
+        for output in iter_outputs(join_location(root, feature)) if root is not None else ():
+            if output.feature == feature:
+                return output.metadata.provenance
+    return None
+
+
+def _restore_settings(provenance: Provenance, settings_class: type[FeatureSettings]) -> dict[str, Any]:
+    names = {field.name for field in fields(settings_class)} - {"segments"}  # a table is recorded as its hash
+    settings = {name: value for name, value in provenance.requested_settings.items() if name in names}
+    if provenance.fast is not None:
+        settings["fast"] = True
+    for weights in provenance.weights.values():
+        if provenance.model_name and (folder := Path(weights.file).parent).name == provenance.model_name:
+            settings["model_name"] = str(folder)  # a checkpoint folder is recorded without its path
+    return settings

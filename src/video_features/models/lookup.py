@@ -21,12 +21,12 @@ from .._utils.model_catalog import WELL_KNOWN, Entry
 from .._utils.option_names import ALIASES, preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..results.vectors import SPEECH
-from ..settings.choices import find_close_names, unknown_name_message
 from ..settings.config_files import split_setting_name
 from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names
+from ..settings.validation import find_close_names, unknown_name_message
 from ..weights import Weights
+from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import OFFLINE_ADVICE_START, resolve_weights
-from ..weights.revisions import is_hub_name, split_revision
 from . import registry
 
 CONFIG_FILE = "config.json"

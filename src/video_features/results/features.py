@@ -1,4 +1,5 @@
 """`Features` and `Outcome`, the results of extracting one feature from one video."""
+# MERGED data_frame: Converts features to a pandas DataFrame.
 
 from __future__ import annotations
 
@@ -15,13 +16,12 @@ import numpy.typing as npt
 
 from ..errors import OutputError, SettingsError, short_repr
 from ..storage.locations import Location, display_location
-from .data_frame import to_data_frame
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import QUALITY, split_measures
 from .selectors import format_model_title
 from .time_ranges import TimeRanges, check_timestamps, find_steps, find_words, to_nanosecond_ranges
-from .vectors import SPEECH
+from .vectors import SPEECH, FeaturesLike, get_measurement
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -414,3 +414,32 @@ def format_realtime_factor(video_seconds: float, elapsed_seconds: float) -> str:
     """Format the processing speed: `×3.9 real time`."""
     factor = video_seconds / elapsed_seconds
     return f"×{factor:.2g} real time" if factor < 10 else f"×{factor:.0f} real time"
+
+
+def to_data_frame(features: FeaturesLike, name: str, embeddings: Mapping[str, npt.NDArray[np.float32]]) -> pd.DataFrame:
+    """Return one row per time step. See `Features.to_pandas` for the columns."""
+    try:
+        import pandas as pd
+    except ModuleNotFoundError as error:
+        raise ImportError("to_pandas needs pandas: pip install pandas") from error
+
+    columns: dict[str, Any] = {
+        "video": pd.Series([name] * len(features.start_seconds), dtype=str),
+        "start_seconds": features.start_seconds,
+        "end_seconds": features.end_seconds,
+    }
+    if features.texts is not None:
+        columns["text"] = pd.Series(features.texts, dtype=str)
+    for key, array in embeddings.items():
+        prefix = f"{key}_" if len(embeddings) > 1 else ""
+        measurement = get_measurement(key, array.shape)
+        if measurement == SPEECH:
+            columns[f"{prefix}probability"] = array[:, 0]
+        elif measurement == QUALITY:
+            columns |= split_measures(array, features.record)
+        else:
+            columns[f"{prefix}embedding"] = pd.Series(list(array), dtype=object)
+        if predictions := (features.predictions or {}).get(key):
+            columns[f"{prefix}label"] = [step.classes[0].label for step in predictions]
+            columns[f"{prefix}probability"] = [step.classes[0].probability for step in predictions]
+    return pd.DataFrame(columns)

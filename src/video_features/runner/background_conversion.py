@@ -56,6 +56,6 @@ def convert_models(config: WorkerConfig, names: Sequence[str], source: SourceMet
     for extractor in config.with_weights(config.build()):
         if extractor.name in names:
             if extractor.segmenter is not None:
-                extractor.segmenter.on(CPU)
+                extractor.segmenter.load_on(CPU)
             with open_source(source.path, fps=config.run.source_fps, segment=source.segment) as video:
-                run_extractors(video, [extractor.on(CPU)])
+                run_extractors(video, [extractor.load_on(CPU)])

@@ -9,8 +9,8 @@ from pathlib import Path
 from .._utils.iterators import warn_if_unconsumed
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
 from ..outputs.base import Sink, write_copy
-from ..outputs.datasets.background_packing import BackgroundPacker, create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
+from ..outputs.datasets.packer import BackgroundPacker, create_background_packer
 from ..outputs.export.segment_exports import SEGMENT_FORMATS, Per, export_segments
 from ..outputs.file_names import ExtraFiles
 from ..outputs.formats import list_format_names, normalize_format

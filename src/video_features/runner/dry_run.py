@@ -267,7 +267,7 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
         try:
             track, sampler = extractor.track(source), extractor.sampler(source)
             segments, per = get_segmentation_settings(extractor.settings)
-            segmentation = extractor.division(source, saved.get(SEGMENTING_FEATURES.get(segments or "", "")))
+            segmentation = extractor.create_segmentation(source, saved.get(SEGMENTING_FEATURES.get(segments or "", "")))
             samplers = map(segmentation.create_sampler, segmentation.segments) if segmentation else [sampler]
             counts = [segment_sampler.expected_count() for segment_sampler in samplers]  # frames or audio samples
             count = sum(counts)

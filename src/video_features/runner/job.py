@@ -45,8 +45,8 @@ from ..models.loading import (
     warn_without_classes,
     with_absolute_paths,
 )
-from ..outputs.datasets.background_packing import create_background_packer
 from ..outputs.datasets.dataset_sink import DatasetSink
+from ..outputs.datasets.packer import create_background_packer
 from ..outputs.file_names import get_model_folder
 from ..outputs.provenance import OutputMetadata, Provenance, get_recorded_settings
 from ..outputs.readers.saved_videos import get_fingerprint

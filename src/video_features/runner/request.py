@@ -87,7 +87,7 @@ class Request:
 
     def with_segmenting_features(self) -> Request:
         """Add `shots` or `speech` if an extractor takes its segments from them."""
-        from ..models.segmenting_features import add_segmenting_features  # keeps --help fast
+        from ..models.loading import add_segmenting_features  # keeps --help fast
 
         features = add_segmenting_features(self.features, self.run.output_path, self.feature_by_name)
         return replace(self, features=features)

@@ -85,7 +85,7 @@ class WorkerConfig:
         obtain_weights(built, self.run, self.weights)
         return built
 
-    def work(self, threads: int | None = None) -> VideoProcessor:
+    def create_processor(self, threads: int | None = None) -> VideoProcessor:
         """Build a processor that uses `threads` CPU threads, by default all. Its models are not loaded yet."""
         if threads is not None:
             set_num_cores(threads)
@@ -101,8 +101,8 @@ class VideoProcessor:
         batches: Holds the last windows of a video until the next video fills their batch.
     """
 
-    def __init__(self, bookkeeping: ResumeChecker, run: RunSettings) -> None:  # the parameter names are public
-        self.checker = bookkeeping
+    def __init__(self, checker: ResumeChecker, run: RunSettings) -> None:
+        self.checker = checker
         self.batches = Batcher(across_videos=run.batch_across_videos)
         self._is_loaded = False
 
@@ -120,7 +120,7 @@ class VideoProcessor:
                         if extractor.list_first_runs(device):
                             runtime = "PyTorch (first run)"
                         log.info("Loading %s on %s with %s", models, describe_device(device), runtime)
-                    extractor.on(device)
+                    extractor.load_on(device)
             self._is_loaded = True
 
     def read(self, task: Task, on_progress: ProgressCallback) -> VideoInProgress:

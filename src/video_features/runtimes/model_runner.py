@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
-from ..errors import SettingsError
-from .base import Array, ModelSpec, Placement, Runtime
+from ..errors import SettingsError, missing_extra_message
+from .base import Array, ModelSpec, Placement, Runtime, Session
 from .cache_limit import get_cache_limit
 from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
 from .nvidia import query_gpus
 from .openvino_cache import OpenVinoCache
-from .session import Session
 
 if TYPE_CHECKING:
     from torch import nn
@@ -202,7 +201,7 @@ def resolve_runtime(placement: Placement) -> str:
         if precision == "fp16":
             raise SettingsError("runtime=openvino computes in fp32 or bf16; precision=fp16 needs runtime=torch")
         if not has_openvino():
-            raise SettingsError('runtime=openvino needs an extra: pip install "video_features[openvino]"')
+            raise SettingsError(missing_extra_message("runtime=openvino", "openvino"))
         if is_openvino_inherited():
             raise SettingsError(
                 "runtime=openvino cannot run in a process that was forked after OpenVINO was used: leave out "

@@ -23,11 +23,10 @@ import openvino.opset8 as opset
 from openvino import properties
 
 from ..errors import one_line_message
-from .base import Array, iter_leaves, retained_bytes, stack_arrays, stack_inputs
+from .base import Array, NumpySession, Session, iter_leaves, retained_bytes, stack_arrays, stack_inputs
 from .devices import BF16_FRAMES_PER_BATCH, mark_openvino_used
 from .fallbacks import report_fallback
 from .openvino_cache import OpenVinoCache
-from .session import NumpySession, Session
 from .thread_pools import get_num_cores, plan_concurrency
 from .timing import timed
 

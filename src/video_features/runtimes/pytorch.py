@@ -1,24 +1,27 @@
 """Runs models in PyTorch, with or without torch.compile."""
+# MERGED device_transfer: Copies batches to a device. On NVIDIA GPUs, a separate CUDA stream overlaps copies with computation.
+#
+# copy stream       ▏batch 2   ▏batch 3
+# compute stream    ▏batch 1   ▏batch 2   ▏batch 3
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
 from ..errors import one_line_message
 from ..settings.feature_settings import PRECISIONS
-from .base import Array, Placement, stack_inputs
+from .base import Array, Placement, Session, stack_arrays, stack_inputs
 from .cuda_graphs import CudaGraphRunner
-from .device_transfer import stack_on_device
 from .devices import is_out_of_memory
 from .forward_lock import exclusive_forward, retry_on_oom
-from .session import Session
 from .thread_pools import limit_torch_threads
 from .timing import timed
 
@@ -188,3 +191,30 @@ class CompiledTorchRuntime(TorchRuntime):
             log.warning("%s: torch.compile cannot run the model (%s); running uncompiled", self._model_name, reason)
             self._compiled[method] = eager
             return result
+
+
+def stack_on_device(device: torch.device, arrays: Sequence[Any]) -> Tensor:
+    """Stack arrays or tensors of one shape on a device: n of (…) → (n, …)"""
+    if any(isinstance(array, Tensor) for array in arrays):
+        return torch.stack([torch.as_tensor(array, device=device) for array in arrays])
+    if device.type != "cuda":
+        return torch.from_numpy(np.require(stack_arrays(arrays), requirements=["C", "W"])).to(device)
+    # Without selecting the device, leaving the stream would also allocate memory on the first GPU.
+    with torch.cuda.device(device), torch.cuda.stream(_get_copy_stream(device)):
+        first = arrays[0]
+        pinned = torch.empty((len(arrays), *first.shape), dtype=getattr(torch, first.dtype.name), pin_memory=True)
+        np.stack(arrays, out=pinned.numpy())
+        moved = pinned.to(device, non_blocking=True)
+        # Block this thread, and not the compute stream: that would stall a pass that is being launched.
+        arrived = torch.cuda.Event(blocking=True)  # type: ignore[no-untyped-call]
+        arrived.record()
+        arrived.synchronize()
+    moved.record_stream(torch.cuda.current_stream(device))  # no reuse of the memory until the compute stream is done
+    return moved
+
+
+@cache
+def _get_copy_stream(device: torch.device) -> torch.cuda.Stream:
+    # PyTorch hands out 32 streams per priority, round-robin. At the default priority, a CUDA graph could get this same
+    # stream, and would capture the copies of other threads.
+    return torch.cuda.Stream(device, priority=-1)  # type: ignore[no-untyped-call]

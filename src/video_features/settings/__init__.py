@@ -1,10 +1,9 @@
 """Declaration, parsing and validation of settings."""
 
 from ..errors import SettingsError
-from .bounds import Bounds
-from .choices import check_known, check_tail, unknown_name_message
 from .feature_settings import AudioSettings, FeatureSettings, check_positive, setting
 from .run_settings import RunSettings
+from .validation import Bounds, check_known, check_tail, unknown_name_message
 from .visual_settings import (
     ClipSettings,
     CropSettings,

@@ -13,9 +13,9 @@ from ..errors import SettingsError, one_line_message, redact_location
 from ..storage.atomic_write import short_hash
 from ..storage.locations import absolute_path
 from ..storage.text_files import read_text_file
-from .choices import list_choices
 from .parsing import check_not_empty, get_ordered_fields
 from .run_settings import RunSettings
+from .validation import list_choices
 
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")

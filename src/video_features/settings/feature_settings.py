@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Literal, get_args
 
 from ..errors import SettingsError, short_repr
-from .bounds import BATCH_SIZE_BOUNDS, Bounds, check_bounds
-from .choices import check_choices
+from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)

@@ -1,4 +1,5 @@
 """Converts command-line strings and Python values to the annotated types of settings."""
+# MERGED raw_values: Types that preserve how a YAML value was written. Separate from `yaml_loader`, so that PyYAML is imported lazily.
 
 from __future__ import annotations
 
@@ -15,8 +16,7 @@ from typing import Any, TypeVar
 
 from ..errors import SettingsError, short_repr
 from ..storage.locations import Location, parse_location
-from .choices import literal_values, union_members, unknown_name_message
-from .raw_values import QuotedString, RawMapping
+from .validation import literal_values, union_members, unknown_name_message
 from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
 
 log = logging.getLogger(__name__)
@@ -297,3 +297,17 @@ def _flatten_parts(values: Mapping[str, Any], with_parts: Iterable[str]) -> Iter
             yield from ((f"{name}.{part}", file) for part, file in value.items())
         else:
             yield name, value
+
+
+class QuotedString(str):
+    """A string that was written in quotes. Quoted, "null" is a string; unquoted, it means None."""
+
+
+class RawMapping(dict[str, Any]):
+    """A mapping that keeps its source text, because in a list of prompts `note: a dog` is meant as a string.
+
+    Attributes:
+        text: The source text, if the mapping has exactly one entry.
+    """
+
+    text: str = ""

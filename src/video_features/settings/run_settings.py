@@ -8,10 +8,9 @@ from typing import Literal
 
 from ..errors import SettingsError, short_repr
 from ..storage.locations import Location
-from .bounds import FPS_BOUNDS, Bounds, check_bounds
-from .choices import check_choices
 from .feature_settings import setting
 from .parsing import ByteSize
+from .validation import FPS_BOUNDS, Bounds, check_bounds, check_choices
 
 # The longest timeout that all operating systems support is 49 days.
 TIMEOUT_BOUNDS = Bounds(0.001, 30 * 24 * 3600, "30 days are enough for any video")

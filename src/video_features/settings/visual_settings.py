@@ -8,9 +8,8 @@ from contextlib import suppress
 from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
-from .bounds import EXTRACTION_TOTAL_BOUNDS, FPS_BOUNDS, STACK_SIZE_BOUNDS, STEP_SIZE_BOUNDS, Bounds
-from .choices import check_tail
 from .feature_settings import FeatureSettings, check_stream_selector, processing_setting, setting
+from .validation import EXTRACTION_TOTAL_BOUNDS, FPS_BOUNDS, STACK_SIZE_BOUNDS, STEP_SIZE_BOUNDS, Bounds, check_tail
 
 RENDERING_SETTINGS = ("tone_map", "bit_depth", "background", "container_crop")
 MAX_SMALL_CLIP_FRAMES = 64

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from ..errors import VideoFeaturesError, format_exception, one_line_message
-from .http.proxies import get_proxy
+from ..errors import VideoFeaturesError, format_exception, missing_extra_message, one_line_message
+from .http.connection import get_proxy
 from .locations import display_location, is_http_url, is_remote, is_system_file
 
 CONNECT_TIMEOUT_SECONDS, READ_TIMEOUT_SECONDS = 15.0, 60.0
@@ -25,7 +25,7 @@ def open_filesystem(url: str, *, error: type[VideoFeaturesError]) -> tuple[Any, 
     try:
         import fsspec
     except ImportError:
-        raise error(f'{display_location(url)}: a URL needs the extra: pip install "video_features[remote]"') from None
+        raise error(missing_extra_message(f"{display_location(url)}: a URL", "remote")) from None
     url = re.sub(r"^\w+:", lambda scheme: scheme[0].lower(), url)  # per RFC 3986; fsspec rejects HTTP://
     try:
         options = _http_options() if is_http_url(url) else {}
@@ -55,7 +55,7 @@ def _http_options() -> dict[str, Any]:
     import aiohttp
     from yarl import URL as ParsedURL
 
-    from .http.certificates import ssl_context
+    from .http.connection import ssl_context
 
     class Request(aiohttp.ClientRequest):
         """Applies our proxy rules and pip's certificates to every request, including redirects.

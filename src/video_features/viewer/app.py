@@ -1,7 +1,9 @@
 """The viewer's Starlette application: routes, request parsing and error responses."""
+# MERGED access_guard: ASGI middleware for access control and security headers.
 
 from __future__ import annotations
 
+import hmac
 import json
 from collections.abc import Callable
 from functools import lru_cache
@@ -10,15 +12,16 @@ from pathlib import Path
 from starlette.applications import Starlette
 from starlette.background import BackgroundTask
 from starlette.concurrency import run_in_threadpool
-from starlette.requests import Request
-from starlette.responses import FileResponse, Response, StreamingResponse
+from starlette.datastructures import MutableHeaders
+from starlette.requests import HTTPConnection, Request
+from starlette.responses import FileResponse, PlainTextResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from .._utils.hints import fit_hints
 from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
-from .access_guard import AccessGuard
 from .downloads import cut_into_archive, parse_rows
 from .payloads import ViewerApi
 from .thumbnails import render_filmstrip, render_flow, render_frame, render_lanes
@@ -29,6 +32,18 @@ MAX_REQUEST_BYTES = 50_000_000
 DOWNLOAD_BLOCK_BYTES = 1 << 20
 THUMBNAIL_CACHE_SIZE = 4096
 FIGURE_TYPES = {"svg": "image/svg+xml", "png": "image/png"}
+
+LOOPBACK_HOST_HEADERS = ("127.0.0.1", "localhost", "[::1]")
+SECURITY_HEADERS = {
+    "Content-Security-Policy": (
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob: data:; media-src 'self'; "
+        "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    ),
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Cache-Control": "no-cache",  # the same URL may refer to another video in the next session
+}
 
 
 def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = None) -> Starlette:
@@ -157,3 +172,42 @@ def _json(value: object, status_code: int = 200) -> Response:
 
 def _jpeg(content: bytes) -> Response:
     return Response(content, media_type="image/jpeg")
+
+
+class AccessGuard:
+    """Admits a request if it has the token, either in the URL or in the cookie that such a URL sets.
+
+    A server on the loopback interface has no token. Its requests must have a loopback Host header instead, which
+    prevents DNS rebinding. Pages of other sites may not POST, which could keep the server busy cutting clips.
+    """
+
+    def __init__(self, app: ASGIApp, token: str | None) -> None:
+        self._app, self._token = app, token
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+
+        async def send_with_headers(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                MutableHeaders(scope=message).update(SECURITY_HEADERS)
+            await send(message)
+
+        await self._select_handler(HTTPConnection(scope))(scope, receive, send_with_headers)
+
+    def _select_handler(self, request: HTTPConnection) -> ASGIApp:
+        if request["method"] == "POST" and request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
+            return PlainTextResponse("requests from other sites are refused", status_code=403)
+        if self._token is None:
+            host = request.headers.get("host", "")
+            is_local = (host.rpartition(":")[0] or host) in LOOPBACK_HOST_HEADERS
+            return self._app if is_local else PlainTextResponse("unknown host", status_code=403)
+        cookie = f"video_features_token_{request['server'][1]}"  # browsers share a host's cookies among its ports
+        if hmac.compare_digest(request.query_params.get("token", "").encode(), self._token.encode()):
+            response = RedirectResponse("/")
+            response.set_cookie(cookie, self._token, httponly=True, samesite="lax")  # the link may come from a chat
+            return response
+        if hmac.compare_digest(request.cookies.get(cookie, "").encode(), self._token.encode()):
+            return self._app
+        return PlainTextResponse("open the URL that the command printed, including its token", status_code=403)

@@ -1,7 +1,10 @@
 """Give stable ids to the videos and features of an output folder, and add the failed and pending ones."""
+# MERGED folder_watcher: Keep the catalog and the search indexes of an output folder up to date while the viewer is open.
 
 from __future__ import annotations
 
+import threading
+import time
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
@@ -9,7 +12,8 @@ from functools import cached_property
 from os import PathLike
 
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogItems, CatalogVideo, format_title
-from ..errors import OutputError, SettingsError
+from ..analysis.search.search_index import SearchIndex
+from ..errors import OutputError, SettingsError, VideoFeaturesError
 from ..outputs.readers.catalog import list_outputs
 from ..outputs.readers.expected_videos import RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.index import OutputIndex
@@ -18,7 +22,12 @@ from ..outputs.readers.saved_videos import SavedVideo
 from ..outputs.run_log import RunLog
 from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
+from ..storage.index_cache import IndexCache
 from ..storage.locations import Location, canonical_location, display_location, parse_location
+
+MIN_RESCAN_SECONDS = 1.0
+RESCAN_BACKOFF = 10  # wait at least this many times as long as the last scan took
+SHUTDOWN_SECONDS = 5
 
 
 class Catalog:
@@ -145,3 +154,62 @@ def _assign_unique_names(videos: Iterable[CatalogVideo]) -> None:
         ambiguous = [video for group in by_name.values() if len(group) > 1 for video in group]
     for video in ambiguous:  # URLs that differ only in their query, or equal arrays
         video.name = output_names[video]
+
+
+class FolderWatcher:
+    """Holds the latest catalog. Scanning and indexing happen only on request."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self.catalog = catalog
+        self._indexes: dict[str, SearchIndex] = {}
+        self._changes = 0
+        self._next_scan = 0.0
+        self._lock, self._scanning = threading.Lock(), threading.Lock()
+
+    @property
+    def changes(self) -> int:
+        """A counter that increases whenever there is something new to show."""
+        return self._changes + sum(index.changes for index in list(self._indexes.values()))
+
+    def refresh(self) -> None:
+        """Start a background rescan if one is due."""
+        if time.monotonic() >= self._next_scan and self._scanning.acquire(blocking=False):
+            threading.Thread(target=self._rescan, name="listing", daemon=True).start()
+
+    def _rescan(self) -> None:
+        started, previous = time.monotonic(), self.catalog
+        try:
+            with suppress(VideoFeaturesError):  # the folder is unreachable: keep the previous catalog
+                catalog = Catalog(previous.root, previous)
+                with self._lock:
+                    self.catalog = catalog
+                    for space, index in self._indexes.items():
+                        index.update(catalog.spaces.get(space, ()))
+                if catalog.state() != previous.state():
+                    self._changes += 1
+        finally:
+            self._next_scan = time.monotonic() + max(MIN_RESCAN_SECONDS, RESCAN_BACKOFF * (time.monotonic() - started))
+            self._scanning.release()
+
+    def get_index(self, space: str) -> SearchIndex:
+        """Return the index of an embedding space. The first call starts building it."""
+        with self._lock:
+            if space not in self._indexes:
+                self._indexes[space] = SearchIndex(self.cache)
+                self._indexes[space].update(self.catalog.spaces.get(space, ()))
+            return self._indexes[space]
+
+    @cached_property
+    def cache(self) -> IndexCache:
+        return IndexCache(self.catalog.root)
+
+    def close(self) -> None:
+        with self._lock:
+            indexes, self._indexes = self._indexes, {}
+        for index in indexes.values():
+            index.update(())
+            index.wait(SHUTDOWN_SECONDS)
+        if "cache" in vars(self):  # it was opened
+            if self.catalog.is_complete:
+                self.cache.keep_only({saved.version for saved in self.catalog.features.values()})
+            self.cache.close()

@@ -11,9 +11,9 @@ from tempfile import TemporaryDirectory, TemporaryFile
 from typing import IO
 
 from .._utils.hints import fit_hints
+from ..cutting import cut
 from ..errors import MediaError, SettingsError
 from ..outputs.segments import SegmentRow
-from ..runner.cut import cut
 from .catalog import Catalog
 
 # The keys of a search result that are saved, and the columns of `search` that they stand for.

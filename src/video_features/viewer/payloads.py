@@ -1,14 +1,19 @@
 """The JSON responses of the viewer. Their keys are a released interface, which the scripts in static/ read."""
+# MERGED segment_lanes: Shows a segment table, such as labels or predictions, as a lane of labeled time ranges.
 
 from __future__ import annotations
 
 import base64
+import logging
+import os
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import lru_cache
 from os import PathLike
+from pathlib import PurePath
 from typing import Any
 
 import numpy as np
@@ -17,24 +22,29 @@ import numpy.typing as npt
 from .._utils.hints import fit_hints
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
 from ..analysis.search.search_index import IndexSnapshot
-from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
+from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
+from ..inputs.segment_tables import is_missing_cell, read_segment_table
+from ..outputs.readers.index import OutputIndex
+from ..outputs.segments import SegmentRow
 from ..results.lanes import Lane, Palette
 from ..results.transcript import get_words, restore_spacing, split_sentences
 from ..results.vectors import SPEECH, is_flow
 from ..storage.atomic_write import short_hash
 from ..storage.locations import display_location, is_remote
-from .catalog import Catalog
-from .duplicate_samples import DuplicateSampler
-from .folder_watcher import FolderWatcher
-from .overview import class_totals, find_video_neighbors, map_points, spans_in_region
+from .catalog import Catalog, FolderWatcher
+from .overview import DuplicateSampler, class_totals, find_video_neighbors, map_points, spans_in_region
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
-from .segment_lanes import SegmentLane
 from .thumbnails import get_video_seconds, video_has_audio
 from .transcoding import get_browser_media_type
+
+log = logging.getLogger(__name__)
 
 LANE_BINS = 2400  # about the width of a screen in pixels
 PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact values are sent
 MAX_SIMILARITY_SIZE = 300  # side of the self-similarity matrix
+
+LABEL_COLUMNS = ("label", "text")  # the first that exists is written on the bars
+MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
 
 
 class ViewerApi:
@@ -263,3 +273,73 @@ def _to_list(array: npt.NDArray[np.floating[Any]]) -> list[float]:
 
 def _to_base64(array: npt.NDArray[np.uint8]) -> str:
     return base64.b64encode(array.tobytes()).decode()
+
+
+@dataclass(frozen=True)
+class LabeledRange:
+    """A row of the table. The field names are JSON keys.
+
+    Attributes:
+        details: The other columns, as text.
+        color: The number of the label, which is the same in all videos.
+        layer: Overlapping ranges are stacked.
+    """
+
+    start: float
+    end: float
+    label: str
+    details: str
+    color: int
+    layer: int
+
+
+class SegmentLane:
+    """The rows of a table, looked up by video. Raises SettingsError if the file cannot be read."""
+
+    def __init__(self, file: str | os.PathLike[str]) -> None:
+        table = read_segment_table(file, allow_names=True)
+        self.title = escape_unprintable(PurePath(display_location(os.fspath(file))).name)
+        self._label_column = next((name for name in LABEL_COLUMNS if name in table.columns), "")
+        self._colors = {label: number for number, label in enumerate(dict.fromkeys(map(self._get_label, table)))}
+        self._rows = defaultdict[str, list[SegmentRow]](list)
+        for row in table:
+            self._rows[row.path].append(row)
+        self._get_rows_by_video = lru_cache(maxsize=1)(self._match_rows)
+
+    def check_videos(self, index: OutputIndex) -> None:
+        """Warn about the videos without outputs. Raises SettingsError if a path may mean several videos."""
+        if unknown := [path for path, videos in index.match_paths(self._rows).items() if not videos]:
+            count, example = pluralize(len(unknown), "video"), escape_unprintable(display_location(unknown[0]))
+            log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
+
+    def iter_ranges(self, catalog: Catalog, video: CatalogVideo, video_seconds: float) -> Iterator[LabeledRange]:
+        """Yield the rows of a video, ordered by their start."""
+        rows = self._get_rows_by_video(catalog).get(video, [])
+        layer_ends: list[float] = [0.0] * MAX_LAYERS
+        for row in sorted(rows, key=lambda row: row.start_seconds or 0):
+            start, end = row.start_seconds or 0, video_seconds if row.end_seconds is None else row.end_seconds
+            layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
+            layer_ends[layer], label = end, self._get_label(row)
+            others = [name for name in row.columns if name != self._label_column]
+            details = ", ".join(f"{name} {text}" for name in others if (text := _format_cell(row, name)))
+            yield LabeledRange(start, end, label, details, self._colors[label], layer)
+
+    def _match_rows(self, catalog: Catalog) -> dict[CatalogVideo, list[SegmentRow]]:
+        by_video = defaultdict[CatalogVideo, list[SegmentRow]](list)
+        for path, match in catalog.index.match_all(self._rows).items():
+            videos = {catalog.get_video_for(saved) for saved in match.videos}
+            if len(videos) == 1:  # a running extraction can make a name ambiguous
+                by_video[videos.pop()] += self._rows[path]
+        return by_video
+
+    def _get_label(self, row: SegmentRow) -> str:
+        return _format_cell(row, self._label_column)
+
+
+def _format_cell(row: SegmentRow, column: str) -> str:
+    value = row.columns.get(column)
+    if is_missing_cell(column, value):
+        return ""
+    if column in LABEL_COLUMNS and column in row.written_as:
+        return row.written_as[column]
+    return str(round(value, 3) if isinstance(value, float) else value)

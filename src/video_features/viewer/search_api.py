@@ -1,9 +1,12 @@
 """The viewer's JSON responses to searches. Their keys are a released interface, which static/search.js reads."""
+# MERGED class_search: Search the predicted classes by name, for models without a text encoder.
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import Any
 
@@ -12,13 +15,12 @@ import numpy as np
 from .._utils.hints import fit_hints
 from ..analysis.search import queries
 from ..analysis.search.catalog_items import CatalogFeatures
-from ..analysis.search.class_search import search_by_class
 from ..analysis.search.ranking import SearchHit, rank_hits
 from ..analysis.search.search_index import IndexEntry
 from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
 from ..errors import OutputError, SettingsError, escape_unprintable
 from ..results.vectors import Vectors, l2_normalize
-from .folder_watcher import FolderWatcher
+from .catalog import FolderWatcher
 
 MAX_DISTINCT_HITS = 24
 MAX_HITS = 500  # including near duplicates
@@ -142,3 +144,25 @@ def _curve_payload(entry: IndexEntry, query: Vectors) -> JsonObject:
         "edges": np.append(entry.starts[bounds], entry.ends[-1]).round(4).tolist(),
         "scores": np.maximum.reduceat(scores, bounds).astype(np.float64).round(4).tolist(),
     }
+
+
+def search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: bool) -> list[SearchHit]:
+    """Return the best time step of each video for the matching classes, most probable first.
+
+    `text` is matched against the labels exactly, or else as whole words, or else as a substring. `top1_only` keeps
+    only videos in which the class is the top prediction somewhere, which is how the overview counts them.
+    """
+    labels, words = {label for entry in entries for label in entry.labels}, re.escape(text.strip())
+    patterns = (f"^{words}$", rf"(?<![^\W_]){words}s?(?![^\W_])", words)
+    attempts = ({label for label in labels if re.search(pattern, label, re.IGNORECASE)} for pattern in patterns)
+    matching, hits = next(filter(None, attempts), set[str]()), []
+    for entry in entries:
+        candidates = [
+            (probability, step, label)
+            for label, (seconds, probability, step) in zip(entry.labels, entry.classes.tolist(), strict=True)
+            if label in matching and (seconds or not top1_only)
+        ]
+        if candidates:
+            probability, step, label = max(candidates)
+            hits.append(replace(SearchHit.from_steps(entry, step, step, step, probability), label=label))
+    return sorted(hits, key=lambda hit: -hit.score)

@@ -11,9 +11,16 @@ import numpy.typing as npt
 from PIL import Image
 
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
-from ..errors import MediaError, NotApplicableError, OutputError, SettingsError, escape_unprintable
+from ..errors import (
+    MediaError,
+    NotApplicableError,
+    OutputError,
+    SettingsError,
+    escape_unprintable,
+    missing_extra_message,
+)
 from ..media import RGB, open_source
-from ..media.single_frame import read_frame_at
+from ..media.seeking.range_readers import read_frame_at
 from ..media.source import PLAYBACK_READ_OPTIONS
 from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
@@ -46,7 +53,7 @@ def render_lanes(saved: CatalogFeatures, palettes: dict[str, Palette], format: s
     try:
         from matplotlib.figure import Figure
     except ImportError:
-        raise SettingsError('figures need matplotlib: pip install "video_features[view]"') from None
+        raise SettingsError(missing_extra_message("a figure", "view")) from None
     title = escape_unprintable(f"{saved.output.name} · {saved.title}")
     figure = draw_lanes(Figure(), saved.lanes.build(MAX_PLOT_BINS, palettes=palettes), title)
     figure.savefig(file := io.BytesIO(), format=format, dpi=150)

@@ -12,7 +12,7 @@ from threading import Thread
 from typing import Any
 
 from .._utils.signals import POLL_SECONDS, raise_if_stopped
-from ..storage.http.proxies import get_proxy
+from ..storage.http.connection import get_proxy
 from ..storage.http.retries import is_temporary_dns_failure
 
 log = logging.getLogger(__name__)

@@ -17,8 +17,7 @@ from tqdm import tqdm
 from ..errors import WeightsError
 from ..storage.atomic_write import atomic_replace, remove_file
 from ..storage.file_lock import file_lock
-from ..storage.http.certificates import is_certificate_error, ssl_context
-from ..storage.http.proxies import get_proxies
+from ..storage.http.connection import get_proxies, is_certificate_error, ssl_context
 from ..storage.http.retries import RetryableError, call_with_retries, is_retryable_status, is_temporary_dns_failure
 
 log = logging.getLogger(__name__)

@@ -17,8 +17,7 @@ from pathlib import Path
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
-from ..storage.http.hub_retries import call_hub_with_retries, with_pip_certificates
-from ..storage.http.retries import is_temporary_dns_failure
+from ..storage.http.retries import call_hub_with_retries, is_temporary_dns_failure, with_pip_certificates
 from .connectivity import check_reachable
 
 log = logging.getLogger(__name__)

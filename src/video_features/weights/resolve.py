@@ -16,9 +16,8 @@ from ..storage.disk_cache import torch_hub_folder
 from ..storage.locations import why_not_a_file
 from .connectivity import check_reachable
 from .digests import get_file_digests
-from .hub_cache import delete_with_links, find_in_hub_cache, repository_folder, sha256_in_name
+from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
 from .hub_download import download_if_exists
-from .revisions import join_revision
 from .shards import (
     checkpoint_names,
     combine_shard_digests,
@@ -282,7 +281,7 @@ def _download(weights: Weights, model: str, setting: str | None, command: str) -
     except WeightsError as error:
         raise WeightsError(f"{model}: {error}{_setting_hint(setting, prefix=', or')}") from error
     except Exception as error:  # the libraries raise errors of many types: DNS, HTTP, disk, digest
-        from ..storage.http.certificates import CERTIFICATE_ADVICE, is_certificate_error
+        from ..storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
 
         advice = f"; {CERTIFICATE_ADVICE}" if is_certificate_error(error) else ""
         raise WeightsError(

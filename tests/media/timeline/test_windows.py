@@ -148,5 +148,5 @@ def test_audio_window_count_follows_its_spectrogram_frames(step: str, tail: str)
             seen, row = max(frames), row + 1
         has_tail = tail == "pad" and any(end > seen for end in frames)
         assert window.rows(samples) == row + has_tail
-        assert all((samples >= window.least(rows)) == (window.rows(samples) >= rows) for rows in range(1, 4))
+        assert all((samples >= window.min_samples(rows)) == (window.rows(samples) >= rows) for rows in range(1, 4))
         assert window.padding(row, samples) == 4 - len(frames)

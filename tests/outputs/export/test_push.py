@@ -25,7 +25,7 @@ from support.platforms import IS_WINDOWS
 from support.servers import Clock
 from video_features import OutputError, SettingsError, extract, push
 from video_features.cli.main import cli
-from video_features.outputs.export.hub.upload import HubDataset
+from video_features.outputs.export.hub_upload import HubDataset
 from video_features.runner.convert import convert
 
 TARGET = "hf://datasets/me/my-videos"
@@ -121,7 +121,7 @@ def test_all_output_files_are_uploaded(outputs: Path, hub: Hub) -> None:
 def test_upload_retries_and_resumes_after_an_interruption(
     tmp_path: Path, hub: Hub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("video_features.outputs.export.hub.upload.FILES_PER_COMMIT", 3)
+    monkeypatch.setattr("video_features.outputs.export.hub_upload.FILES_PER_COMMIT", 3)
     clock = Clock(monkeypatch)
     folder = write_model_outputs(tmp_path / "out", "x")
     hub.refusals, hub.retry_after = [429, 503, 200, 403], 400
@@ -139,7 +139,7 @@ def test_too_many_files_in_a_folder_are_refused_until_packed(
     tmp_path: Path, hub: Hub, monkeypatch: pytest.MonkeyPatch, rows: tuple[int, ...], format: str
 ) -> None:
     monkeypatch.setattr(
-        "video_features.outputs.export.hub.storage_limits.MAX_FOLDER_ENTRIES", 9
+        "video_features.outputs.export.hub_upload.MAX_FOLDER_ENTRIES", 9
     )  # 5 files for each of 2 videos
     folder = write_model_outputs(tmp_path / "my out", "x", rows)
     for words in (["--dry-run"], []):
@@ -157,8 +157,8 @@ def test_too_many_files_in_a_folder_are_refused_until_packed(
 def test_exceeding_recommended_hub_limits_warns(
     outputs: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("video_features.outputs.export.hub.storage_limits.RECOMMENDED_MAX_FILES", 0)
-    monkeypatch.setattr("video_features.outputs.export.hub.storage_limits.RECOMMENDED_MAX_FILE_BYTES", 1000)
+    monkeypatch.setattr("video_features.outputs.export.hub_upload.RECOMMENDED_MAX_FILES", 0)
+    monkeypatch.setattr("video_features.outputs.export.hub_upload.RECOMMENDED_MAX_FILE_BYTES", 1000)
     push(outputs, TARGET, dry_run=True)
     assert [record.levelname for record in caplog.records] == ["WARNING", "WARNING"]
 

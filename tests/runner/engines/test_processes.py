@@ -22,8 +22,7 @@ from support.waiting import wait_until
 from video_features import VideoFeaturesError, extract, iter_features, load
 from video_features.models import registry
 from video_features.results import Outcome
-from video_features.runner.engines.messages import TaskDone
-from video_features.runner.engines.worker_loop import _send
+from video_features.runner.engines.worker_loop import TaskDone, _send
 
 pytestmark = pytest.mark.processes
 TIMEOUT_SECONDS = 300

@@ -22,7 +22,7 @@ from support.platforms import IS_WINE
 from support.servers import Clock, Request, serving, set_proxies
 from video_features import VideoFeaturesError, load
 from video_features.media.remote_files import read_remote
-from video_features.storage.http import certificates
+from video_features.storage.http import connection
 from video_features.weights import Weights, connectivity, hub_download
 from video_features.weights.resolve import resolve_weights
 
@@ -46,10 +46,10 @@ def new_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Non
     monkeypatch.setattr(constants, "HF_HUB_DISABLE_XET", False)
     monkeypatch.setattr(connectivity, "LOOKUP_PAUSES_SECONDS", (0, 0))
     Clock(monkeypatch)
-    certificates.ssl_context.cache_clear()
+    connection.ssl_context.cache_clear()
     huggingface_hub.close_session()
     yield
-    certificates.ssl_context.cache_clear()
+    connection.ssl_context.cache_clear()
     huggingface_hub.set_client_factory(default_client_factory)
 
 
@@ -174,10 +174,10 @@ def test_certificates_of_pip_are_trusted(
     download: Callable[[str], bytes], authority: tuple[trustme.CA, Path], monkeypatch: pytest.MonkeyPatch, source: str
 ) -> None:
     if source == "system":
-        monkeypatch.setattr(certificates, "LINUX_BUNDLES", [str(authority[1])])
+        monkeypatch.setattr(connection, "LINUX_BUNDLES", [str(authority[1])])
     elif source == "truststore":  # as on macOS and Windows
         pytest.importorskip("truststore")
-        monkeypatch.setattr(certificates, "sys", SimpleNamespace(platform="darwin"))
+        monkeypatch.setattr(connection, "sys", SimpleNamespace(platform="darwin"))
         monkeypatch.setenv("PIP_CERT", str(authority[1]))
     else:
         monkeypatch.setenv(source, str(authority[1]))
@@ -210,5 +210,5 @@ def test_unreadable_bundle_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setenv("PIP_CERT", str(tmp_path / "missing.pem"))
-    assert certificates.ssl_context().verify_mode == ssl.CERT_REQUIRED
+    assert connection.ssl_context().verify_mode == ssl.CERT_REQUIRED
     assert "missing.pem: no certificates can be read" in caplog.text

@@ -1,23 +1,37 @@
 """The result of `classify`."""
+# MERGED evaluation: Cross-validation in which no video, or other group, is on both sides of a split: adjacent frames would leak.
+# MERGED figure: Draws a confusion matrix, and a ranking if there are several features.
 
 from __future__ import annotations
 
 import os
+import warnings
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
 
-from ...errors import SettingsError
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+
+from ...errors import SettingsError, escape_unprintable, missing_extra_message
 from ...outputs.segments import SegmentTable, protect_inputs
 from ...storage.locations import display_location
 from ...storage.write_guard import WriteGuard
+from ..progress import with_progress_bar
+from .base import Method
 from .classifier import Classifier
-from .evaluation import Evaluation
+from .labels import Samples
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 FIGURE_FORMATS = ("png", "svg", "pdf")
+
+MAX_ANNOTATED_CLASSES = 20
+MAX_NAMED_CLASSES = 120
 
 
 @dataclass(frozen=True)
@@ -70,7 +84,6 @@ class Classification:
 
     def plot(self) -> Figure:
         """Plot the best feature's confusion matrix, and the ranking of the features. Needs Matplotlib."""
-        from .figure import draw_evaluations
 
         if not self.evaluations:
             raise SettingsError("there is no figure without cross-validation, which needs labels for two videos")
@@ -90,5 +103,111 @@ def check_figure_path(location: str | os.PathLike[str]) -> str:
     try:
         import matplotlib  # noqa: F401
     except ImportError:
-        raise SettingsError('figures need matplotlib: pip install "video_features[classify]"') from None
+        raise SettingsError(missing_extra_message("a figure", "classify")) from None
     return format
+
+
+@dataclass(frozen=True)
+class Evaluation:
+    """The cross-validated quality of one feature, over the held-out predictions of all folds, before smoothing.
+
+    Attributes:
+        feature: The feature and its model, such as `clip ViT-B/32`, and the array if it has several.
+        accuracy: The fraction of samples that were classified correctly.
+        balanced_accuracy: The mean recall of the classes.
+        majority_baseline: The accuracy of always answering with the most frequent class.
+        f1: The F1 score of each class.
+        support: The number of samples of each class.
+        confusion_matrix: Sample counts, with a row per true class and a column per predicted class, ordered like `f1`.
+    """
+
+    feature: str
+    accuracy: float
+    balanced_accuracy: float
+    majority_baseline: float
+    f1: dict[str, float]
+    support: dict[str, int]
+    confusion_matrix: list[list[int]]
+
+
+def assign_folds(all_samples: Sequence[Samples], folds: int) -> dict[str, int]:
+    """Return the fold of each group, with similar class frequencies in all folds. All features share the folds."""
+    from sklearn.model_selection import StratifiedGroupKFold
+
+    labels = np.concatenate([samples.labels for samples in all_samples])
+    names, groups = np.unique([group for samples in all_samples for group in samples.groups], return_inverse=True)
+    count = min(folds, len(names), max(Counter(labels.tolist()).values()))
+    if count < 2:
+        return {}
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "The least populated class")  # see `find_untestable_classes`
+        tests = [test for _, test in StratifiedGroupKFold(count).split(labels, labels, groups) if len(test)]
+    return {str(names[group]): fold for fold, test in enumerate(tests) for group in np.unique(groups[test])}
+
+
+def evaluate(samples: Samples, method: Method, folds: Mapping[str, int], progress: bool) -> Evaluation | None:
+    """Predict each fold with a classifier that was trained on the others. Returns None without two folds."""
+    sample_folds = np.array([folds.get(group, 0) for group in samples.groups])
+    if len(present := np.unique(sample_folds)) < 2:
+        return None
+    classes, targets = np.unique(samples.labels, return_inverse=True)
+    confusion = np.zeros((len(classes), len(classes)), np.int64)
+    for fold in with_progress_bar(present, f"evaluating {samples.name}", progress):
+        is_test = sample_folds == fold
+        parameters = method.fit(samples.vectors[~is_test], targets[~is_test], len(classes))
+        predicted = method.predict(parameters, samples.vectors[is_test], len(classes)).argmax(axis=1)
+        np.add.at(confusion, (targets[is_test], predicted), 1)
+    correct, support = confusion.diagonal(), confusion.sum(axis=1)
+    return Evaluation(
+        feature=samples.name,
+        accuracy=float(correct.sum() / support.sum()),
+        balanced_accuracy=float((correct / support).mean()),
+        majority_baseline=float(support.max() / support.sum()),
+        f1=dict(zip(classes.tolist(), (2 * correct / (support + confusion.sum(axis=0))).tolist(), strict=True)),
+        support=dict(zip(classes.tolist(), support.tolist(), strict=True)),
+        confusion_matrix=confusion.tolist(),
+    )
+
+
+def find_untestable_classes(samples: Samples) -> list[str]:
+    """Return the classes that occur in a single group. They are absent from training whenever they are tested."""
+    counts = Counter(label for label, _ in set(zip(samples.labels.tolist(), samples.groups, strict=True)))
+    return sorted(label for label, count in counts.items() if count == 1)
+
+
+def draw_evaluations(evaluations: Sequence[Evaluation]) -> Figure:
+    side = min(20, 4 + 0.3 * len(evaluations[0].f1))  # inches
+    heights = [side, 0.9 + 0.3 * len(evaluations)][: len(evaluations)]
+    figure = Figure((side + 1.5, sum(heights)), layout="constrained")
+    panels = figure.subfigures(len(heights), height_ratios=heights, squeeze=False)[:, 0]
+    _draw_confusion_matrix(panels[0].subplots(), evaluations[0])
+    if len(evaluations) > 1:
+        _draw_ranking(panels[1].subplots(), evaluations)
+    return figure
+
+
+def _draw_confusion_matrix(axes: Axes, evaluation: Evaluation) -> None:
+    counts, names = np.array(evaluation.confusion_matrix), list(map(escape_unprintable, evaluation.f1))
+    shares = counts / counts.sum(axis=1, keepdims=True)
+    image = axes.imshow(shares, cmap="Blues", vmin=0, vmax=1)
+    axes.figure.colorbar(image, label="share of the true class", shrink=0.7)
+    if len(names) <= MAX_NAMED_CLASSES:
+        axes.set_xticks(range(len(names)), names, rotation=45, ha="right", rotation_mode="anchor", parse_math=False)
+        axes.set_yticks(range(len(names)), names, parse_math=False)
+    if len(names) <= MAX_ANNOTATED_CLASSES:
+        for (row, column), count in np.ndenumerate(counts):
+            color = "white" if shares[row, column] > 0.5 else "black"
+            axes.text(column, row, f"{count:,}", ha="center", va="center", color=color, fontsize=9)
+    axes.set(xlabel="predicted", ylabel="true")
+    scores = f"accuracy {evaluation.accuracy:.1%}, majority baseline {evaluation.majority_baseline:.1%}"
+    axes.set_title(f"{evaluation.feature}\n{scores}", fontsize=10, parse_math=False)
+
+
+def _draw_ranking(axes: Axes, evaluations: Sequence[Evaluation]) -> None:
+    positions = range(len(evaluations))
+    bars = axes.barh(positions, [evaluation.balanced_accuracy for evaluation in evaluations], height=0.6)
+    axes.bar_label(bars, fmt="{:.1%}", padding=3, fontsize=9)
+    axes.set_yticks(positions, [evaluation.feature for evaluation in evaluations], parse_math=False)
+    axes.set(xlim=(0, 1), xlabel="balanced accuracy")
+    axes.invert_yaxis()
+    axes.spines[["top", "right"]].set_visible(False)

@@ -1,25 +1,32 @@
 """A trained classifier, and its file: safetensors, with the description as JSON in the header."""
+# MERGED prediction: Applies a classifier to videos, and merges its smoothed predictions into labeled time ranges.
 
 from __future__ import annotations
 
 import json
 import os
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
+from itertools import pairwise
 from typing import Any
 
+import numpy as np
 import safetensors
 import safetensors.numpy
 
 from ...errors import OutputError, SettingsError, failure_reason
+from ...inputs.segment_tables import parse_names
 from ...outputs.provenance import Provenance
+from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
+from ...outputs.segments import SegmentRow, SegmentTable
 from ...storage import open_storage
 from ...storage.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
-from .base import Method, Parameters
+from .base import Method, Parameters, Probabilities
+from .labels import Per, Steps, load_steps
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
-from .samples import Per
 
 METHODS: dict[str, type[Method]] = {"linear": LinearProbe, "knn": NearestNeighbors}
 HEADER_KEY, FILE_VERSION = "video_features.classifier", 1
@@ -96,3 +103,37 @@ def _get_settings(provenance: Provenance) -> dict[str, Any]:
     """Return what the fingerprint covers, except for the segment table, which differs between datasets."""
     settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
     return {name: value for name, value in settings.items() if name != "segments"}
+
+
+def predict_ranges(classifier: Classifier, outputs: Iterable[SavedOutput], smooth_seconds: float) -> SegmentTable:
+    rows = (row for output in outputs for row in _predict_video(classifier, output, smooth_seconds))
+    return SegmentTable(rows, ["label", "confidence"])
+
+
+def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: float) -> Iterator[SegmentRow]:
+    steps = load_steps(output, classifier.key, classifier.per)
+    probabilities = classifier.method.predict(classifier.parameters, steps.vectors, len(classifier.classes))
+    best = _smooth(steps, probabilities, smooth_seconds).argmax(axis=1)
+    starts, ends = steps.starts.clip(0), steps.ends.copy()
+    # Steps that overlap, or are less than a step apart, meet halfway. A longer gap ends a range.
+    is_joined = starts[1:] - ends[:-1] < (ends - starts)[:-1]
+    joined = np.flatnonzero(is_joined)
+    ends[joined] = starts[joined + 1] = (ends[joined] + starts[joined + 1]) / 2
+    changes = np.flatnonzero((best[1:] != best[:-1]) | ~is_joined) + 1
+    labels = parse_names(classifier.classes)  # numbers stay numbers
+    for first, stop in pairwise([0, *changes.tolist(), len(best)]):
+        if classifier.classes[target := best[first]] != classifier.background:
+            confidence = round(float(probabilities[first:stop, target].mean()), 4)
+            start, end = (None if np.isnan(t) else round(float(t), 9) for t in (starts[first], ends[stop - 1]))
+            yield SegmentRow(output.source, start, end, {"label": labels[target], "confidence": confidence})
+
+
+def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Probabilities:
+    """Return the sum of the probabilities in a centered window, weighted by the steps' durations."""
+    if len(probabilities) == 1:
+        return probabilities
+    durations = np.maximum(steps.ends - steps.starts, 1e-3)
+    totals = np.cumsum(np.vstack([np.zeros(probabilities.shape[1]), probabilities * durations[:, None]]), axis=0)
+    reach = seconds / 2 + 1e-6  # keeps the window symmetric despite rounding errors
+    first, stop = (np.searchsorted(steps.times, steps.times + offset) for offset in (-reach, reach))
+    return totals[stop] - totals[first]

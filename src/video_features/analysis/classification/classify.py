@@ -10,7 +10,7 @@ from typing import Literal, get_args
 
 import numpy as np
 
-from ...errors import OutputError, SettingsError, pluralize, short_repr
+from ...errors import OutputError, SettingsError, missing_extra_message, pluralize, short_repr
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import open_index
@@ -20,14 +20,11 @@ from ...storage.write_guard import WriteGuard
 from ..duplicates.comparability import check_same_embedding_space
 from ..progress import with_progress_bar
 from .base import Method
-from .classification import Classification
-from .classifier import METHODS, Classifier
-from .evaluation import Evaluation, assign_folds, evaluate, find_untestable_classes
-from .labels import Labels, LabelSource, read_labels
+from .classification import Classification, Evaluation, assign_folds, evaluate, find_untestable_classes
+from .classifier import METHODS, Classifier, predict_ranges
+from .labels import Labels, LabelSource, Overlap, Per, Samples, collect_samples, read_labels
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
-from .prediction import predict_ranges
-from .samples import Overlap, Per, Samples, collect_samples
 
 MAX_DEFAULT_SMOOTHING = 5.0  # seconds
 
@@ -269,4 +266,4 @@ def _require_scikit_learn() -> None:
     try:
         import sklearn  # noqa: F401
     except ImportError:
-        raise SettingsError('classify needs an extra: pip install "video_features[classify]"') from None
+        raise SettingsError(missing_extra_message("classify", "classify")) from None

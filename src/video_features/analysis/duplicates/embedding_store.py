@@ -1,27 +1,42 @@
 """Copy all embeddings into one memory-mapped temporary file, and rank the videos by which to keep."""
+# MERGED blank_embeddings: Embed solid colors and silence, so that saved embeddings of blank content can be recognized and ignored.
 
 from __future__ import annotations
 
 import os
 import tempfile
+import wave
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
 import numpy.typing as npt
 
+from ...errors import MediaError
+from ...extraction import Extractor
+from ...models.loading import build_extractor, load_extractor
+from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
+from ...results import Features
 from ...results.time_ranges import has_uneven_steps
-from ...results.vectors import Vectors, l2_normalize
+from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...storage.atomic_write import translate_write_errors
 from ...storage.locations import display_location, is_remote
 from ..progress import with_progress_bar
+from ..saved_model import restore_model_settings
 from .neighbor_search import Indices
 
 BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank one is ignored
 MIN_DRIFT = 0.005  # accumulated cosine distance between consecutive embeddings that starts a new key row
+
+BLANK_COLORS = [*((level,) * 3 for level in (0, 8, 16, 32, 64, 128, 192, 255)), (255, 0, 0), (0, 255, 0), (0, 0, 255)]
+CLIP_LENGTHS = (1, 17, 33, 65, 129, 513)  # frames; tried in turn until the model yields an embedding
+SILENT_SECONDS, SAMPLE_RATE = 31, 16_000
+# These depend on the videos or the device of the original run.
+RUN_SPECIFIC_SETTINGS = ("extraction_total", "video_stream", "audio_stream", "precision", "tf32")
 
 
 @dataclass(frozen=True)
@@ -95,3 +110,31 @@ def _keep_priority(video: StoredVideo, folder_rank: int) -> tuple[bool, int, int
     is_missing = not is_remote(saved.source) and not os.path.exists(saved.source)  # noqa: PTH110
     pixels = (source.width or 0) * (source.height or 0)
     return is_missing, folder_rank, -video.length, -pixels, -(source.size_bytes or 0), saved.source, saved.name
+
+
+def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
+    """Return unit vectors (n, D). Raises VideoFeaturesError if the model cannot be loaded or yields none."""
+    restored = restore_model_settings(provenance)
+    settings = {name: value for name, value in restored.items() if name not in RUN_SPECIFIC_SETTINGS}
+    extractor = load_extractor(build_extractor(provenance.feature, {**settings, "batch_size": 1}))
+    fps = settings.get("extraction_fps") or 25
+    blanks = (
+        [_embed_silence(extractor)] if extractor.audio else [_embed_color(extractor, rgb, fps) for rgb in BLANK_COLORS]
+    )
+    return l2_normalize(np.concatenate([to_vectors(features, key, slice(1)) for features in blanks]))
+
+
+def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Features:
+    frames = np.broadcast_to(np.full((240, 320, 3), rgb, np.uint8), (CLIP_LENGTHS[-1], 240, 320, 3))
+    for count in CLIP_LENGTHS[:-1]:
+        with suppress(MediaError):
+            return extractor.extract(frames[:count], source_fps=fps)
+    return extractor.extract(frames, source_fps=fps)
+
+
+def _embed_silence(extractor: Extractor) -> Features:
+    with tempfile.TemporaryDirectory() as folder:
+        with wave.open(path := str(Path(folder, "silence.wav")), "wb") as file:
+            file.setparams((1, 2, SAMPLE_RATE, 0, "NONE", ""))
+            file.writeframes(bytes(2 * SAMPLE_RATE * SILENT_SECONDS))
+        return extractor.extract(path)

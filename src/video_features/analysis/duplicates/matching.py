@@ -2,28 +2,35 @@
 
 Shots of `--per shot` outputs and separately extracted time ranges are matched like videos, but never within one file.
 """
+# MERGED temporal_alignment: Align the embeddings of two videos in temporal order, at any playback speed.
+#
+# original     p q a b c d e r
+# video            a   c c e x       four of five match: a share of 0.8
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
+import numpy.typing as npt
 
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.saved_videos import get_file_key
 from ...results.vectors import Vectors
 from ..progress import with_progress_bar
 from .embedding_store import StoredVideo
-from .neighbor_search import SEARCH_ROUNDS, NeighborSearch
-from .temporal_alignment import align_monotonic, sample_probes, similarity_quantile
+from .neighbor_search import SEARCH_ROUNDS, Indices, NeighborSearch
 
 MAX_CANDIDATES = 6  # videos that each video is aligned with
 VOTE_EXPONENT = 16  # an embedding votes with this power of its similarity: a few exact matches beat many loose ones
 CROWD_SIZE = 50  # this many duplicates of one video can fill the clusters and hide it from other videos
 MIN_COVERAGE = 0.5  # required to drop a video: an intro followed by an hour of black may be a podcast
 SIMILARITY_SLACK = 0.05  # an embedding this far below the similarity of a match still belongs to the match
+
+NUM_PROBES = 120  # evenly spaced times at which a video is compared
 
 
 @dataclass(frozen=True)
@@ -150,3 +157,30 @@ class CrossSetMatcher(DuplicateMatcher):
         if second.length <= first.length and second.coverage > MIN_COVERAGE:
             match = self.match(other, video)
             yield replace(match, video=video, original=other, span=match.original_span, original_span=match.span)
+
+
+def sample_probes(times: npt.NDArray[np.float64]) -> tuple[Indices, Indices]:
+    """Return the rows that the probes hit and the number of probes in each, so that long shots weigh more.
+
+    `times` (n, 2) has the start and end of each row, or NaN if they are unknown.
+    """
+    ends = np.fmax(times[:, 1] - times[:, 0], 1e-3).cumsum()
+    rows = ends.searchsorted((np.arange(NUM_PROBES) + 0.5) / NUM_PROBES * ends[-1])
+    rows[[0, -1]] = 0, len(times) - 1  # a full copy must match from its very start to its very end
+    return np.unique(rows, return_counts=True)
+
+
+def similarity_quantile(cosines: Vectors, weights: Indices, share: float) -> float:
+    """Return the highest similarity that `share` of the probes reach, rounded so that identical vectors give 1."""
+    return round(float(np.sort(cosines.repeat(weights))[-math.ceil(share * NUM_PROBES)]), 4)
+
+
+def align_monotonic(similarities: Vectors) -> Indices:
+    """Choose a non-decreasing column for each row, maximizing the total similarity (dynamic programming)."""
+    totals = similarities.astype(np.float64)
+    for row in range(1, len(totals)):
+        totals[row] += np.maximum.accumulate(totals[row - 1])
+    columns = [similarities.shape[1]]
+    for total in totals[::-1]:
+        columns.append(total[: columns[-1] + 1].argmax())
+    return np.array(columns[:0:-1])

@@ -1,4 +1,6 @@
 """`compare`: open two sets of features, check that they are comparable, read them once, and compute the metrics."""
+# MERGED metric_registry: Look up metrics by name, and choose the default ones.
+# MERGED caveats: Warnings about results that are less reliable than they look.
 
 from __future__ import annotations
 
@@ -10,20 +12,32 @@ from os import PathLike, fspath
 import numpy as np
 
 from ...errors import SettingsError, pluralize
+from ...outputs.provenance import FIRST_REVISION, has_legacy_i3d_padding
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.guard_inputs import folder_inputs
+from ...results.time_ranges import has_uneven_steps
+from ...settings import unknown_name_message
 from ...storage.write_guard import WriteGuard
-from .base import Metric, MetricContext, MetricValues, PerVideoMetric
+from .base import MIN_GROUPS, Metric, MetricContext, MetricValues, PerVideoMetric, bootstrap_margins
 from .baseline import BaselineEstimator
-from .bootstrap import bootstrap_margins
-from .caveats import collect_caveats
 from .comparability import check_comparable, find_confounders, match_common_standard
-from .comparison import Comparison, Score
-from .methods_text import describe_method, describe_protocol
+from .comparison import Comparison, Score, describe_method, describe_protocol
+from .consistency import TemporalConsistency
+from .frechet import FadInfinity, FrechetDistance, PerVideoFrechet
+from .inception import InceptionScore
+from .kernel_distances import CubicKernelDistance, Jedi, KernelAudioDistance
 from .metric_inputs import SUMMARY_SUFFIX, ComparedSet, open_compared_sets
-from .metric_registry import default_metrics, parse_metrics
 from .moments import TooFewSamplesError
-from .text_alignment import match_texts, read_texts
+from .precision_recall import Prdc
+from .text_alignment import ClapScore, ClipScore, match_texts, read_texts
+
+DISTANCES = (FrechetDistance, CubicKernelDistance, Jedi, KernelAudioDistance, Prdc, FadInfinity, PerVideoFrechet)
+SINGLE_SET_METRICS = (ClipScore, ClapScore, TemporalConsistency, InceptionScore)
+METRICS: dict[str, type[Metric]] = {metric.name: metric for metric in (*DISTANCES, *SINGLE_SET_METRICS)}
+METRIC_ALIASES = {"fvd": "fd", "fad": "fd", "fid": "fd", "kvd": "kd", "kid": "kd"}
+
+MIN_SAMPLES_PER_DIM = 10  # below this, the Fréchet distance is strongly biased upward
+MAX_LENGTH_RATIO = 1.5  # between the embeddings per video of the two sets
 
 
 def compare(
@@ -184,3 +198,78 @@ def _evaluate(
             higher_is_better=metric.higher_is_better,
         )
         yield name, replace(score, sentence=describe_method(score, metric, real, fake, forced))
+
+
+def parse_metrics(scores: str | Sequence[str]) -> list[type[Metric]]:
+    """Resolve names that are listed or separated by commas. Raises SettingsError for an unknown one."""
+    text = scores if isinstance(scores, str) else ",".join(scores)
+    words = text.lower().replace("-", "_").replace(",", " ").split()
+    names = dict.fromkeys(METRIC_ALIASES.get(word, word) for word in words)
+    for name in names.keys() - METRICS.keys():
+        raise SettingsError(unknown_name_message("metric", name, METRICS))
+    return [METRICS[name] for name in names]
+
+
+def default_metrics(*, is_audio: bool, has_texts: bool) -> list[type[Metric]]:
+    """Return the distance that papers report, one without sample-size bias and, given texts, a text alignment score."""
+    unbiased, alignment = (KernelAudioDistance, ClapScore) if is_audio else (CubicKernelDistance, ClipScore)
+    return [FrechetDistance, unbiased, alignment] if has_texts else [FrechetDistance, unbiased]
+
+
+def collect_caveats(
+    sets: Sequence[ComparedSet], metrics: Sequence[Metric], sample_rows: int, with_baseline: Sequence[Metric]
+) -> Iterator[str]:
+    yield from (f"{side.metadata.location}: {remark}" for side in sets for remark in side.metadata.remarks)
+    for side in sets:
+        legacy = (provenance for provenance in side.metadata.made_by if provenance.revision == FIRST_REVISION)
+        if any(has_legacy_i3d_padding(provenance.feature, provenance.settings) for provenance in legacy):
+            yield (
+                f"{side.metadata.location}: outdated features, so these results are wrong: an older release did not "
+                "pad clips of this length as TensorFlow does. Recompute them with `video-features extract --overwrite`"
+            )
+    if any(has_uneven_steps(provenance.settings) for side in sets for provenance in side.metadata.made_by):
+        yield (
+            "with keyframes or min_change, embeddings cover unequal times but count equally, so the values depend on "
+            "the encoding and the amount of motion: use `extract --fps` alone"
+        )
+    if any(metric.is_distance for metric in metrics):
+        yield from _distance_caveats(sets[0], sets[1], metrics, with_baseline)
+    if 0 < sample_rows < max(side.count_samples() for side in sets):
+        names = ", ".join(metric.name for metric in metrics if metric.sampled_sets)
+        yield f"{names}: computed on {sample_rows:,} random embeddings; raise --sample-rows to use more"
+
+
+def _distance_caveats(
+    real: ComparedSet, fake: ComparedSet, metrics: Sequence[Metric], with_baseline: Sequence[Metric]
+) -> Iterator[str]:
+    num_real, num_fake, dim = real.count_samples(), fake.count_samples(), fake.metadata.width
+    baselines = ", ".join(metric.name for metric in with_baseline if metric.is_distance)
+    fewest, recommended = min(num_real, num_fake), MIN_SAMPLES_PER_DIM * dim
+    if fewest < recommended and any(isinstance(metric, FrechetDistance) for metric in metrics):
+        yield (
+            f"only {fewest:,} embeddings for {dim} dimensions: below {recommended:,}, the Fréchet distance is biased "
+            "upward. Compare it only with results of the same sample size"
+        )
+    if num_real >= 2 * real.metadata.videos or num_fake >= 2 * fake.metadata.videos:
+        emphasis = ", especially with prdc" if any(metric.name == "prdc" for metric in metrics) else ""
+        advice = f"compare each value of {baselines} with its baseline" if baselines else "use more videos"
+        yield (
+            "embeddings of one video are correlated but treated as independent, as in the published code. Sets then "
+            f"look farther apart{emphasis}: {advice}"
+        )
+    per_real, per_fake = num_real / real.metadata.videos, num_fake / fake.metadata.videos
+    if max(per_real, per_fake) > MAX_LENGTH_RATIO * min(per_real, per_fake):
+        effect = "Baselines are for videos as long as the reference's" if baselines else "Length affects the metrics"
+        yield (
+            f"reference videos have {per_real:.1f} embeddings on average, and generated ones {per_fake:.1f}. "
+            f"{effect}: extract segments of equal length to make them comparable"
+        )
+    if len(real.groups) < MIN_GROUPS <= len(fake.groups):
+        yield f"intervals treat {real.metadata.location} as fixed: they omit the sampling error of the reference"
+    if shared := _get_sources(real) & _get_sources(fake):
+        yield f"both sets contain the same {pluralize(len(shared), 'video')}, which makes them look closer"
+
+
+def _get_sources(side: ComparedSet) -> set[object]:
+    sidecars = (video.metadata for video in side.videos)
+    return {(sidecar.source.path, sidecar.source.segment) for sidecar in sidecars if sidecar.provenance.weights}

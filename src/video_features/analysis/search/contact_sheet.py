@@ -58,7 +58,7 @@ def _format_heading(query: str, rows: Sequence[SegmentRow]) -> str:
 
 
 def _draw_hit(sheet: Image.Image, hit: SegmentRow, left: int, top: int) -> None:
-    from ...media.single_frame import read_frame_at  # most searches need no PyAV
+    from ...media.seeking.range_readers import read_frame_at  # most searches need no PyAV
 
     size = FRAME_WIDTH, FRAME_HEIGHT
     try:

@@ -1,39 +1,54 @@
 """Embed a search query (a text, an image or a time range) in the space of the saved features."""
+# MERGED query_images: Read a query image as extraction would, so that the same pixels give the same embedding.
+# MERGED feature_choice: Choose the outputs that a query can be compared with.
 
 from __future__ import annotations
 
+import io
 import json
 import logging
 import math
+import tempfile
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import lru_cache
-from pathlib import PurePath
-from typing import TYPE_CHECKING, Any
+from pathlib import Path, PurePath
+from typing import IO, TYPE_CHECKING, Any
 
 import numpy as np
-from PIL import Image
+from PIL import Image, UnidentifiedImageError
 
-from ...errors import MediaError, SettingsError, VideoFeaturesError, escape_unprintable
-from ...media.source import ReadOptions
+from ..._utils.hints import shell_quote
+from ...errors import (
+    MediaError,
+    OutputError,
+    SettingsError,
+    VideoFeaturesError,
+    escape_unprintable,
+    one_line_message,
+    pluralize,
+)
+from ...media import RGB, iter_samples, open_source
+from ...media.formats.stills import render_image
+from ...media.rendering.renderer import ColorTags, Renderer
+from ...media.source import ReadOptions, SourceWarnings
 from ...media.video_spec import Video
 from ...models.registry import family
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
 from ...results.time_ranges import TimeRanges, find_steps
-from ...results.vectors import Vectors, l2_normalize, to_vectors
+from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...storage.disk_cache import CacheMissError, cached_only
-from ...storage.locations import is_remote, to_local_path
+from ...storage.locations import Location, display_location, is_remote, split_location, to_local_path, why_not_a_file
 from ..saved_model import restore_model_settings
-from .catalog_items import CatalogFeatures
+from .catalog_items import CatalogFeatures, CatalogItems
 from .indexed_output import CHUNK_ROWS, get_step_times
-from .query_images import read_query_image
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 
-if TYPE_CHECKING:  # imported on first use: a search by a saved moment needs no model
+if TYPE_CHECKING:
     from ...extraction import Extractor
     from .text_embeddings import TextEmbedder
 
@@ -42,6 +57,11 @@ log = logging.getLogger(__name__)
 MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, users are warned
 # These do not apply to a query image.
 VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *FRAME_SKIPPING_SETTINGS)
+
+MAX_QUERY_PIXELS = 50_000_000
+UNSUPPORTED = "unsupported image format: choose a JPEG, PNG or WebP file"
+# Replaces the reader's advice, which names options of `extract`.
+ADVICE = "convert the image to opaque 8-bit RGB first"
 
 
 @lru_cache(maxsize=256)
@@ -204,3 +224,154 @@ def _extractor(feature: str, settings: str) -> Extractor:
     from ...models.loading import load_extractor
 
     return load_extractor(_build_extractor(feature, json.loads(settings)))
+
+
+def read_query_image(image: str | bytes | Image.Image, options: ReadOptions) -> tuple[RGB, list[str]]:
+    """Return an image as uint8 (H, W, 3), and the reader's warnings about it.
+
+    Args:
+        image: A path, the content of a file, or a PIL image. Of an animation, the first frame is read.
+        options: Those of the searched features.
+
+    Raises:
+        SettingsError: The image cannot be read.
+    """
+    if isinstance(image, Image.Image):
+        frame, warnings = _render_pil_image(image, options)
+    elif isinstance(image, bytes):
+        frame, warnings = _read_upload(image, options)
+    else:
+        frame, warnings = _read_file(_find_file(image), options)
+    warnings.finish()
+    return frame, [f"{text.partition('; ')[0]}; {ADVICE}" for text in warnings.texts()]
+
+
+def _find_file(location: str) -> Path:
+    if is_remote(location):
+        raise SettingsError("a query image must be a local file; download it first")
+    path = to_local_path(location)
+    if reason := why_not_a_file(path):
+        raise SettingsError(reason)
+    return path
+
+
+def _read_upload(content: bytes, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
+    image_format = _check_header(io.BytesIO(content))
+    if image_format is None:  # FFmpeg would also open a playlist, and the files that it names
+        raise SettingsError(UNSUPPORTED)
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, f"image.{image_format.lower()}")
+        path.write_bytes(content)
+        return _read_file(path, options)
+
+
+def _read_file(path: Path, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
+    is_known_format = _check_header(path) is not None  # FFmpeg reads further ones, such as HEIC and EXR
+    try:
+        with open_source(path, fps=1) as source:
+            source.warnings.is_quiet = True
+            track = source.frame_track(options)
+            if not (is_known_format or track.is_picture):
+                raise SettingsError("this is a video, not an image; to search with it, pass it as --like")
+            return next(iter_samples(source, track)).rgb, source.warnings
+    except MediaError as error:
+        reason = str(error).partition(f"{path.name}: ")[2] or str(error)
+        raise SettingsError(f"the image cannot be read ({reason})") from error
+
+
+def _check_header(file: Path | IO[bytes]) -> str | None:
+    """Return Pillow's name for the format, or None if it is unknown. Raises SettingsError if the image is too large."""
+    too_large = SettingsError(f"the image is too large: the limit is {MAX_QUERY_PIXELS:,} pixels")
+    try:
+        with Image.open(file) as image:
+            if image.width * image.height <= MAX_QUERY_PIXELS:
+                return image.format
+    except UnidentifiedImageError:
+        return None
+    except Image.DecompressionBombError as error:
+        raise too_large from error
+    except (OSError, ValueError) as error:
+        raise SettingsError(f"the image cannot be read ({one_line_message(error)})") from error
+    raise too_large
+
+
+def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
+    warnings = SourceWarnings("the image")
+    warnings.is_quiet = True
+    try:
+        image.load()  # or else `render_image` might change how the caller's image is decoded
+        return render_image(image, image.copy, ColorTags(), Renderer(options, warnings), "the image"), warnings
+    except (MediaError, OSError) as error:
+        raise SettingsError(one_line_message(error)) from error
+
+
+def check_outputs(items: CatalogItems) -> None:
+    """Warn about the outputs without metadata. Raises OutputError if there are no others."""
+    without_metadata = sum(saved.metadata is None for saved in items.features)
+    if without_metadata:
+        message = "%s: %s not searched, as no metadata names the model or the video"
+        log.warning(message, items.index.name, pluralize(without_metadata, "output"))
+    if without_metadata == len(items.features):
+        raise OutputError(
+            f"{items.index.name}: no saved features; if these are videos, first run `video-features extract "
+            "siglip VIDEOS --fps 1 -o index`, and search index"
+        )
+
+
+def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
+    if items.transcripts:
+        items.index.warn_about_other_settings(saved.model for saved in items.transcripts)
+        return items.transcripts
+    root = items.index.root
+    advice = _suggest_extraction(root, f"video-features extract {SPEECH}")
+    raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
+
+
+def select_embeddings(items: CatalogItems, wanted: Sequence[Query], feature: str | None) -> list[CatalogFeatures]:
+    """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
+    root, outputs = items.index.root, [saved for saved in items.features if saved.metadata and saved.is_chosen]
+    spaces: dict[str, list[CatalogFeatures]] = {}
+    for saved in outputs:
+        if saved.is_searchable:
+            spaces.setdefault(saved.space, []).append(saved)
+    groups = fitting = [group for group in spaces.values() if group[0].output.matches(feature)]
+    if not groups:
+        raise SettingsError(_explain_missing_embeddings(root, outputs, feature))
+    if len(groups) > 1:  # a single model reports better why it does not fit
+        fitting = [group for group in groups if _fits(group[0], wanted)]
+    if len(fitting) == 1:
+        items.index.warn_about_other_settings([fitting[0][0].model])
+        return fitting[0]
+    folder, models = display_location(root), list(dict.fromkeys(group[0].model for group in fitting or groups))
+    if not fitting:
+        kinds = {TextQuery: "a text", ImageQuery: "an image"}
+        needs = " and ".join(name for kind, name in kinds.items() if any(isinstance(one, kind) for one in wanted))
+        advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
+        raise SettingsError(f"{folder}: none of its models ({', '.join(models)}) can embed {needs}; {advice}")
+    if len(models) > 1:
+        choices = " or ".join(f'--feature "{model}"' for model in models)
+        raise SettingsError(f"{folder} has several features that fit the query; choose one with {choices}")
+    folders = " or ".join(display_location(split_location(group[0].output.files[0])[0]) for group in fitting)
+    raise SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
+
+
+def _fits(saved: CatalogFeatures, wanted: Sequence[Query]) -> bool:
+    kinds = set(map(type, wanted))
+    if ImageQuery in kinds and not saved.is_frame_wise:
+        return False
+    return TextQuery not in kinds or supports_text_search(saved)
+
+
+def _explain_missing_embeddings(root: Location, outputs: Sequence[CatalogFeatures], feature: str | None) -> str:
+    folder = display_location(root)
+    if models := list(dict.fromkeys(saved.model for saved in outputs if saved.is_searchable)):
+        choices = " or ".join(f'--feature "{model}"' for model in models)
+        return f"{folder} has no embeddings of {feature!r}; use {choices}"
+    features = sorted({saved.output.feature for saved in outputs})
+    spoken = "use --said to find spoken words, or " if SPEECH in features else ""
+    advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
+    return f"{folder} has no embeddings, only {' and '.join(features)}; {spoken}{advice}"
+
+
+def _suggest_extraction(root: Location, command: str) -> str:
+    return f"first run `{command} VIDEOS -o {shell_quote(display_location(root))}`"

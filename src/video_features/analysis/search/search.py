@@ -25,9 +25,15 @@ from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .catalog_items import CatalogFeatures, CatalogItems
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
-from .feature_choice import check_outputs, select_embeddings, select_transcripts
 from .indexed_output import CLASSES_CHUNK, IndexedOutput, add_to_index
-from .queries import MATCH_PROBABILITY, compute_query_vectors, load_probability_function
+from .queries import (
+    MATCH_PROBABILITY,
+    check_outputs,
+    compute_query_vectors,
+    load_probability_function,
+    select_embeddings,
+    select_transcripts,
+)
 from .query_parsing import (
     ImageInput,
     ImageQuery,

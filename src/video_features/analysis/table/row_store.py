@@ -16,7 +16,7 @@ import numpy as np
 from ...errors import OutputError, SettingsError, escape_unprintable, one_line_message, short_repr
 from ...inputs.segment_tables import is_missing_cell
 from ...outputs.segments import Header, SegmentRow, parse_cell
-from ...settings.choices import find_close_names
+from ...settings.validation import find_close_names
 from ...storage.locations import NOT_UTF8, display_location
 from .condition import ColumnContent, TypeChecker, quote_name, reject_python_syntax, requote_names
 

@@ -23,7 +23,7 @@ from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...storage.locations import parse_location
 from ...storage.write_guard import WriteGuard
-from .duplicate_columns import list_pairs_files
+from .columns import list_pairs_files
 from .row_store import RowStore
 from .saved_videos import SavedRun
 from .table_builder import TableBuilder

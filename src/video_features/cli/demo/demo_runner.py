@@ -16,8 +16,7 @@ from ..error_handling import EXIT_FAILED, EXIT_OK
 from ..report import print_outcome
 from .demo_videos import FIGURE_PACKAGES, INSTALL, PACKAGES, VIDEOS, ensure_packages, missing_packages, packaged_video
 from .figure import draw_figure, is_demo_figure
-from .findings import CONFIDENCE_THRESHOLD, best_label_per_class, most_similar_pair
-from .video_timeline import VideoTimeline
+from .video_timeline import CONFIDENCE_THRESHOLD, VideoTimeline, best_label_per_class, most_similar_pair
 
 MODEL = "tf_efficientnet_lite0"
 FIGURE_NAME = "demo.png"

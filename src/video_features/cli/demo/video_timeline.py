@@ -1,11 +1,13 @@
 """Collects the demo's results for one video."""
+# MERGED findings: Finds the predicted labels and the most similar pair of frames in a video.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import pairwise
+from itertools import groupby, pairwise
 from pathlib import Path
 
 import numpy as np
@@ -13,9 +15,14 @@ import numpy.typing as npt
 
 from ...results import Features, Prediction
 from ...results.vectors import cosine_similarity_matrix
-from .findings import Label, Similarity, confident_labels, most_frequent_labels, top_probability
 
 TILE_SECONDS = 1.5  # longer shots are split into tiles of about this length
+
+CONFIDENCE_THRESHOLD = 0.7
+NUM_FREQUENT_LABELS = 3
+MIN_DISTANCE_SECONDS = 1.0  # neighboring frames are always similar
+
+Similarity = npt.NDArray[np.float64]
 
 
 @dataclass(frozen=True)
@@ -95,3 +102,66 @@ class VideoTimeline:
             for indices in np.array_split(np.arange(first, end), count):
                 most_confident = int(indices[self.probabilities[indices].argmax()])
                 yield Tile(edges[indices[0]], edges[indices[-1] + 1], most_confident)
+
+
+@dataclass(frozen=True)
+class Label:
+    """A run of frames with the same confident top-1 class. `probability` is the maximum over the run."""
+
+    name: str
+    probability: float
+    start_seconds: float
+    end_seconds: float
+
+
+def most_frequent_labels(predictions: Sequence[Prediction]) -> dict[str, float]:
+    """Return the most frequent top-1 classes, however low their probability, with their shares of the frames."""
+    counts = Counter(map(_top_label, predictions)).most_common(NUM_FREQUENT_LABELS)
+    return {name: count / len(predictions) for name, count in counts}
+
+
+def confident_labels(predictions: Sequence[Prediction], threshold: float = CONFIDENCE_THRESHOLD) -> list[Label]:
+    """Group consecutive predictions with the same top-1 class, keeping those that reach the threshold."""
+    labels = []
+    for name, group in groupby(predictions, key=lambda p: _top_label(p) if top_probability(p) >= threshold else None):
+        run = list(group)
+        if name is not None:
+            labels.append(Label(name, max(map(top_probability, run)), run[0].start_seconds, run[-1].end_seconds))
+    return labels
+
+
+def best_label_per_class(labels: Sequence[Label]) -> list[Label]:
+    """Return the most probable label of each class, in temporal order."""
+    best = {label.name: label for label in sorted(labels, key=lambda label: label.probability)}
+    return sorted(best.values(), key=lambda label: label.start_seconds)
+
+
+def top_probability(prediction: Prediction) -> float:
+    return prediction.classes[0].probability
+
+
+def _top_label(prediction: Prediction) -> str:
+    return prediction.classes[0].label.split(",")[0]  # ImageNet's labels list synonyms
+
+
+def most_similar_pair(
+    similarities: Similarity, starts: npt.NDArray[np.float64], first_frames: Sequence[int]
+) -> tuple[int, int, float] | None:
+    """Return the indices and similarity of the most similar frames from different shots, or None if there are none.
+
+    In a video with a single shot, the frames must be at least a second apart instead.
+
+    Args:
+        similarities: Shape (N, N).
+        starts: The start time of each frame, in seconds.
+        first_frames: The index of each shot's first frame.
+    """
+    if len(first_frames) > 1:
+        shot = np.searchsorted(first_frames, np.arange(len(starts)), side="right")
+        allowed = shot[:, None] < shot[None]
+    else:
+        allowed = starts[:, None] + MIN_DISTANCE_SECONDS <= starts[None]
+    if not allowed.any():
+        return None
+    row, column = np.unravel_index(np.where(allowed, similarities, -np.inf).argmax(), similarities.shape)
+    return int(row), int(column), float(similarities[row, column])

@@ -23,8 +23,7 @@ from ...media.video.nvdec import GpuDecoder
 from ...models.speech.voice_activity import SAMPLE_RATE, Floats
 from ...models.speech.windows import LanguageSample, SpeechSplitter, SpeechWindow
 from ...results import Features
-from ...runtimes.base import Array, Runtime
-from ...runtimes.session import Session
+from ...runtimes.base import Array, Runtime, Session
 from ...weights import LocalWeights
 
 MAX_RECORDED_CALLS = 32  # per model; the rest of a long text proves nothing new

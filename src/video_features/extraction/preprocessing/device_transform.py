@@ -22,9 +22,9 @@ from ...errors import MediaError
 from ...media import RGB, Frame
 from ...media.rendering.frame_converter import get_yuv_planes, to_rgb_bt601
 from ...media.source import YuvLayout, YuvPlanes
-from ...runtimes.device_transfer import stack_on_device
 from ...runtimes.devices import is_out_of_memory
 from ...runtimes.forward_lock import retry_on_oom
+from ...runtimes.pytorch import stack_on_device
 from .image_transform import ImageTransform
 
 # FFmpeg's coefficients in units of 2^-16: V in red, U and V in green, and U in blue.

@@ -74,7 +74,7 @@ class AudioSampler(Sampler):
         return self._window.frames_in_rows(count)
 
     def min_samples(self, items: int, *, padded: bool) -> int:
-        return (replace(self._window, tail="pad") if padded else self._window).least(items)
+        return (replace(self._window, tail="pad") if padded else self._window).min_samples(items)
 
     def describe(self, count: int) -> str:
         return f"{round(count / self._window.rate, 4):g} s of audio"

@@ -13,12 +13,11 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, repeat
 from typing import IO, Any
 
-from ...errors import SettingsError, one_line_message, short_repr
+from ...errors import SettingsError, missing_extra_message, one_line_message, short_repr
 from ...outputs.segments.csv import is_escaped
 from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffix, looks_like_path, try_parse_time
 from .columns import PATH_ROLES, column_role, is_header
-from .edl import is_edl_line, read_edl_rows
-from .label_files import CONVERT_HINT, CUT_LIST, read_label_rows
+from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
 
 log = logging.getLogger(__name__)
 
@@ -271,7 +270,7 @@ def read_parquet_rows(content: bytes) -> Iterator[TableRow]:
         import pyarrow as pa
         import pyarrow.parquet as pq
     except ImportError:
-        raise SettingsError('Parquet needs an extra: pip install "video_features[datasets]"') from None
+        raise SettingsError(missing_extra_message("Parquet", "datasets")) from None
     try:
         batches = pq.ParquetFile(pa.BufferReader(content)).iter_batches()
         for number, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches), 1):

@@ -1,11 +1,19 @@
 """Downmixes audio to mono, and detects channels that cancel each other out."""
+# MERGED channel_layouts: FFmpeg's channel layouts: the position of each channel, and its weight in a downmix to mono.
 
 from __future__ import annotations
 
 from fractions import Fraction
+from functools import cache
+from typing import cast
 
 import numpy as np
 import numpy.typing as npt
+from av.audio.frame import AudioFrame
+from av.audio.layout import AudioLayout
+from av.container import InputContainer
+from av.error import FFmpegError
+from av.filter import Graph
 
 from ..source import AudioChunk, AudioTrack
 
@@ -16,6 +24,8 @@ AUDIBLE_POWER = 1e-6  # −60 dB of full scale
 MIN_MIX_POWER_RATIO = 0.25
 POWER_STRIDE = 7  # a subsample is enough to estimate the power
 MIN_CANCELLATION_SECONDS = Fraction(1, 2)  # shorter cancellation also occurs in normal music
+
+PROBE_SAMPLE_RATE = 48_000  # Hz; the weights do not depend on it
 
 
 class Downmixer:
@@ -54,7 +64,6 @@ class Downmixer:
         ones = np.ones(count, np.float32)
         if self.settings[0] == "mean":
             return ones
-        from .channel_layouts import downmix_weights  # lazy: imports FFmpeg
 
         layout = chunk.layout or f"{count} channels"
         weights = downmix_weights(layout, count)
@@ -64,7 +73,6 @@ class Downmixer:
 
     def _select_channel(self, chunk: AudioChunk, count: int) -> int:
         from .audio_track import AudioFileTrack  # lazy: imports FFmpeg
-        from .channel_layouts import get_channel_index
 
         if self.settings[0] != "loudest":
             name, default = {"left": ("FL", 0), "right": ("FR", 1)}[self.settings[0]]
@@ -113,3 +121,56 @@ class PhaseCancellationDetector:
                 f"from {float(self._first.seconds):.2f} s on, the channels cancel each other out, as if one were "
                 "inverted, so the mix is nearly silent; use channels=left"
             )
+
+
+def is_custom(layout: str) -> bool:
+    """Return whether a layout has no standard name, and lists its channels instead: "3 channels (FL+FC+FR)"."""
+    return " channels (" in layout
+
+
+def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
+    """Reduce the decoders' custom layouts to a channel count, and return them as {stream index: layout}.
+
+    PyAV 17 frees the channel map of such a layout with every object that refers to it, which aborts the process. So no
+    codec context, frame or resampler may have one, and they are passed around only by name.
+    """
+    names = {}
+    for stream in container.streams.audio:
+        if stream.codec_context is None:
+            continue
+        layout = stream.codec_context.layout  # in PyAV 17, the only owner of the map after the assignment below
+        if is_custom(layout.name):
+            stream.codec_context.layout = count = f"{layout.nb_channels} channels"
+            names[stream.index] = layout.name if layout.name.endswith(")") else count  # PyAV truncates long names
+    return names
+
+
+def get_channel_index(layout: str, name: str, *, default: int) -> int:
+    """Return the index of a named channel, such as FL, or `default` if the layout lacks it."""
+    names = [channel.name for channel in AudioLayout(layout).channels]
+    return names.index(name) if name in names else default
+
+
+@cache
+def downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float32] | None:
+    """Return the weights (channels,) of FFmpeg's 16-bit `-ac 1` downmix, or None if FFmpeg cannot mix the layout.
+
+    They are measured by sending an impulse through each channel.
+    """
+    impulses = np.diag(np.full(channels, 1 << 30, np.int32)).reshape(1, -1)
+    unnamed = f"{channels} channels" if is_custom(layout) else layout  # see `detach_custom_layouts`
+    try:
+        frame = AudioFrame.from_ndarray(impulses, format="s32", layout=unnamed)
+        frame.sample_rate = PROBE_SAMPLE_RATE
+        graph = Graph()
+        graph.threads = 1
+        filters = [graph.add("abuffer", f"sample_rate={PROBE_SAMPLE_RATE}:sample_fmt=s32:channel_layout={unnamed}")]
+        if is_custom(layout):
+            filters.append(graph.add("channelmap", map="|".join(map(str, range(channels))), channel_layout=layout))
+        filters += [graph.add("aformat", "sample_fmts=s32:channel_layouts=mono"), graph.add("abuffersink")]
+        graph.link_nodes(*filters).configure()
+        graph.push(frame)
+        mixed = cast(AudioFrame, graph.pull())
+    except (FFmpegError, ValueError):
+        return None
+    return (mixed.to_ndarray()[0] / (1 << 30)).astype(np.float32)

@@ -1,4 +1,5 @@
 """Encodes frames at their presentation times, which need not be evenly spaced."""
+# MERGED frame_formatter: Prepares frames for an encoder: upright, of one even size, and in YUV 4:2:0 with the source's colors.
 
 from __future__ import annotations
 
@@ -6,7 +7,7 @@ import errno
 from collections.abc import Iterable, Mapping
 from fractions import Fraction
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import av
 from av.codec.context import Flags
@@ -14,6 +15,9 @@ from av.container import OutputContainer
 from av.filter import Graph
 from av.packet import Packet
 from av.video.frame import PictureType, VideoFrame
+from av.video.reformatter import ColorRange
+
+from ..source import DecodedFrame, Frame
 
 MAX_TIMESCALE = 60_000  # ticks per second; about the finest that MPEG-4 Part 2 allows
 MAX_RATE_DENOMINATOR = 1001  # that of the NTSC rates
@@ -31,6 +35,13 @@ MUXER_OPTIONS = {
     ".wav": {"rf64": "auto"},  # for more than 4 GB
 }
 DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # every later file would fail too
+
+Size = tuple[int, int]  # width, height
+
+# Matrix coefficients, as numbered in ITU-T H.273.
+BT601 = 6
+SCALER_MATRICES = {1, 4, 5, 6, 7, 9}
+INTERLACED_HEIGHT_STEP = 4  # each field of a 4:2:0 frame needs an even height
 
 
 def open_output(path: Path, suffix: str = ".mp4") -> OutputContainer:
@@ -106,3 +117,112 @@ def _is_bottom_field_first(frame: VideoFrame) -> bool:
     except BlockingIOError:  # the frame was not selected
         return False
     return True
+
+
+class FrameFormatter:
+    """Converts frames to the format that suits the `first` one. Frames of another shape are center-cropped to fit.
+
+    More than 8 bits per sample become 10 bits, so HDR stays HDR. Interlaced frames keep their fields unless their lines
+    are resampled or reordered.
+
+    Args:
+        size: The shorter side, or the width and height, with square pixels. By default, frames are not resampled: they
+            keep their pixel aspect ratio, and an odd width or height loses its last pixel.
+        pixel_aspect: The width of a stored pixel divided by its height, before rotation.
+        has_shifted_fields: A crop has removed an odd number of lines at the top, so the declared field order is wrong.
+        is_blended: Use the RGB frames, in which transparent pixels are blended with a background.
+
+    Attributes:
+        source_size: The size of the first frame after rotation.
+        size: The size of the converted frames.
+        pixel_aspect: Their pixel aspect ratio.
+        keeps_fields: Whether they are interlaced.
+    """
+
+    def __init__(
+        self,
+        first: Frame,
+        size: int | Size | None = None,
+        pixel_aspect: Fraction = Fraction(1),
+        *,
+        has_shifted_fields: bool = False,
+        is_blended: bool = False,
+    ) -> None:
+        self._is_blended = is_blended
+        decoded = self._get_decoded(first)
+        self.source_size = width, height = _upright_size(decoded)
+        self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
+        self._keeps_size = size is None
+        self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
+        is_reordered = decoded.is_transposed or 0 in decoded.mirrored or has_shifted_fields
+        has_fields = bool(decoded.pixels.interlaced_frame) and not is_reordered
+        if size is None:
+            step = INTERLACED_HEIGHT_STEP if has_fields else 2
+            size = max(2, width - width % 2), max(2, height - height % step)
+        elif isinstance(size, int):
+            scale = size / min(width * self._source_aspect, Fraction(height))
+            size = _round_to_even(width * self._source_aspect * scale), _round_to_even(height * scale)
+        self.size = size
+        keeps_lines = self._keeps_size or (size[1] == height and size[0] <= _round_to_even(width * self._source_aspect))
+        self.keeps_fields = has_fields and keeps_lines and size[1] % INTERLACED_HEIGHT_STEP == 0
+        self._format = "yuv420p10le" if decoded.pixels.format.components[0].bits > 8 else "yuv420p"
+        self._colors = _choose_colors(decoded.pixels)
+        self._graph: Graph | None = None
+        self._input: tuple[object, ...] = ()  # what the graph was built for
+
+    def convert(self, frame: Frame) -> VideoFrame:
+        decoded = self._get_decoded(frame)
+        pixels = decoded.pixels
+        key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, *decoded[1:]
+        if self._graph is None or key != self._input:
+            self._graph, self._input = self._build_graph(decoded), key
+        self._graph.push(pixels)
+        return cast(VideoFrame, self._graph.pull())
+
+    def _get_decoded(self, frame: Frame) -> DecodedFrame:
+        decoded = None if self._is_blended else frame.decoded()
+        return decoded or DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
+
+    def _build_graph(self, decoded: DecodedFrame) -> Graph:
+        pixels, (width, height) = decoded.pixels, self.size
+        filters = [("transpose", "cclock_flip")] if decoded.is_transposed else []
+        filters += [(("vflip", "hflip")[axis], "") for axis in decoded.mirrored]
+        filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
+        if not self.keeps_fields:
+            filters.append(("setfield", "prog"))
+        # interl=-1 converts the chroma of each field separately if the frame is interlaced.
+        filters.append(("scale", f"{width}:{height}:interl=-1:flags=bicubic+accurate_rnd:{self._colors}"))
+        filters.append(("format", self._format))
+        graph = Graph()
+        graph.threads = 1
+        source = graph.add(
+            "buffer",
+            f"video_size={pixels.width}x{pixels.height}:pix_fmt={pixels.format.name}:time_base=1/1000:pixel_aspect=1/1"
+            f":colorspace={pixels.colorspace:d}:range={pixels.color_range:d}",
+        )
+        graph.link_nodes(source, *(graph.add(*filter) for filter in filters), graph.add("buffersink")).configure()
+        return graph
+
+    def _choose_crop(self, width: int, height: int) -> str:
+        """Return the options of FFmpeg's crop filter for the largest area that has the output's shape."""
+        if self._keeps_size and (width, height) == self.source_size:
+            return f"{min(width, self.size[0])}:{min(height, self.size[1])}:0:0:exact=1"
+        shape = Fraction(*self.size) * self.pixel_aspect / self._source_aspect  # in the source's pixels
+        return f"{min(width, _round_to_even(height * shape))}:{min(height, _round_to_even(width / shape))}"
+
+
+def _upright_size(decoded: DecodedFrame) -> Size:
+    width, height = decoded.pixels.width, decoded.pixels.height
+    return (height, width) if decoded.is_transposed else (width, height)
+
+
+def _choose_colors(pixels: VideoFrame) -> str:
+    """Return the options of FFmpeg's scale filter for the color matrix and range. Unknown ones pass through."""
+    matrix, color_range = pixels.colorspace, pixels.color_range
+    if pixels.format.is_rgb or pixels.format.has_palette or pixels.format.name.startswith(("gray", "ya", "mono")):
+        matrix, color_range = BT601, ColorRange.MPEG  # what extraction assumes by default
+    return f"out_range={color_range:d}" + (f":out_color_matrix={matrix:d}" if matrix in SCALER_MATRICES else "")
+
+
+def _round_to_even(side: Fraction) -> int:
+    return max(2, 2 * round(side / 2))

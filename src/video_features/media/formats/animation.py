@@ -16,12 +16,11 @@ from ...errors import MediaError, one_line_message
 from ..container import Container, close_on_error
 from ..identity import Identity
 from ..parsers.container_elements import iter_elements, parse_riff_chunk
-from ..rendering.pillow_images import read_color_tags, render_image
 from ..rendering.renderer import Renderer
 from ..source import Frame, FramePredicate, ReadOptions, Track
 from ..timeline.segments import Segment
 from ..timestamps import FrameTimes
-from .stills import Stills
+from .stills import Stills, read_color_tags, render_image
 
 DEFAULT_WEBP_FRAME_SECONDS = Fraction(1, 10)  # what browsers use for a duration of 0
 
@@ -105,7 +104,7 @@ class Animation(Stills):
     def end_seconds(self) -> Fraction:
         return self._times[-1]
 
-    def shown(self, options: ReadOptions) -> FrameTimes:
+    def read_frame_times(self, options: ReadOptions) -> FrameTimes:
         return FrameTimes(self._times[:-1], self._times[-1])
 
     def samples(

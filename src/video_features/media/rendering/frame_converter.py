@@ -21,8 +21,7 @@ from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop
 from .frame_filters import BT601, Cropper, Scaler, create_scaler
-from .renderer import Renderer
-from .tone_mapping import ColorTags
+from .renderer import ColorTags, Renderer
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -171,7 +170,7 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
     return _orient(small.to_ndarray(), (decoded.is_transposed, decoded.mirrored)).copy()
 
 
-def _orient(rgb: RGB, orientation: Orientation) -> RGB:
+def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:
     is_transposed, flipped_axes = orientation
     return np.flip(rgb.swapaxes(0, 1) if is_transposed else rgb, flipped_axes)
 

@@ -1,18 +1,42 @@
 """Applies `tone_map`, `bit_depth` and `background` to decoded pixels, or warns when a source needs one of them."""
+# MERGED tone_mapping: Tone-maps HDR (PQ and HLG, ITU-R BT.2100) to SDR (BT.709).
+#
+# PyAV is built without zscale, so NumPy computes the equivalent of this FFmpeg filter chain:
+#
+#     zscale=t=linear:npl=WHITE,format=gbrpf32le,zscale=p=bt709,tonemap=CURVE:desat=0:peak=1000/WHITE,zscale=t=bt709
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from functools import cache
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 from PIL import ImageColor
 
 from ..source import RGB, ReadOptions, SourceWarnings
-from .tone_mapping import TRANSFER_NAMES, ColorTags, tone_map
 
 MIN_OPAQUE_ALPHA = 250  # of 255; lossy codecs do not preserve full opacity exactly
+
+Floats = npt.NDArray[np.float32]
+
+PQ, HLG = 16, 18  # transfer characteristics in ITU-T H.273
+TRANSFER_NAMES = {PQ: "PQ", HLG: "HLG"}
+# Fixed, not taken from the file's metadata, so that equal frames give equal features in every container and segment.
+PEAK_NITS = 1000
+# The luminance that counts as 1: the reference white of ITU-R BT.2408 for mobius, and FFmpeg's default for hable.
+WHITE_NITS = {"mobius": 203, "hable": 100}
+MOBIUS_KNEE = 0.3  # darker values are unchanged
+SDR_GAMMA = 2.4  # ITU-R BT.1886
+STRIP_ROWS = 32  # processed at once, to stay in the CPU cache
+# Linear RGB to BT.709, by color primaries in ITU-T H.273.
+BT709, BT2020, DISPLAY_P3 = 1, 9, 12
+TO_BT709 = {
+    BT709: np.eye(3),
+    BT2020: [[1.660491, -0.587641, -0.072850], [-0.124550, 1.132900, -0.008349], [-0.018151, -0.100579, 1.118730]],
+    DISPLAY_P3: [[1.224940, -0.224940, 0], [-0.042057, 1.042057, 0], [-0.019638, -0.078636, 1.098274]],
+}
 
 
 class Renderer:
@@ -71,3 +95,55 @@ class Renderer:
 
 def _upper_byte(samples: npt.NDArray[Any]) -> npt.NDArray[np.uint8]:
     return samples if samples.itemsize == 1 else (samples >> 8).astype(np.uint8)
+
+
+class ColorTags(NamedTuple):
+    """Color primaries and transfer characteristics as numbered in ITU-T H.273, where 2 is unspecified."""
+
+    primaries: int = 2
+    transfer: int = 2
+
+
+def tone_map(pixels: npt.NDArray[Any], tags: ColorTags, curve: str) -> RGB:
+    """Tone-map full-range HDR RGB, uint8 or uint16 (H, W, 3). Unknown primaries count as BT.2020."""
+    white = WHITE_NITS[curve]
+    to_linear = _nits(tags.transfer, np.iinfo(pixels.dtype).max) / white
+    to_bt709 = np.asarray(TO_BT709.get(tags.primaries, TO_BT709[BT2020]), np.float32)
+    compress = {"mobius": _mobius, "hable": _hable}[curve]
+    rgb = np.empty(pixels.shape, np.uint8)
+    for top in range(0, len(pixels), STRIP_ROWS):
+        rows = slice(top, top + STRIP_ROWS)
+        linear = np.einsum("ij,jhw->ihw", to_bt709, to_linear.take(pixels[rows].transpose(2, 0, 1)))  # (3, rows, W)
+        brightest = linear.max(axis=0).clip(1e-6)
+        linear *= compress(brightest, PEAK_NITS / white) / brightest  # one gain per pixel preserves the hue
+        rgb[rows] = np.rint(255 * linear.clip(0, 1) ** (1 / SDR_GAMMA)).transpose(1, 2, 0)
+    return rgb
+
+
+@cache
+def _nits(transfer: int, max_value: int) -> Floats:
+    """Return the displayed luminance of each code value, in cd/m²."""
+    signal = np.linspace(0, 1, max_value + 1)
+    if transfer == PQ:
+        root = signal ** (32 / 2523)
+        nits = 10_000 * ((root - 107 / 128).clip(0) / (2413 / 128 - 2392 / 128 * root)) ** (8192 / 1305)
+    else:
+        scene = np.where(signal <= 0.5, signal**2 / 3, (np.exp((signal - 0.55991073) / 0.17883277) + 0.28466892) / 12)
+        nits = PEAK_NITS * scene**1.2  # the system gamma is applied per channel, as in zscale
+    return np.asarray(nits, np.float32)
+
+
+def _mobius(value: Floats, peak: float) -> Floats:
+    """The identity up to the knee, then the Möbius transform that continues it smoothly and reaches 1 at the peak."""
+    above = (value - MOBIUS_KNEE).clip(0)
+    bend = 1 / (1 - MOBIUS_KNEE) - 1 / (peak - MOBIUS_KNEE)
+    return np.asarray(value - above + above / (1 + bend * above))
+
+
+def _hable(value: Floats, peak: float) -> Floats:
+    """John Hable's filmic curve, scaled to reach 1 at the peak."""
+
+    def filmic(x: Any) -> Any:
+        return (x * (0.15 * x + 0.05) + 0.004) / (x * (0.15 * x + 0.5) + 0.06) - 0.02 / 0.3
+
+    return np.asarray(filmic(value) / filmic(peak))

@@ -17,7 +17,7 @@ import numpy as np
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MP4, iter_packets
 from ..file_track import BROADCAST_FORMATS, decode_track
-from ..parsers.nal_units import NalParser
+from ..parsers.h264 import NalParser
 from ..timestamps import MAX_GAP_SECONDS, FrameTimes
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order

@@ -101,7 +101,7 @@ class AudioWindow:
         """The nominal duration of a window."""
         return Fraction(self.frames * self.frame.step, self.rate)
 
-    def least(self, rows: int) -> int:
+    def min_samples(self, rows: int) -> int:
         """Return the minimum number of samples for this many windows."""
         return bisect_left(range(self.start(rows) + self.size), rows, key=self.rows)
 

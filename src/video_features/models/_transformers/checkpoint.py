@@ -12,13 +12,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
-from ...errors import SettingsError, WeightsError, one_line_message
+from ...errors import SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import identity, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...weights import Weights, disk_cached, select_weights
+from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import fetch_command, resolve_weights
-from ...weights.revisions import is_hub_name, split_revision
 from ...weights.shards import checkpoint_names
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import ModelFamily
@@ -145,7 +145,7 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
     """Open `settings.model_name`, downloading its config files if needed. `settings.weights` overrides `weights`."""
     name = settings.model_name
     if importlib.util.find_spec("transformers") is None:
-        raise SettingsError(f'{feature} needs an extra: pip install "video_features[transformers]"')
+        raise SettingsError(missing_extra_message(feature, "transformers"))
     folder = Path(name).expanduser()
     if folder.is_dir():
         files = [folder / file for file in (CONFIG_FILE, *PROCESSOR_FILES) if (folder / file).is_file()]
@@ -264,7 +264,7 @@ class TransformersCheckpoint:
 
 
 def _load_text_tower(path: Path, folder: Path) -> TextTower:
-    from .modeling_text import TransformersTextTower
+    from .modeling_transformers import TransformersTextTower
 
     return TransformersTextTower(path, folder)
 

@@ -3,6 +3,7 @@
 A checkpoint is loaded strictly, into the class that saved it, so that every tensor is accounted for. The encoder is
 then taken from that model.
 """
+# MERGED modeling_text: The text encoders of transformers' image-text, video-text and audio-text models.
 
 from __future__ import annotations
 
@@ -12,6 +13,7 @@ import threading
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -24,13 +26,21 @@ from transformers.utils import logging as library_logging
 from ..._utils.log_once import only_errors_logged
 from ..._utils.process import on_fork
 from ...errors import SettingsError, WeightsError, one_line_message
+from ...extraction.zero_shot import Calibration
 from ...weights import read_checkpoint
+from .._text.text_encoder import PortableTokenizer, Tokens, convert_transformers_tokenizer
+from .._text.text_tower import TextTower
 
 _loading_lock = threading.RLock()  # loading triggers lazy imports, and we change the library's logging meanwhile
 MAX_LISTED_TENSORS = 3  # in an error message
 # wav2vec 2.0's mask embedding, and the step counter of batch normalization
 TRAINING_ONLY_TENSORS = re.compile(r"(^|\.)(masked_spec_embed|num_batches_tracked)$")
 UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2")  # we use their tokens or logits, never the pooler's output
+
+SIGLIP_TYPES = ("siglip", "siglip2")  # trained on lowercase text, without an attention mask
+FULL_PADDING_TYPES = ("videoprism", *SIGLIP_TYPES)  # trained on text padded to the maximum length
+LOGIT_SCALES = ("logit_scale", "logit_scale_a")  # X-CLIP's, and CLAP's audio-to-text scale
+INPUT_NAMES = ("input_ids", "attention_mask")
 
 
 def _reset_lock() -> None:
@@ -282,3 +292,53 @@ class AudioEncoder(nn.Module):
         with nullcontext() if torch.compiler.is_compiling() else _NoLayerDrop():
             output = encoder(inputs, output_hidden_states=self._layer is not None)
         return output.last_hidden_state if self._layer is None else output.hidden_states[self._layer], None
+
+
+class TransformersTextTower(TextTower):
+    """The text side of the weights at `path`, whose config and tokenizer are in `folder`. See `load`."""
+
+    prompt = ""  # precedes every text
+
+    def __init__(self, path: Path, folder: Path, *, without: Sequence[str] = ()) -> None:
+        super().__init__()
+        self.model = load(path, folder, without=without)
+        self._tokenizer: Any = transformers.AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
+        model_type, text_config = self.model.config.model_type, self.model.config.text_config
+        self._is_siglip, self._pads = model_type in SIGLIP_TYPES, model_type in FULL_PADDING_TYPES
+        offset = text_config.pad_token_id + 1 if model_type == "clap" else 0  # RoBERTa's first position
+        self._max_length = min(self._tokenizer.model_max_length, text_config.max_position_embeddings - offset)
+
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
+        return self.model.get_text_features(**dict(zip(INPUT_NAMES, tokens, strict=False))).pooler_output, None
+
+    def tokenize(self, text: str) -> Tokens:
+        inputs = self._tokenizer(
+            self._prepare(text),
+            padding="max_length" if self._pads else False,
+            truncation=True,
+            max_length=self._max_length,
+            return_attention_mask=not self._is_siglip,
+        )
+        return [inputs[name] for name in INPUT_NAMES if name in inputs]
+
+    def is_truncated(self, text: str) -> bool:
+        inputs = self._tokenizer(self._prepare(text), truncation=True, max_length=self._max_length + 1)
+        return len(inputs["input_ids"]) > self._max_length
+
+    def _prepare(self, text: str) -> str:
+        return self.prompt + (text.lower() if self._is_siglip else text)
+
+    def convert_tokenizer(self) -> PortableTokenizer:
+        cleaning = ("lowercase",) if self._is_siglip else ()
+        converted = convert_transformers_tokenizer(
+            self._tokenizer, self._max_length, pads=self._pads, cleaning=cleaning, has_mask=not self._is_siglip
+        )
+        return replace(converted, prompt=self.prompt)
+
+    def get_calibration(self) -> Calibration:
+        model = self.model
+        scale = next((getattr(model, name).exp().item() for name in LOGIT_SCALES if hasattr(model, name)), 1.0)
+        return Calibration(scale, model.logit_bias.item() if hasattr(model, "logit_bias") else None)
+
+    def get_padding(self) -> tuple[int, int] | None:
+        return None if self._pads else (self._tokenizer.pad_token_id or 0, self._max_length)

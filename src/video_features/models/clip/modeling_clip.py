@@ -37,7 +37,7 @@ from ...weights import (
 )
 from ...weights.meta_init import build_without_init
 from .._patches.modeling_patches import PatchEncoder, infer_patch_output_shape
-from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_open_clip_tokenizer
+from .._text.text_encoder import PortableTokenizer, Tokens, convert_open_clip_tokenizer
 from .._text.text_tower import TextTower
 
 DEFAULT_VIT_WIDTH = 768  # for configs without a width

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from functools import cache
 from typing import Any
 
-from ...errors import SettingsError
+from ...errors import SettingsError, missing_extra_message
 from ...settings import unknown_name_message
 from ...weights import LocalWeights, disk_cached
 from .._library_transforms import describe_transform
@@ -150,7 +150,7 @@ def check_text_library(name: str, info: dict[str, Any], *, predict: bool) -> Non
     """Raise SettingsError if the model's text encoder or tokenizer needs transformers, and it is not installed."""
     needed = info["text_model"] or (predict and info["text_tokenizer"])
     if needed and importlib.util.find_spec("transformers") is None:
-        raise SettingsError(f'clip {name} needs an extra: pip install "video_features[transformers]"')
+        raise SettingsError(missing_extra_message(f"clip {name}", "transformers"))
 
 
 def get_repository_license(repository: str) -> str:

@@ -14,8 +14,7 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from .._transformers.modeling_text import TransformersTextTower
-from .._transformers.modeling_transformers import load
+from .._transformers.modeling_transformers import TransformersTextTower, load
 from .preprocessing import PADDING
 
 QUERY_PROMPT = "task: search result | query: "  # SearchQuery in the model card; frames and audio take no prompt

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import SettingsError
+from ...errors import SettingsError, missing_extra_message
 from ...extraction import ImageTransform, Paper, Stream
 from ...media import RGB
 from ...runtimes.thread_pools import single_threaded_opencv
@@ -41,7 +41,7 @@ def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
         import cv2
         from cv2 import optflow  # noqa: F401  # missing from the plain opencv-python package
     except ImportError:
-        raise SettingsError('flow_type=tvl1 needs an extra: pip install "video_features[tvl1]"') from None
+        raise SettingsError(missing_extra_message("flow_type=tvl1", "tvl1")) from None
     transform = ImageTransform(resize=resize, keeps_levels=True)
 
     @single_threaded_opencv()

@@ -25,7 +25,7 @@ from ...settings import AudioSettings, ClipSettings, setting
 from ...weights import Weights
 from .._text.text_encoder import TextEncoder
 from .._transformers.checkpoint import TransformersCheckpoint, TransformersModel, locate_weights
-from .._transformers.image_processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
+from .._transformers.processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
 
 if TYPE_CHECKING:
     from torch import nn

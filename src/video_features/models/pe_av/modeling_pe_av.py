@@ -13,8 +13,7 @@ from torch import Tensor, nn
 from torch.nn.functional import interpolate
 
 from ...extraction.zero_shot import Calibration
-from .._transformers.modeling_text import TransformersTextTower
-from .._transformers.modeling_transformers import load
+from .._transformers.modeling_transformers import TransformersTextTower, load
 
 __all__ = ["PeAv", "PeAvTextTower", "load"]
 

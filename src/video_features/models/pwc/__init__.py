@@ -6,6 +6,7 @@ runs on any device.
 
     pwc   float32 (N − 1, 2, H, W): each pixel's displacement to the right (x) and down (y), in pixels
 """
+# MERGED input_size: PWC-Net's input size and flow scale, needed by the model and by postprocessing, which must not import PyTorch.
 
 from __future__ import annotations
 
@@ -19,7 +20,6 @@ import numpy.typing as npt
 from ...extraction import ModelCard, Paper, resize_bilinear
 from ...weights import Weights
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
-from .input_size import FLOW_SCALE, round_up_side
 
 if TYPE_CHECKING:
     from torch import nn
@@ -57,6 +57,9 @@ WEIGHTS = Weights(
     trained_on="Sintel",
 )
 
+SIZE_MULTIPLE = 64  # so that all six pyramid levels have integer sizes
+FLOW_SCALE = 20.0  # PWC-Net was trained on flow divided by 20
+
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(FlowSettings):
@@ -87,3 +90,7 @@ def rescale_to_frame(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]
     resized = resize_bilinear(np.float32(FLOW_SCALE) * flow, (height, width))
     resized *= scale[:, None, None]
     return resized
+
+
+def round_up_side(side: int) -> int:
+    return -(-side // SIZE_MULTIPLE) * SIZE_MULTIPLE

@@ -15,7 +15,7 @@ from torch.nn.functional import grid_sample, interpolate, leaky_relu, pad
 
 from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
-from .input_size import FLOW_SCALE, round_up_side
+from . import FLOW_SCALE, round_up_side
 
 SEARCH_RADIUS = 4  # of the correlation window, in pixels of a level
 NEIGHBORS = (2 * SEARCH_RADIUS + 1) ** 2

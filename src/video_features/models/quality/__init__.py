@@ -17,7 +17,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import ClassVar, NoReturn
 
-from ...errors import NotApplicableError, SettingsError
+from ...errors import NotApplicableError, SettingsError, missing_extra_message
 from ...extraction import Extractor, ModelCard, Paper
 from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
@@ -28,7 +28,7 @@ from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
 from ...weights import Weights
 from ..base import ModelFamily
-from .quality_sampler import STEPS_PER_SECOND, QualitySampler
+from .quality_chain import STEPS_PER_SECOND, QualitySampler
 
 PAPER = Paper(
     key="kroeger2016fast",
@@ -115,7 +115,7 @@ class Quality(ModelFamily):
 
     def create_extractor(self) -> Extractor:
         if not has_opencv():
-            raise SettingsError(f'{QUALITY} needs an extra: pip install "video_features[quality]"')
+            raise SettingsError(missing_extra_message(QUALITY, "quality"))
         from .gray_frames import to_small_gray
         from .quality_chain import QualityStream
 

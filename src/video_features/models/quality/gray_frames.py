@@ -1,4 +1,5 @@
 """Reduces frames to small grayscale images, and finds the area within their black bars."""
+# MERGED appearance: The measures of a single frame: sharpness, brightness, contrast and borders.
 
 from __future__ import annotations
 
@@ -18,6 +19,9 @@ MAX_BLACK_LEVEL = 10  # of 255; lossy codecs do not keep bars at 0
 MIN_LIT_SHARE = 0.25  # of the pixels of a line, for it to be part of the image; subtitles and logos cover less
 MAX_BAR_LIT_SHARE = 0.05
 EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
+
+REBLUR_SIGMA = 1.25  # pixels: 0.5% of the shorter side
+NOISE_ENERGY = 0.05  # (levels per pixel)²; the rounding to 8 bits must not make a blank frame look sharp
 
 
 class ActiveArea(NamedTuple):
@@ -109,3 +113,32 @@ def _measure_dark_end(lit_shares: npt.NDArray[np.float64]) -> tuple[int, bool]:
     count = int(np.argmax(lit_shares >= MIN_LIT_SHARE))
     inner = lit_shares[: max(1, count - EDGE_LINES)]
     return count, count > 0 and max(inner.mean(), inner[-1]) <= MAX_BAR_LIT_SHARE
+
+
+class Appearance(NamedTuple):
+    sharpness: float
+    brightness: float
+    contrast: float
+    borders: float
+
+
+def measure_appearance(frame: ActiveImage) -> Appearance:
+    image = frame.pixels.astype(np.float32)
+    mean, deviation = (statistic.item() / 255 for statistic in cv2.meanStdDev(image))
+    return Appearance(_measure_sharpness(image), mean, deviation, 1 - frame.area.share)
+
+
+def _measure_sharpness(image: npt.NDArray[np.float32]) -> float:
+    """Return the share of the gradient energy that a slight blur removes. A blurry image has little to lose.
+
+    Unlike the variance of the Laplacian, this ratio does not depend on contrast or on the number of edges. For edges
+    with a Gaussian profile of width σ, it is 1 − σ / √(σ² + REBLUR_SIGMA²).
+    """
+    energy = _measure_gradient_energy(image)
+    remaining = _measure_gradient_energy(cv2.GaussianBlur(image, (0, 0), REBLUR_SIGMA))
+    return max(0.0, energy - remaining) / (energy + NOISE_ENERGY)
+
+
+def _measure_gradient_energy(image: npt.NDArray[np.float32]) -> float:
+    gradients = (cv2.Sobel(image, cv2.CV_32F, dx, 1 - dx, scale=1 / 8) for dx in (0, 1))
+    return sum(cv2.norm(gradient, cv2.NORM_L2SQR) for gradient in gradients) / image.size

@@ -7,6 +7,7 @@ v-iashin/video_features at a2f61b7a4cf0.
 
     raft   float32 (N − 1, 2, H, W): each pixel's displacement to the right (x) and down (y), in pixels
 """
+# MERGED input_padding: RAFT's input padding, needed by the model and by postprocessing, which must not import PyTorch.
 
 from __future__ import annotations
 
@@ -22,10 +23,18 @@ from ...extraction import ImageTransform, ModelCard, Paper
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
-from .input_padding import STRIDE, compute_padding
 
 if TYPE_CHECKING:
     from torch import nn
+
+STRIDE = 8  # of RAFT's feature maps, in pixels of the frame
+
+
+def compute_padding(height: int, width: int) -> tuple[int, int, int, int]:
+    """Return the padding (left, right, top, bottom) to multiples of 8. An odd pixel goes to the right or bottom."""
+    horizontal, vertical = -width % STRIDE, -height % STRIDE
+    return horizontal // 2, horizontal - horizontal // 2, vertical // 2, vertical - vertical // 2
+
 
 PAPER = Paper(
     key="teed2020raft",

@@ -20,7 +20,7 @@ from torchvision.models.optical_flow import raft_large, raft_small
 
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
-from .input_padding import STRIDE, compute_padding
+from . import STRIDE, compute_padding
 
 # Patterns of torchvision's names → the authors' names, replaced in this order. In torchvision's `convnormrelu`, layer 0
 # is a convolution and layer 1 is its norm.

@@ -88,7 +88,7 @@ class HeroStream(Stream):
 
     frames: int
 
-    def at(self, fps: Fraction) -> Stream:
+    def for_frame_rate(self, fps: Fraction) -> Stream:
         ratio = Fraction(math.floor(fps), HERO_FPS)
         return self.changed(collate=partial(sample_clip, frames=self.frames, rate_ratio=ratio))
 

@@ -18,20 +18,19 @@ from fractions import Fraction
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from ...errors import SettingsError
+from ...errors import SettingsError, missing_extra_message
 from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
-from ...runtimes.session import Session
+from ...runtimes.base import Session
 from ...settings import AudioSettings, setting
 from ...weights import LocalWeights, Weights
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import find_packaged_file
 from .. import hf_audio
-from .._transformers.audio_processors import build_audio_transform
 from .._transformers.checkpoint import VOCABULARY_FILES, TransformersCheckpoint, TransformersModel
+from .._transformers.processors import build_audio_transform
 from ..base import AudioModel
-from .alignment import FRAME
 from .transcriber import Transcriber
 from .vocabulary import (
     GENERATION_CONFIG,
@@ -44,7 +43,7 @@ from .vocabulary import (
 )
 from .voice_activity import SAMPLE_RATE, load_vad_weights
 from .windows import WINDOW, SpeechSplitter
-from .words import WordJoiner
+from .words import FRAME, WordJoiner
 
 if TYPE_CHECKING:
     from torch import nn
@@ -171,7 +170,7 @@ class Speech(TransformersModel, AudioModel):
 
 def _locate_vad_weights() -> Weights:
     if (path := find_packaged_file(VAD_PACKAGE, VAD_FILE)) is None:
-        raise SettingsError('speech needs an extra: pip install "video_features[speech]"')
+        raise SettingsError(missing_extra_message("speech", "speech"))
     return Weights(path=path, license="mit", paper=SILERO.url)
 
 

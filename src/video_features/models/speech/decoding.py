@@ -13,10 +13,10 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError
-from ...runtimes.session import Session
-from .alignment import FRAME
+from ...runtimes.base import Session
 from .vocabulary import Vocabulary
 from .voice_activity import Floats
+from .words import FRAME
 
 # Whisper's own rule: a window has no speech if the model says so and is unsure of its text.
 NO_SPEECH_PROBABILITY, MIN_LOG_PROBABILITY = 0.6, -1.0

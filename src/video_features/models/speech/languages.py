@@ -17,7 +17,7 @@ from itertools import groupby, pairwise
 
 import numpy as np
 
-from ...runtimes.session import Session
+from ...runtimes.base import Session
 from .decoding import NO_SPEECH_PROBABILITY, BatchDecoder
 from .vocabulary import Vocabulary
 from .voice_activity import SAMPLE_RATE, Floats

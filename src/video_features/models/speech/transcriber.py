@@ -14,14 +14,13 @@ import numpy as np
 from ...errors import short_repr
 from ...extraction.sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
-from ...runtimes.session import Session
-from .alignment import align_tokens, list_speech_frames, measure_unattended_speech, place_words
+from ...runtimes.base import Session
 from .decoding import MIN_LOG_PROBABILITY, NO_SPEECH_PROBABILITY, BatchDecoder, Hypothesis
 from .languages import LanguageDetector, WindowLanguages
 from .vocabulary import Vocabulary
 from .voice_activity import SAMPLE_RATE, Floats
 from .windows import SpeechWindow
-from .words import group_tokens, trim_overlap
+from .words import align_tokens, group_tokens, list_speech_frames, measure_unattended_speech, place_words, trim_overlap
 
 log = logging.getLogger(__name__)
 

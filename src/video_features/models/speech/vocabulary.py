@@ -11,8 +11,8 @@ from typing import Any
 from ...errors import SettingsError, WeightsError, short_repr
 from ...runtimes.fallbacks import ConversionError, unwrap_conversion
 from ...settings import unknown_name_message
-from .._transformers.audio_processors import describe_audio_processor
 from .._transformers.checkpoint import CONFIG_FILE, TransformersCheckpoint
+from .._transformers.processors import describe_audio_processor
 from .voice_activity import SAMPLE_RATE
 from .windows import WINDOW
 

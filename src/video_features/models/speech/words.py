@@ -1,4 +1,11 @@
 """Groups tokens into words, and joins the words of consecutive windows."""
+# MERGED alignment: Finds the time of each word, from Whisper's cross-attention and the speech regions.
+#
+#     regions       ▇▇▇▇▇▇▇▇▇▇▇▇▇▇▇       ▇▇▇▇▇▇▇▇▇▇▇
+#     attention       Thank  you  .         Good bye .       a monotonic path through the frames of the regions
+#     words         [Thank ][you.  ]      [Good][bye.]       the first and last word take the edges of their region
+#
+# The attention is filtered as in https://github.com/openai/whisper/blob/main/whisper/timing.py.
 
 from __future__ import annotations
 
@@ -7,12 +14,32 @@ import unicodedata
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
+from itertools import groupby, pairwise
+
+import numpy as np
+import numpy.typing as npt
+from numpy.lib.stride_tricks import sliding_window_view
 
 from ...extraction.time_steps import TimedEmbedding
 from ...results.transcript import UNSPACED_CHARACTER, strip_spacing
+from .voice_activity import SAMPLE_RATE, Floats, find_runs
 
 SPOKEN_PUNCTUATION = "%&#@"
 MAX_MATCH_SECONDS = Fraction(3, 10)  # between two windows' times for the same word
+
+Indices = npt.NDArray[np.intp]
+
+# Lengths in samples, 16 per millisecond.
+FRAME = 320  # of the encoder
+ATTENTION_LEAD = 320  # the attention turns to a word this long before the previous one has ended
+MIN_WORD = 960
+MAX_WORD, MAX_TOKEN = SAMPLE_RATE, SAMPLE_RATE // 4  # a word lasts at most the first, plus the second per token
+LEVEL_FRAME, MIN_GAP = 160, 480  # for finding silences between words
+GAP_REACH = 1600  # how long after the attention's boundary such a silence may start
+
+GAP_POWER = 0.06  # relative to the peak of the quieter word
+OWNER_FRAMES = 2  # from the end of a word, whose very last frame may already lie in the next region
+MEDIAN_FRAMES = 7
 
 
 @dataclass
@@ -133,3 +160,97 @@ def trim_overlap(first: TimedEmbedding, second: TimedEmbedding) -> tuple[TimedEm
 
 def _normalize(word: str) -> str:
     return "".join(filter(str.isalnum, word.casefold()))
+
+
+def list_speech_frames(regions: Sequence[range]) -> Indices:
+    """Return the encoder frames that start within the regions."""
+    return np.concatenate([np.arange(-(-region.start // FRAME), -(-region.stop // FRAME)) for region in regions])
+
+
+def align_tokens(attention: Floats, frames: Indices) -> list[Indices]:
+    """Divide the frames among the decoding steps, in order, given their attention (steps, heads, all frames).
+
+    Each step gets at least one frame, so there must be no more steps than frames.
+    """
+    weights = attention[..., : frames[-1] + 1]
+    weights = weights / np.maximum(weights.sum(axis=-1, keepdims=True), 1e-12)
+    weights = (weights - weights.mean(axis=0)) / np.maximum(weights.std(axis=0), 1e-12)
+    scores = np.mean([_filter_median(head)[:, frames] for head in weights.swapaxes(0, 1)], axis=0)
+    return np.split(frames, _find_monotonic_path(scores)[1:])
+
+
+def _filter_median(values: Floats) -> Floats:
+    half = MEDIAN_FRAMES // 2
+    windows = sliding_window_view(np.pad(values, ((0, 0), (half, half)), mode="edge"), MEDIAN_FRAMES, axis=1)
+    return np.sort(windows, axis=-1)[..., half]
+
+
+def _find_monotonic_path(scores: Floats) -> list[int]:
+    """Return the first column of each row, for the division of the columns with the highest total score."""
+    totals = np.pad(scores.cumsum(axis=1, dtype=np.float64), ((0, 0), (1, 0)))
+    # gains[row, column] + totals[row, stop] is the best score of the rows so far, if this one has `column:stop`.
+    gains = np.empty_like(totals)
+    best = np.where(np.arange(totals.shape[1]), -np.inf, 0)  # by the column at which the previous row stops
+    for row, total in enumerate(totals):
+        gains[row] = best - total
+        best = np.concatenate([[-np.inf], np.maximum.accumulate(gains[row])[:-1] + total[1:]])
+    starts = [scores.shape[1]]
+    for gain in gains[::-1]:
+        starts.append(int(gain[: starts[-1]].argmax()))
+    return starts[:0:-1]
+
+
+def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], samples: Floats) -> list[range]:
+    """Return the samples of each word, given the frames of its tokens. A word lies within one region."""
+    starts = [region.start for region in regions]
+    placed: list[tuple[int, range, int]] = []  # region, attended samples, longest duration
+    for tokens in words:
+        times = np.concatenate(tokens) * FRAME
+        owners = np.searchsorted(starts, times, side="right") - 1
+        # The attention turns to a word when the previous one ends, so only its end tells which region it is in.
+        owner = int(owners[-min(OWNER_FRAMES, len(owners))])
+        first, last = times[owners == owner][[0, -1]].tolist()
+        placed.append((owner, range(first, last + FRAME), MAX_WORD + MAX_TOKEN * len(tokens)))
+    spans: list[range] = []
+    for owner, group in groupby(placed, key=lambda word: word[0]):
+        _, attended, limits = zip(*group, strict=True)
+        first, *others = _divide_region(regions[owner], attended, samples)
+        # A region may start or end with something other than speech.
+        first = first[max(0, min(attended[0].start, first.stop - limits[0]) - first.start) :]
+        spans += (span[:limit] for span, limit in zip([first, *others], limits, strict=True))
+    return spans
+
+
+def _divide_region(region: range, attended: Sequence[range], samples: Floats) -> list[range]:
+    """Divide a region among its words. A brief silence between two words belongs to neither."""
+    shortest = min(MIN_WORD, len(region) // len(attended))
+    spans, start = [], region.start
+    for index, (word, following) in enumerate(pairwise(attended), 1):
+        earliest, latest = start + shortest, region.stop - shortest * (len(attended) - index)
+        boundary = min(max(following.start + ATTENTION_LEAD, earliest), latest)
+        gaps = [
+            gap
+            for gap in _find_gaps(word, following, samples)
+            if earliest <= gap.start <= boundary + GAP_REACH
+            and word.stop <= gap.stop <= min(following.stop + ATTENTION_LEAD - shortest, latest)
+        ]
+        gap = max(gaps, key=len, default=range(boundary, boundary))
+        spans.append(range(start, gap.start))
+        start = gap.stop
+    return [*spans, range(start, region.stop)]
+
+
+def _find_gaps(word: range, following: range, samples: Floats) -> list[range]:
+    """Return the silences within two consecutive words, which were too brief for the voice activity detector."""
+    both = samples[word.start : following.stop]
+    power = np.pad(both, (0, -len(both) % LEVEL_FRAME)).reshape(-1, LEVEL_FRAME).var(axis=1)
+    peaks = (part.max() for part in np.split(power, [(following.start - word.start) // LEVEL_FRAME]))
+    runs = find_runs((power < GAP_POWER * min(peaks)).tolist())
+    gaps = (range(word.start + run.start * LEVEL_FRAME, word.start + run.stop * LEVEL_FRAME) for run in runs)
+    return [gap for gap in gaps if len(gap) >= MIN_GAP]
+
+
+def measure_unattended_speech(attention: Floats, frames: Indices) -> int:
+    """Return the samples in the longest run of speech frames that no decoding step attends to most."""
+    peaks = np.sort(attention.mean(axis=1)[:, frames].argmax(axis=1))
+    return int(np.diff(peaks, prepend=0, append=len(frames)).max()) * FRAME

@@ -7,6 +7,7 @@ Models, weights and each model's evaluation transform (on PIL images) come from 
 
 The weights of tf_efficientnet_lite0 may also come from an installed package: see `lite0.py`.
 """
+# MERGED hub_models: timm models named by their repository on the Hugging Face Hub: `hf-hub:OWNER/NAME[@REVISION]`.
 
 from __future__ import annotations
 
@@ -22,12 +23,13 @@ from typing import TYPE_CHECKING, Any
 from ...errors import SettingsError
 from ...extraction import ModelCard, Paper, from_pil
 from ...settings import setting, unknown_name_message
-from ...weights import Weights, disk_cached
-from ...weights.resolve import find_packaged_file
+from ...weights import LocalWeights, Weights, disk_cached
+from ...weights.hub_cache import is_hub_name, split_revision
+from ...weights.resolve import fetch_command, find_packaged_file, resolve_weights
 from .._library_transforms import build_image_transform, describe_transform
 from .._patches import PatchSettings
 from ..base import FrameModel
-from . import hub_models, lite0
+from . import lite0
 
 if TYPE_CHECKING:
     from torch import nn
@@ -56,6 +58,10 @@ CARD = ModelCard(
     ),
     colours={"tagged": "The models were trained on still images"},
 )
+
+PREFIX = "hf-hub:"
+CONFIG = "config.json"
+FILENAMES = ("model.safetensors", "pytorch_model.bin")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -92,8 +98,8 @@ class Timm(FrameModel):
         if self.published_weights(name).path and settings.weights is None:
             log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
         self.timm_name, self.configuration = name, ""
-        if name.startswith(hub_models.PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
-            config = hub_models.fetch_hub_config(name)
+        if name.startswith(PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
+            config = fetch_hub_config(name)
             self.timm_name, self.configuration = f"local-dir:{config.path.parent}", config.sha256
         self.info = _inspect_model(self.timm_name)
         shape = self.info["shape"] if pool is None else _infer_patch_shape(self.timm_name, pool, settings.layer)
@@ -112,8 +118,8 @@ class Timm(FrameModel):
                 "timm needs a model_name (--model), such as resnet50.a1_in1k; `video-features models timm` lists all "
                 "models"
             )
-        if model_name.startswith(hub_models.PREFIX):
-            return hub_models.published_weights(model_name)
+        if model_name.startswith(PREFIX):
+            return published_weights(model_name)
         info = _inspect_weights(model_name)
         weights = Weights(license=info["license"], paper=info["paper"], trained_on=info["tag"])
         if info["architecture"] == "tf_efficientnet_lite0" and (path := find_packaged_file(lite0.PACKAGE, lite0.FILE)):
@@ -163,7 +169,7 @@ def _inspect_weights(name: str) -> dict[str, Any]:
         "license": config.license or "",
         "paper": papers if isinstance(papers, str) else ", ".join(papers),
         "repository": config.hf_hub_id or "",
-        "filenames": [config.hf_hub_filename] if config.hf_hub_filename else list(hub_models.FILENAMES),
+        "filenames": [config.hf_hub_filename] if config.hf_hub_filename else list(FILENAMES),
         "url": config.url or "",
     }
 
@@ -204,3 +210,18 @@ def _build_transform(data_config: dict[str, Any]) -> Any:
     import timm.data
 
     return timm.data.create_transform(**data_config, is_training=False)
+
+
+def published_weights(model_name: str) -> Weights:
+    """Return the location of the model's checkpoint. Raises SettingsError for a malformed name."""
+    name = model_name.removeprefix(PREFIX)
+    if not is_hub_name(name):
+        raise SettingsError(f"timm model_name={model_name}: expected {PREFIX}OWNER/NAME or {PREFIX}OWNER/NAME@REVISION")
+    repository, revision = split_revision(name)
+    return Weights(repository=repository, revision=revision, filenames=FILENAMES, companions=(CONFIG,))
+
+
+def fetch_hub_config(model_name: str) -> LocalWeights:
+    """Return the model's `config.json`, downloading it if needed. Raises WeightsError."""
+    config = replace(published_weights(model_name), filenames=(CONFIG,))
+    return resolve_weights(config, model=model_name, setting=None, command=fetch_command("timm", model_name))

@@ -1,23 +1,54 @@
 """`ShardedDataset`: the finished videos of one model, both in shards and not yet packed."""
+# MERGED shard_files: Finds and reads videos in the shards of a dataset.
 
 from __future__ import annotations
 
+import logging
 import os
 import posixpath
+import re
+import struct
+import threading
+import uuid
 from collections.abc import Iterable, Iterator
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from posixpath import basename
+from tarfile import TarError
+from tokenize import TokenError
+from typing import Any
 
-from ...errors import DamagedError
+from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception
 from ...results import Features
 from ...storage import FileStat, Storage
 from ...storage.locations import Location, display_location
-from ..formats import UNPACKED_FORMAT, DatasetFormat
+from ..checksums import checksum_features, checksum_texts
+from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
 from ..readers.output_folder import OutputFolder
-from .shard_files import ShardFiles, ShardVideo, read_shard_index
-from .shard_index import ShardEntry
+from .shard_index import NewerIndexError, ShardEntry, ShardIndex
+
+log = logging.getLogger(__name__)
 
 UNPACKED_FOLDER = "unpacked"
+
+SHARD_NAME_PATTERN = re.compile(r".+-(\d{5,})-[0-9a-f]{8}\.\w+")  # clip-00000-1f3a9c2e.parquet
+DAMAGED_SUFFIX = ".damaged"  # appended to the name of a damaged shard, which is then ignored
+MAX_OPEN_SHARDS = 4  # opening one parses its index again, and the hits of a search alternate between shards
+# What parsers raise on corrupt content. The last two come from NumPy's `.npy` header parser.
+CORRUPTION_ERRORS = (
+    ValueError,
+    LookupError,
+    TypeError,
+    AttributeError,
+    EOFError,
+    OverflowError,
+    TarError,
+    struct.error,
+    SyntaxError,
+    TokenError,
+)
 
 
 class ShardedDataset:
@@ -139,3 +170,162 @@ class ShardedDataset:
             return self.shards.read(video, verify=verify)
         with closing(ShardFiles(self.storage, "", UNPACKED_FORMAT)) as files:
             return files.read(video, verify=verify)
+
+
+@dataclass(frozen=True)
+class ShardVideo:
+    """A video in a shard or in an unpacked file. `start` is its first row in that file."""
+
+    file: str
+    entry: ShardEntry
+    start: int
+
+    @property
+    def is_packed(self) -> bool:
+        return SHARD_NAME_PATTERN.fullmatch(basename(self.file)) is not None
+
+
+class ShardFiles:
+    """The shards in `folder`, which is relative to the root of `storage`."""
+
+    def __init__(self, storage: Storage, folder: str, format: DatasetFormat) -> None:
+        self._storage = storage
+        self._prefix = f"{folder}/" if folder else ""
+        self._folder = folder
+        self._format = format
+        self._version: int | None = -1
+        self._indexes: dict[str, ShardIndex] = {}  # sorted by shard number
+        self._videos: dict[str, ShardVideo] = {}
+        self._readers: dict[str, ShardReader] = {}  # by file, the most recently used last
+        self._lock, self.lookup_lock, self.verify_lock = threading.Lock(), threading.Lock(), threading.Lock()
+        self.damaged: dict[str, DamagedError] = {}
+
+    def __reduce__(self) -> Any:
+        return type(self), (self._storage, self._folder, self._format)  # another process reads the indexes again
+
+    def find(self, name: str) -> ShardVideo | None:
+        """Return the latest version of a video, or None."""
+        with self.lookup_lock:  # only one thread reads the indexes
+            if name not in self._videos and (version := self._storage.folder_version(self._folder)) != self._version:
+                self.refresh()
+                self._version = version
+            return self._videos.get(name)
+
+    def refresh(self, folder: OutputFolder | None = None) -> None:
+        """Read the indexes of new shards, and forget shards that are gone. Pass `folder` to use its cache.
+
+        Damaged shards are skipped with a warning. Raises OutputError if the folder or a shard is inaccessible.
+        """
+        names = self._storage.list_folder(self._folder)
+        numbers = {self._prefix + name: number for name in names if (number := self._parse_number(name)) is not None}
+        self.damaged = {file: error for file, error in self.damaged.items() if file in numbers}
+        files = sorted(numbers, key=lambda file: (numbers[file], file))
+        read_cached = (folder or OutputFolder(self._storage, self._folder)).read_cached
+        indexes = self._storage.map(lambda file: read_cached(basename(file), partial(self._load_index, file)), files)
+        self._indexes = {file: index for file, index in zip(files, indexes, strict=True) if index is not None}
+        self._videos = {
+            entry.name: ShardVideo(file, entry, start)
+            for file, index in self.get_current().items()
+            for start, entry in index.iter_with_offsets()
+        }
+
+    def _parse_number(self, name: str) -> int | None:
+        match = SHARD_NAME_PATTERN.fullmatch(name)
+        return int(match[1]) if match is not None and name.endswith(self._format.suffix) else None
+
+    def _load_index(self, file: str) -> ShardIndex | None:
+        if file in self._indexes or file in self.damaged:
+            return self._indexes.get(file)
+        try:
+            return read_shard_index(self._storage, file, self._format)
+        except FileNotFoundError:  # just replaced
+            return None
+        except DamagedError as error:
+            log.warning("%s; a run of the same videos extracts them again, and renames the file", error.problem)
+            self.damaged[file] = error
+            return None
+
+    def get_current(self) -> dict[str, ShardIndex]:
+        """Return the index of each shard that no other shard replaces."""
+        replaced = set(self.list_replaced())
+        return {file: index for file, index in self._indexes.items() if file not in replaced}
+
+    def list_replaced(self) -> list[str]:
+        """Return the shards that have been replaced but not yet removed."""
+        replaced = {f"{self._prefix}{name}" for index in self._indexes.values() for name in index.replaces}
+        return [file for file in self._indexes if file in replaced]
+
+    def make_shard_name(self, feature: str) -> str:
+        """Return a name with the next shard number, and a random part that keeps processes from colliding."""
+        numbers = (self._parse_number(basename(file)) for file in (*self._indexes, *self.damaged))
+        latest = max((number for number in numbers if number is not None), default=-1)
+        return f"{self._prefix}{feature}-{latest + 1:05d}-{uuid.uuid4().hex[:8]}{self._format.suffix}"
+
+    def list_videos(self) -> list[ShardVideo]:
+        """Return the latest version of every video."""
+        return list(self._videos.values())
+
+    def read(self, video: ShardVideo, *, verify: bool = False) -> Features:
+        """Read a video; `verify` compares its checksum. Raises FileNotFoundError, DamagedError or OutputError."""
+        entry, location = video.entry, display_location(self._storage.location(video.file))
+        with self._lock:
+            try:
+                arrays = self._get_reader(video.file).read_video(entry.key, video.start, entry.metadata.num_steps)
+                features = entry.to_features(arrays)
+            except (VideoFeaturesError, FileNotFoundError):
+                raise
+            except Exception as error:  # each library raises its own types
+                self.close()  # the error may be kept for long, and Windows cannot set aside an open file
+                cause = f"features cannot be read ({entry.key}: {format_exception(error)})"
+                if _is_corruption(error):
+                    raise DamagedError.at(location, cause) from error
+                raise OutputError(f"{location}: {cause}") from error
+        if verify and entry.checksum and (checksum := checksum_features(features, entry.predictions)) != entry.checksum:
+            raise DamagedError.at(location, f"{entry.key}: expected checksum {entry.checksum}, found {checksum}")
+        if verify and checksum_texts(features.texts) != entry.texts_checksum:
+            raise DamagedError.at(location, f"{entry.key}: the texts do not match their checksum")
+        return features
+
+    def _get_reader(self, file: str) -> ShardReader:
+        reader = self._readers.pop(file, None)
+        if reader is None:
+            if len(self._readers) == MAX_OPEN_SHARDS:
+                self._readers.pop(next(iter(self._readers))).close()
+            reader = open_shard(self._storage, file, self._format)
+        self._readers[file] = reader
+        return reader
+
+    def close(self) -> None:
+        while self._readers:
+            self._readers.popitem()[1].close()
+
+
+def open_shard(storage: Storage, file: str, format: DatasetFormat) -> ShardReader:
+    """Open a shard. A damaged one is closed at once, since Windows cannot rename it while it is open."""
+    with ExitStack() as on_error:
+        reader = format.open(on_error.enter_context(storage.open(file)))
+        on_error.pop_all()
+    return reader
+
+
+def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> ShardIndex:
+    """Raises FileNotFoundError, DamagedError, or OutputError if the file is inaccessible."""
+    location = display_location(storage.location(file))
+    try:
+        with closing(open_shard(storage, file, format)) as reader:
+            return replace(ShardIndex.from_text(reader.index), is_outdated=reader.is_outdated)
+    except (FileNotFoundError, VideoFeaturesError):
+        raise
+    except NewerIndexError as error:
+        raise OutputError(f"{location}: {error}") from None
+    except Exception as error:  # each library raises its own types
+        if _is_corruption(error):
+            raise DamagedError.at(location, f"damaged ({format_exception(error)})") from error
+        raise OutputError(f"{location}: cannot be read ({format_exception(error)})") from error
+
+
+def _is_corruption(error: Exception) -> bool:
+    """Return whether an error comes from a file's content, as opposed to permissions or the network."""
+    if type(error) is OSError:  # h5py and pyarrow report corruption without an errno
+        return error.errno is None
+    return isinstance(error, CORRUPTION_ERRORS) or type(error) is RuntimeError  # h5py raises the latter

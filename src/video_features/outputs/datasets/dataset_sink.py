@@ -23,8 +23,7 @@ from ..provenance import OutputMetadata, Provenance, SourceMetadata
 from ..readers.array_files import translate_read_errors
 from ..readers.base import SavedOutput
 from ..readers.dataset_outputs import DatasetOutput
-from .dataset import ShardedDataset
-from .shard_files import ShardVideo
+from .dataset import ShardedDataset, ShardVideo
 from .shard_index import ShardEntry, ShardIndex
 
 

@@ -1,20 +1,26 @@
 """`Packer`: moves finished videos from their own files into shards."""
+# MERGED background_packing: Packs finished videos in a background thread during a run, and the rest at its end.
 
 from __future__ import annotations
 
 import logging
+import math
 import posixpath
-from collections.abc import Callable, Collection, Iterator, Sequence
+import threading
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError, WriteError, format_exception, pluralize
-from ...results import Features
+from ...results import Features, Outcome
 from ...storage import FileStat
+from ...storage.folder_lock import folder_lock
 from ...storage.locations import display_location
+from ..base import Sink
 from ..formats import UNPACKED_FORMAT, VideoArrays
-from .dataset import ShardedDataset
-from .shard_files import DAMAGED_SUFFIX, ShardVideo, open_shard
+from ..provenance import Provenance
+from .dataset import DAMAGED_SUFFIX, ShardedDataset, ShardVideo, open_shard
+from .dataset_sink import DatasetSink
 from .shard_index import ShardEntry, ShardIndex
 
 log = logging.getLogger(__name__)
@@ -215,3 +221,60 @@ class Packer:
             log.warning("%s", error)
             return False
         return True
+
+
+class BackgroundPacker:
+    """Starts a `Packer` whenever a shard's worth of videos is done. `claim_seconds` is the lease of the folder lock."""
+
+    def __init__(self, sink: DatasetSink, provenance: Iterable[Provenance], claim_seconds: float) -> None:
+        self._storage = sink.storage
+        self._claim_seconds = claim_seconds
+        self._packers = {
+            sink.get_folder(item): Packer(sink.get_dataset(item), item.feature, self._is_claimed) for item in provenance
+        }
+        self._pending_videos = self._pending_bytes = 0
+        self._thread: threading.Thread | None = None
+
+    def add(self, outcome: Outcome) -> None:
+        is_written = outcome.status == "done" or outcome.change == "moved"
+        if not is_written or outcome.features is None:
+            return
+        self._pending_videos += 1
+        self._pending_bytes += sum(4 * math.prod(shape) for shape in outcome.features.shapes.values())
+        is_busy = self._thread is not None and self._thread.is_alive()
+        if not is_busy and (self._pending_videos >= MAX_SHARD_VIDEOS or self._pending_bytes >= MAX_SHARD_BYTES):
+            self._pending_videos = self._pending_bytes = 0
+            self._thread = threading.Thread(target=self._pack, name="packing", daemon=True)
+            self._thread.start()
+
+    def finish(self) -> None:
+        """Pack the remaining videos, waiting for other processes that are packing."""
+        if self._thread is not None:
+            self._thread.join()
+        self._pack(everything=True)
+
+    def _pack(self, *, everything: bool = False) -> None:
+        for folder, packer in self._packers.items():
+            try:
+                self._pack_folder(packer, folder, everything=everything)
+            except VideoFeaturesError as error:
+                log.warning("%s; the finished videos stay in the folder `unpacked`, and the next run packs them", error)
+
+    def _pack_folder(self, packer: Packer, folder: str, *, everything: bool) -> None:
+        if not packer.is_needed():
+            return
+        with folder_lock(self._storage, folder, self._claim_seconds, blocking=everything) as is_acquired:
+            if is_acquired:
+                packer.pack(everything=everything)
+            elif everything:
+                log.warning("%s: another run is packing these videos; the next run packs any that remain", folder)
+
+    def _is_claimed(self, file: str) -> bool:
+        return self._storage.get_claim_holder(file) is not None
+
+
+def create_background_packer(
+    sink: Sink, provenance: Iterable[Provenance], claim_seconds: float
+) -> BackgroundPacker | None:
+    """Return None if the sink does not write shards."""
+    return BackgroundPacker(sink, provenance, claim_seconds) if isinstance(sink, DatasetSink) else None

@@ -16,10 +16,8 @@ from ...storage.locations import parse_location
 from ..provenance import OutputMetadata
 from ..readers.index import OutputIndex, open_index
 from ..readers.saved_videos import SavedVideo
-from .hub.card_merge import merge_cards
-from .hub.dataset_card import DESCRIPTION_TEMPLATE, FeatureGroup, list_lance_datasets, render_dataset_card
-from .hub.storage_limits import check_hub_limits
-from .hub.upload import CARD_NAME, HubDataset
+from .dataset_card import DESCRIPTION_TEMPLATE, FeatureGroup, list_lance_datasets, merge_cards, render_dataset_card
+from .hub_upload import CARD_NAME, HubDataset, check_hub_limits
 
 log = logging.getLogger(__name__)
 HUB_TARGET_PATTERN = re.compile(r"hf://datasets/([\w.-]+/[\w.-]+)/?")

@@ -14,8 +14,7 @@ from typing import Literal, TypeVar
 
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
 from ...results import Features, LazyFeatures, Outcome
-from ...results.cues import split_cues
-from ...results.transcript import Phrase, get_words, make_phrase, split_sentences
+from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
 from ...results.vectors import SHOTS, SPEECH
 from ...settings import unknown_name_message
 from ...storage import Storage

@@ -4,7 +4,10 @@ from ._base import (
     DATASET_FORMAT_SUFFIXES,
     SIDECAR_SUFFIX,
     SUBTITLE_FORMATS,
+    DatasetFormat,
     Format,
+    ShardReader,
+    VideoArrays,
     check_format,
     find_dataset_format,
     find_format,
@@ -13,7 +16,6 @@ from ._base import (
     list_short_format_names,
     normalize_format,
 )
-from ._datasets import DatasetFormat, ShardReader, VideoArrays
 from .safetensors import FORMAT as UNPACKED_FORMAT
 
 __all__ = [

@@ -15,7 +15,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from ...results import TEXTS_KEY
-from ._datasets import VideoArrays
+from ._base import VideoArrays
 
 TEXT_COLUMN = "text"
 MAX_TABLE_ROWS = 1 << 16

@@ -17,7 +17,7 @@ from h5py import h5a, h5d, h5g, h5p, h5s, h5t
 
 from ..._utils.process import on_fork
 from ...results import TEXTS_KEY
-from ._datasets import DatasetFormat, ShardReader, VideoArrays
+from ._base import DatasetFormat, ShardReader, VideoArrays
 
 VIDEOS_GROUP = "videos"
 INDEX_DATASET = "video_features"  # not an attribute, as those are limited to 64 kB

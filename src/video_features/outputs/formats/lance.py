@@ -21,7 +21,7 @@ from lance.fragment import DataFile, FragmentMetadata
 
 from ...storage.atomic_write import atomic_replace
 from ._arrow import check_fixed_shapes, iter_arrow_tables, make_empty_table, table_to_arrays
-from ._datasets import DatasetFormat, ShardReader, VideoArrays
+from ._base import DatasetFormat, ShardReader, VideoArrays
 
 DATA_FOLDER = "data"
 VERSION_TAG = "video_features"  # Lance keeps the files of a tagged version, even if a user compacts the dataset

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ._arrow import check_fixed_shapes, iter_arrow_tables, make_empty_table, table_to_arrays
-from ._datasets import DatasetFormat, ShardReader, VideoArrays
+from ._base import DatasetFormat, ShardReader, VideoArrays
 
 FOOTER_INDEX_KEY = b"video_features"
 FOOTER_POSITION_KEY = b"video_features_index"  # "OFFSET LENGTH" of an index that is stored before the footer instead

@@ -17,7 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...results import TEXTS_KEY
-from ._datasets import DatasetFormat, ShardReader, VideoArrays
+from ._base import DatasetFormat, ShardReader, VideoArrays
 
 # See "Format" at https://github.com/huggingface/safetensors.
 DTYPES = {"F64": "<f8", "F32": "<f4", "F16": "<f2", "I64": "<i8", "I8": "|i1", "U8": "|u1"}

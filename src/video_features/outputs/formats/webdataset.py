@@ -22,7 +22,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...results import TEXTS_KEY
-from ._datasets import DatasetFormat, ShardReader, VideoArrays
+from ._base import DatasetFormat, ShardReader, VideoArrays
 
 INDEX_MEMBER, END_MEMBER = "__index__", "__end__"  # WebDataset readers skip such names
 HIDDEN_PREFIX = re.compile("(^|/)_(?=_)")  # some readers skip every name that starts with `__`

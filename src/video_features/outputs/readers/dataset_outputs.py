@@ -11,8 +11,7 @@ from ...errors import OutputError
 from ...results import Features
 from ...storage import open_storage
 from ...storage.locations import Location, display_location, join_location
-from ..datasets.dataset import UNPACKED_FOLDER, ShardedDataset
-from ..datasets.shard_files import SHARD_NAME_PATTERN, ShardVideo, read_shard_index
+from ..datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER, ShardedDataset, ShardVideo, read_shard_index
 from ..formats import DATASET_FORMAT_SUFFIXES, UNPACKED_FORMAT, DatasetFormat, find_dataset_format
 from ..provenance import OutputMetadata, SourceMetadata
 from .base import SavedOutput

@@ -18,8 +18,7 @@ from ...storage.locations import (
     relative_parent,
     split_location,
 )
-from ..datasets.dataset import UNPACKED_FOLDER
-from ..datasets.shard_files import SHARD_NAME_PATTERN
+from ..datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER
 from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, find_dataset_format, list_array_formats
 from .base import SavedOutput
 from .dataset_outputs import iter_dataset_outputs, list_shard_outputs

@@ -16,7 +16,7 @@ from ...errors import OutputError, SettingsError, short_repr
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.selectors import suggest_selector
 from ...settings import unknown_name_message
-from ...settings.choices import find_close_names
+from ...settings.validation import find_close_names
 from ...storage.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
 from .base import SavedOutput
 from .catalog import list_outputs

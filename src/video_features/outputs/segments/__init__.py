@@ -4,13 +4,13 @@ Each public module is one format, named after its file suffix, with a function `
 that needs an optional library names it and its extra in `REQUIRES`. `inputs/segment_tables.py` reads the files.
 """
 
-from ._cells import is_missing, parse_cell
-from ._row import SEGMENT_COLUMNS, Header, SegmentRow
-from ._table import SegmentTable, protect_inputs
-from ._writing import (
+from ._row import SEGMENT_COLUMNS, Header, SegmentRow, is_missing, parse_cell
+from ._table import (
+    SegmentTable,
     check_segment_path,
     list_segment_formats,
     peek_table,
+    protect_inputs,
     render_segments,
     save_segments,
     write_segments,

@@ -1,18 +1,31 @@
 """`SegmentTable`, a segment table in memory."""
+# MERGED _writing: Chooses a segment format by file suffix, and writes rows in it.
 
 from __future__ import annotations
 
+import csv
+import io
+import json
 import os
-from collections.abc import Iterable, Sequence
-from itertools import chain
+import pkgutil
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from importlib import import_module
+from itertools import chain, islice
+from pathlib import Path, PurePath
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, overload
 
+from ...errors import SettingsError, missing_extra_message
+from ...storage import Storage
+from ...storage.locations import display_location, parse_location, split_location
 from ...storage.write_guard import LazyInputs, WriteGuard
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow
-from ._writing import save_segments
 
 if TYPE_CHECKING:
     import pandas as pd
+
+Columns = Sequence[str] | Mapping[str, type | None]
 
 
 class SegmentTable(Sequence[SegmentRow]):
@@ -78,3 +91,96 @@ def protect_inputs(table: SegmentTable, *inputs: object) -> SegmentTable:
     """Make a table's `save` refuse these inputs of a `WriteGuard`, and return the table."""
     table._inputs = inputs
     return table
+
+
+def list_segment_formats() -> list[str]:
+    modules = pkgutil.iter_modules([str(Path(__file__).parent)])
+    return [module.name for module in modules if not module.name.startswith("_")]
+
+
+def check_segment_path(location: str | os.PathLike[str]) -> None:
+    """Raise SettingsError if the suffix is not that of a usable format, before any work is done."""
+    _load_format(_get_format(location))
+
+
+def save_segments(
+    rows: Iterable[SegmentRow], location: str | os.PathLike[str], columns: Columns, guard: WriteGuard
+) -> None:
+    """Stream rows into a file or URL that the user has named, in the format of its suffix."""
+    format = _get_format(location)
+    with guard.write(location) as temporary:
+        write_segments(rows, temporary, columns, format=format)
+
+
+def write_segments(
+    rows: Iterable[SegmentRow],
+    path: Path,
+    columns: Columns = (),
+    *,
+    format: str | None = None,
+    range_names: tuple[str, str, str] = SEGMENT_COLUMNS,
+) -> None:
+    """Stream rows into a new file, such as the temporary file of a guarded write.
+
+    Args:
+        columns: The further columns, optionally with their types. By default, those of the first row.
+        format: By default, the suffix of the path.
+        range_names: What the path, the start and the end are called.
+    """
+    writer = _load_format(format or _get_format(path))
+    with path.open("xb") as file:
+        writer.write(*_with_header(rows, columns, range_names), file)
+
+
+def render_segments(rows: Iterable[SegmentRow], format: str, columns: Columns = ()) -> bytes:
+    """Return what `write_segments` would write into a file with the suffix `format`."""
+    if format not in list_segment_formats():
+        raise SettingsError(f"{format}: expected one of {', '.join(list_segment_formats())}")
+    _load_format(format).write(*_with_header(rows, columns, SEGMENT_COLUMNS), file := io.BytesIO())
+    return file.getvalue()
+
+
+def peek_table(storage: Storage, name: str) -> dict[str, Any]:
+    """Return the first row of a CSV, JSON or Parquet file, with None in each column if it has no rows.
+
+    Returns {} for a file that cannot be parsed.
+    """
+    with suppress(ValueError, LookupError, TypeError, ImportError, csv.Error), storage.open(name) as file:
+        if name.endswith(".json"):
+            return dict(json.load(file)[0])
+        if name.endswith(".csv"):
+            reader = csv.DictReader(io.TextIOWrapper(file, "utf-8", "surrogateescape", newline=""))
+            return next(reader, dict.fromkeys(reader.fieldnames or ()))
+        import pyarrow.parquet as pq
+
+        table = pq.ParquetFile(file)
+        rows = (row for batch in table.iter_batches(1) for row in batch.to_pylist())
+        return next(rows, dict.fromkeys(table.schema_arrow.names))
+    return {}
+
+
+def _with_header(
+    rows: Iterable[SegmentRow], columns: Columns, range_names: tuple[str, str, str]
+) -> tuple[Iterable[SegmentRow], Header]:
+    first = list(islice(rest := iter(rows), 1))
+    names = columns or [name for row in first for name in row.columns]
+    return chain(first, rest), Header(names if isinstance(names, Mapping) else dict.fromkeys(names), range_names)
+
+
+def _get_format(location: str | os.PathLike[str]) -> str:
+    parsed = parse_location(location)
+    format = PurePath(split_location(parsed)[1]).suffix.lower().removeprefix(".")
+    if format not in list_segment_formats():
+        suffixes = ", ".join(f".{name}" for name in list_segment_formats())
+        raise SettingsError(f"{display_location(parsed)}: the suffix chooses the table's format; use one of {suffixes}")
+    return format
+
+
+def _load_format(format: str) -> ModuleType:
+    module = import_module(f".{format}", __package__)
+    for library, extra in getattr(module, "REQUIRES", {}).items():
+        try:
+            import_module(library)
+        except ImportError:
+            raise SettingsError(missing_extra_message(format, extra)) from None
+    return module

@@ -16,8 +16,7 @@ import re
 from collections.abc import Iterable
 from typing import IO, Any
 
-from ._cells import is_missing, parse_cell
-from ._row import Header, SegmentRow
+from ._row import Header, SegmentRow, is_missing, parse_cell
 
 FORMULA = re.compile(r"'*[=+\-@\s].*", re.DOTALL)  # leading whitespace may be trimmed
 NUMERIC = r"[$€£(.]*\d[\d\s.,:/%)-]*(e[+-]?\d+|[ap]m)?"

@@ -1,4 +1,5 @@
 """Checks the requirements of a run's engine, and creates its executor."""
+# MERGED local_executor: Chooses the executor for a single machine: a thread, or worker processes.
 
 from __future__ import annotations
 
@@ -12,9 +13,8 @@ from ...storage.disk_cache import on_cache_miss
 from ...storage.locations import Location
 from ..video_processor import VideoProcessor, WorkerConfig
 from .base import Executor, Observer
-from .local_executor import create_local_executor
-from .process_executor import prepare_worker_processes
-from .worker_process import probe_models_in_worker
+from .process_executor import ProcessExecutor, prepare_worker_processes, probe_models_in_worker
+from .thread_executor import ThreadExecutor
 
 log = logging.getLogger(__name__)
 
@@ -65,3 +65,12 @@ def choose_executor(config: WorkerConfig, processor: VideoProcessor, observer: O
 
         return RayExecutor(config, observer, on_worker_lost=processor.checker.remove_temporary_files)
     return create_local_executor(config, processor, observer)
+
+
+def create_local_executor(
+    config: WorkerConfig, processor: VideoProcessor, observer: Observer, *, threads: int | None = None
+) -> Executor:
+    """Create the executor that the run's settings ask for. See `ProcessExecutor` for `threads`."""
+    if config.run.in_processes:
+        return ProcessExecutor(config, observer, processor.checker.remove_temporary_files, threads=threads)
+    return ThreadExecutor(processor, choose_device(config.run.device), observer, config.max_in_progress)

@@ -12,8 +12,7 @@ from ...inputs.videos import Task
 from ...runtimes.devices import Device, describe_device
 from ..video_processor import VideoProcessor
 from .base import MAX_WAIT_SECONDS, Completed, Observer
-from .messages import ReadProgress, TaskDone, VideoRead, WorkerFailed, WorkerMessage
-from .worker_loop import WorkerStopped, run_worker_loop
+from .worker_loop import ReadProgress, TaskDone, VideoRead, WorkerFailed, WorkerMessage, WorkerStopped, run_worker_loop
 
 STOP_SECONDS = 0.8  # how long `shutdown` waits for the thread, so that Ctrl-C takes less than a second
 

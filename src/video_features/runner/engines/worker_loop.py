@@ -2,6 +2,12 @@
 
 The next video is decoded while the last embeddings of the previous ones are computed.
 """
+# MERGED messages: Messages between the scheduling process and a worker, sent over a pipe or a queue.
+#
+# scheduler -> worker    worker -> scheduler
+# ProbeModels            ProbeDone                                 processes only, optional
+# LoadModels             ModelsLoaded or StartFailed               processes only
+# Task                   ReadProgress ..., VideoRead, TaskDone     the next task may follow `VideoRead`
 
 from __future__ import annotations
 
@@ -13,7 +19,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from multiprocessing.connection import Connection
 
@@ -25,17 +31,78 @@ from ...results import Outcome
 from ...runtimes.devices import available_devices, choose_device, describe_device, limit_gpu_memory
 from ...runtimes.timing import pop_timings
 from ..video_processor import VideoInProgress, VideoProcessor, WorkerConfig
-from .messages import (
-    LogMessage,
-    ModelsLoaded,
-    ProbeDone,
-    ProbeModels,
-    ReadProgress,
-    StartFailed,
-    TaskDone,
-    VideoRead,
-    WorkerMessage,
-)
+
+
+@dataclass(frozen=True)
+class ProbeModels:
+    """Asks a new worker to load the model metadata into the disk cache."""
+
+    config: WorkerConfig
+
+
+@dataclass(frozen=True)
+class LoadModels:
+    """Asks a worker to load its models. None stands for the default device, and for all CPU threads."""
+
+    config: WorkerConfig
+    device: str | None
+    threads: int | None
+
+
+@dataclass(frozen=True)
+class ProbeDone:
+    """The model metadata is cached, unless `error` rejects the settings."""
+
+    error: VideoFeaturesError | None
+
+
+@dataclass(frozen=True)
+class ModelsLoaded:
+    device: str  # a description, such as "CPU (8 cores)"
+
+
+@dataclass(frozen=True)
+class ReadProgress:
+    seconds: float  # decoded so far
+    length: float | None  # the video's duration in seconds, if known
+
+
+@dataclass(frozen=True)
+class VideoRead:
+    """The latest task is fully decoded. Its last embeddings may still be pending."""
+
+
+@dataclass(frozen=True)
+class LogMessage:
+    level: int
+    message: str
+
+
+@dataclass(frozen=True)
+class TaskDone:
+    """The oldest task in progress has finished."""
+
+    outcomes: list[Outcome]
+    seconds: dict[str, float]  # time per activity since the previous task
+    is_exiting: bool  # the device has failed, so the worker exits
+
+
+@dataclass(frozen=True)
+class StartFailed:
+    """The worker cannot load its models, and exits."""
+
+    error: VideoFeaturesError
+
+
+@dataclass(frozen=True)
+class WorkerFailed:
+    """The worker stopped with an error that no video caused."""
+
+    error: BaseException
+
+
+WorkerMessage = ProbeDone | ModelsLoaded | ReadProgress | VideoRead | LogMessage | TaskDone | StartFailed | WorkerFailed
+
 
 PROGRESS_INTERVAL_SECONDS = 0.2
 LINGER_SECONDS = 0.02  # how long a video's last windows wait for the next video to fill their batch
@@ -68,7 +135,7 @@ def run_worker_process(connection: Connection, parent: Connection) -> None:
             _send(connection, ProbeDone(_probe_models(request.config)))
         device_name = request.device
         try:
-            processor = request.config.work(request.threads)
+            processor = request.config.create_processor(request.threads)
             logging.getLogger().setLevel(logging.INFO)
             # Not `choose_device(None)`: the parent has already warned about an unusable GPU.
             device = available_devices()[0] if device_name is None else choose_device(device_name)

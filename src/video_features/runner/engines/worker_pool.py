@@ -14,7 +14,7 @@ from ...inputs.videos import Task
 from ...results import Outcome
 from ..video_processor import WorkerConfig
 from .base import MAX_WAIT_SECONDS, Completed, Observer
-from .messages import LogMessage
+from .worker_loop import LogMessage
 
 log = logging.getLogger(__name__)
 

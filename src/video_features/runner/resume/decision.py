@@ -13,27 +13,36 @@
 
 Sinks only report what is stored.
 """
+# MERGED reference_match: Compares arrays without metadata, as the reference tool writes them, with what a run would produce.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import math
+from dataclasses import dataclass, fields
 from enum import Enum, auto
 from typing import Any, cast
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError
+from ...extraction import Extractor
+from ...extraction.stream import count_embeddings
 from ...media.fingerprint import Content
 from ...outputs.base import BareArrays, Sink, SinkResult
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
+from ...results import Features
 from ...storage.locations import display_location
 from .conflicts import SourceMatch, compare_sources, describe_settings_conflict, describe_source_conflict
 from .legacy_defects import find_legacy_defect
-from .reference_match import find_array_mismatch, find_unverifiable_setting
 from .video_probe import VideoProbe
 
 NO_EXTRAS = ExtraFiles()
 KEPT_HINT = "they are kept: choose another output_path (-o), or set overwrite (--overwrite) to replace them"
+
+HEADER_TOLERANCE = 0.05  # headers and re-encoded videos may be off by a few frames
+REQUESTED_FPS_TOLERANCE = 1e-3
+# Settings that show in the file and folder names, the frame rate or the number of embeddings.
+VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_total", "stack_size", "step_size"}
 
 
 class OutputState(Enum):
@@ -143,3 +152,34 @@ def _check_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> OutputCh
     if arrays.is_native and mismatch is None:
         return OutputCheck(OutputState.MISSING)
     return OutputCheck(OutputState.CONFLICTING, error=error, lacks_metadata=True)
+
+
+def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
+    """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
+    extractor = probe.extractor
+    for stream in extractor.streams:
+        if stream.key not in stored.values:
+            return f"there is no {stream.key}"
+        shape = stored.shapes[stream.key][1:]
+        if not callable(stream.output_shape) and shape != stream.output_shape:
+            return f"the embeddings of {stream.key} have shape {shape}, and this run gives {stream.output_shape}"
+    with probe.task.open(probe.source_fps) as source:
+        sampler = extractor.sampler(source)
+        fps, expected = float(sampler.fps), count_embeddings(extractor.streams, sampler, sampler.expected_count())
+    tolerance = REQUESTED_FPS_TOLERANCE if getattr(extractor.settings, "extraction_fps", None) else HEADER_TOLERANCE
+    if not math.isnan(stored.fps) and not math.isclose(stored.fps, fps, rel_tol=tolerance):
+        return f"they are at {stored.fps:.4g} fps, and this run is at {fps:.4g} fps"
+    if abs(len(stored) - expected) > max(1, HEADER_TOLERANCE * expected):
+        return f"they have {len(stored)} embeddings, and this run gives {expected}"
+    return None
+
+
+def find_unverifiable_setting(extractor: Extractor) -> str | None:
+    """Describe a setting of the run that cannot be confirmed from the arrays alone, or return None."""
+    if extractor.predicts:
+        return "they have no predictions"
+    for field in fields(extractor.settings):
+        value = getattr(extractor.settings, field.name)
+        if field.metadata["changes_values"] and field.name not in VERIFIABLE_SETTINGS and value != field.default:
+            return f"it is unknown whether they were extracted with {field.name}={value}"
+    return None

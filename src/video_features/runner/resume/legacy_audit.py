@@ -11,9 +11,7 @@ from ...outputs.provenance import RANGE_RULE_VERSION, REVISION
 from ...outputs.run_log import RunLog
 from ...results import Outcome
 from .checker import ResumeChecker
-from .legacy_decoding import may_have_decoding_defect
-from .legacy_defects import find_legacy_defect, list_missing_corrections
-from .legacy_ranges import has_legacy_ranges
+from .legacy_defects import find_legacy_defect, has_legacy_ranges, list_missing_corrections, may_have_decoding_defect
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)

@@ -3,41 +3,57 @@
 `legacy_decoding` covers the reading of videos. For a correction of anything later, increment `REVISION` and add
 a row to `CORRECTIONS`.
 """
+# MERGED legacy_decoding: Detects finished outputs whose video an older release decoded incorrectly.
+# MERGED legacy_ranges: Detects stored outputs for which the legacy rule selected other frames in a time range than `FrameRange` does.
+#
+# The sampler runs over the video's timestamps twice, once with each rule.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache
+from fractions import Fraction
+from functools import cache, lru_cache, partial
 from typing import Any
 
 import numpy as np
 
-from ...errors import MediaError
+from ...errors import MediaError, failure_reason
 from ...extraction import Extractor, ImageTransform, normalize_embeddings
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
 from ...extraction.sampling.frame_sampler import FrameSampler
 from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
 from ...extraction.segmentation import build_segmented_frame_filter
-from ...media import Frame, MediaSource
-from ...media.timeline.segments import make_segment
+from ...extraction.stream import count_embeddings
+from ...inputs.videos import Task
+from ...media import Frame, Identity, MediaSource, ReadOptions, open_source
+from ...media.timeline.frame_ranges import UNBOUNDED_TICKS, FrameRange, RangePosition
+from ...media.timeline.frame_rates import ConstantRate
+from ...media.timeline.segments import Segment, make_segment
+from ...media.timestamps import FrameTimes
 from ...models import registry
 from ...models.base import ModelFamily
-from ...outputs.provenance import get_revision, has_legacy_i3d_padding
+from ...outputs.provenance import DECODER_VERSION, RANGE_RULE_VERSION, get_revision, has_legacy_i3d_padding
 from ...results import Features
+from ...results.vectors import SHOTS
 from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.visual_settings import get_min_change
 from ...storage.locations import is_remote
-from .legacy_decoding import find_decoding_defect, may_have_decoding_defect
 from .video_probe import VideoProbe
 
 # How far rounding moves the norm of a unit vector, by the setting `dtype`
 NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
 # The built-in families whose sizes `ModelFamily` could apply in older releases; the others had their own code
 LEGACY_CLASS_FAMILIES = ("i3d_resnet50", "r21d", "s3d", "slowfast", "sscd", "synchformer")
+
+MIN_STEP_RATIO = 0.95  # stored / expected embeddings; headers may be slightly off
+WAV_LIKE_FORMATS = {"wav", "w64", "aiff"}  # FFmpeg's names for a WAV file whose header we have replaced
+
+FLOAT_ERROR = Fraction(1, 100_000)  # seconds
 
 
 @dataclass(frozen=True)
@@ -172,7 +188,7 @@ def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mappin
     """Return a `FrameSampler` for each stored segment, or one for the source's time range."""
     if "segments" not in metadata["source"]:
         return [extractor.sampler(source)]
-    read_frame_times = cache(source.shown)
+    read_frame_times = cache(source.read_frame_times)
     segments = (make_segment(start, end) for start, end in metadata["source"]["segments"] if start < end)
     return [extractor.segment_sampler(source, segment, read_frame_times, has_own_grid=True) for segment in segments]
 
@@ -215,3 +231,134 @@ CORRECTIONS = (
     Correction(2, "min_change skipped frames with small edits", _compares_pixels, _skipped_changed_frames),
     Correction(2, "it ignored the language or task of the checkpoint", _takes_task_from_checkpoint, _had_other_task),
 )
+
+
+def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
+    """Return True if an output is worth checking. Remote videos and other tools' outputs (no `weights`) never are."""
+    is_legacy = metadata.get("source", {}).get("reader") != DECODER_VERSION or has_legacy_ranges(metadata)
+    return "weights" in metadata and is_legacy and not is_remote(task.video.path)
+
+
+def find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | None:
+    """Describe what an older release got wrong, judging by the video's header and timestamps, or return None."""
+    has_legacy_decoder = metadata.get("source", {}).get("reader") != DECODER_VERSION
+    try:
+        with probe.task.open(probe.source_fps) as source:
+            if has_legacy_decoder and (defect := _find_header_defect(source, probe.extractor, metadata)):
+                return defect
+            if has_legacy_ranges(metadata) and (segment := find_changed_range(source, probe.extractor, metadata)):
+                return f"it selected wrong frames for the range {segment.describe()}"
+            return None
+    except MediaError as error:  # the video is rejected today, for example because it is encrypted
+        path = probe.task.video.shown
+        return failure_reason(error, path).removeprefix(f"{path}: ")
+    except Exception:  # no evidence of a defect
+        return None
+
+
+def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> str | None:
+    sampler = extractor.sampler(source)
+    track: Any = sampler.track
+    fps, stored_fps = getattr(track, "fps", None), metadata["source"].get("fps")
+    if fps is None:  # audio
+        has_wrapped_size = (source.identity.size_bytes or 0) >> 32 > 0  # older releases handled files above 4 GiB
+        if track.container.format in WAV_LIKE_FORMATS and not track.container.is_local and not has_wrapped_size:
+            return "it trusted an inaccurate audio header"
+        is_length_known = track.is_length_stated
+    else:
+        if stored_fps and getattr(track, "fields", None) is not None and not 0.8 < stored_fps / float(fps) < 1.25:
+            return f"it assumed {stored_fps:g} fps instead of {float(fps):g}"
+        gaps = getattr(track, "gaps", None)  # gaps yield no embeddings; None for stills, whose decoding is unchanged
+        is_length_known = bool(getattr(extractor.settings, "extraction_fps", None) and gaps and not gaps.may_exist)
+    if not is_length_known:
+        return None
+    stored = min(shape[0] for shape in metadata["shapes"].values())
+    expected = count_embeddings(extractor.streams, sampler, sampler.expected_count())
+    return f"{stored} embeddings instead of {expected}" if stored < MIN_STEP_RATIO * expected - 1 else None
+
+
+class _LegacyRange(FrameRange):
+    """The rule for a `Video` or a list entry: the frames that start inside the range, without snapping."""
+
+    def position(self, start: Fraction, end: Fraction) -> RangePosition:
+        if self.segment.start and start < self.segment.start:
+            return RangePosition.BEFORE
+        return RangePosition.AFTER if self.segment.ends_by(start) else RangePosition.INSIDE
+
+    def ticks(self, grid: ConstantRate) -> range:
+        return self.segment.select_ticks(range(-UNBOUNDED_TICKS, UNBOUNDED_TICKS), grid.fps, grid.origin)
+
+
+class _LegacySampledRange(_LegacyRange):
+    """The rule with `extraction_fps`: every frame that a tick selected."""
+
+    def position(self, start: Fraction, end: Fraction) -> RangePosition:
+        return RangePosition.INSIDE
+
+
+class _LegacySegment(_LegacyRange):
+    """The rule for `segments`, which also includes a frame that covers most of the segment."""
+
+    def position(self, start: Fraction, end: Fraction) -> RangePosition:
+        first, last = self.segment.overlap(start, end)
+        if self.segment.end is not None and 2 * (last - first) > self.segment.end - self.segment.start:
+            return RangePosition.INSIDE
+        return super().position(start + FLOAT_ERROR, end)
+
+
+def has_legacy_ranges(metadata: Mapping[str, Any]) -> bool:
+    """Return True if an output has time ranges whose frames were selected by the legacy rule."""
+    source = metadata.get("source", {})
+    # The shots of an entire video start exactly on frames, where both rules agree.
+    has_table = "segments" in source and metadata.get("settings", {}).get("segments") != SHOTS
+    return ("segment" in source or has_table) and "fps" in source and source.get("range_rule") != RANGE_RULE_VERSION
+
+
+def find_changed_range(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> Segment | None:
+    """Return the first stored time range whose embeddings would get different frames under the current rule."""
+    has_own_grid = "segments" in metadata["source"]
+    segments = [source.segment]
+    if has_own_grid:
+        segments = [make_segment(start, end) for start, end in metadata["source"]["segments"] if start < end]
+    get_times = (
+        source.read_frame_times if source.identity.is_stills else partial(_read_presentation_times, source.identity)
+    )
+    with suppress(MediaError):  # the file may be damaged outside the ranges
+        for segment in segments:
+            current, legacy = (
+                extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid) for _ in range(2)
+            )
+            assert isinstance(current, FrameSampler) and isinstance(legacy, FrameSampler)
+            rule = _LegacySegment if has_own_grid else _LegacySampledRange if legacy.has_rate else _LegacyRange
+            legacy.frame_range = rule(legacy.segment, legacy.track.fps)
+            times = get_times(ReadOptions.of(extractor.settings))
+            if _used_frame_indices(extractor, current, times) != _used_frame_indices(extractor, legacy, times):
+                return segment
+    return None
+
+
+@lru_cache(maxsize=8)  # a list may have a thousand ranges of one video
+def _read_presentation_times(identity: Identity, options: ReadOptions) -> FrameTimes:
+    with open_source(identity.address, identity=identity) as source:
+        return source.read_frame_times(options)
+
+
+def _used_frame_indices(extractor: Extractor, sampler: FrameSampler, times: FrameTimes) -> list[int]:
+    """Return the indices of the sampled frames, excluding those that fall in no window."""
+    indices = [int(frame.rgb) for frame in _sample_frames(sampler, times)]
+    if any(stream.window.tail != "drop" for stream in extractor.all_streams()):
+        return indices
+    count_steps = partial(count_embeddings, extractor.streams, sampler)
+    used = bisect_left(range(len(indices)), count_steps(len(indices)), key=count_steps)
+    windows = [stream.chain()[0].window for stream in extractor.streams]
+    return [index for k, index in enumerate(indices[:used]) if any(window.holds(k) for window in windows)]
+
+
+def _sample_frames(sampler: FrameSampler, times: FrameTimes) -> Iterator[Frame]:
+    """Run a sampler over frames that hold their index instead of pixels."""
+    count = len(times.starts)
+    for k in range(max(0, bisect_left(times.starts, sampler.segment.start) - 2), count):
+        yield from sampler.push(Frame(times.start_of(k), times.start_of(k + 1), partial(np.asarray, k)))
+        if sampler.is_done:
+            break
+    yield from sampler.finish()

@@ -10,8 +10,8 @@ from string import Formatter
 from typing import Any, Literal
 
 from ...errors import SettingsError, short_repr
-from ..choices import check_choices, unknown_name_message
 from ..parsing import parse_settings
+from ..validation import check_choices, unknown_name_message
 
 SINGLE_ARRAY_SUFFIXES = (".npy", ".pkl")
 SUFFIXES = (*SINGLE_ARRAY_SUFFIXES, ".npz", ".pth")

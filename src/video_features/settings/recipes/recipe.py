@@ -19,8 +19,8 @@ from typing import Any
 
 from ..._utils.plugins import warn_shadowed_builtin
 from ...errors import SettingsError, one_line_message, short_repr
-from ..choices import unknown_name_message
 from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config, split_setting_name
+from ..validation import unknown_name_message
 from .benchmark_spec import BenchmarkFile
 
 log = logging.getLogger(__name__)

@@ -1,4 +1,5 @@
 """Retries for transient HTTP failures, honoring `Retry-After` and per-host rate limits."""
+# MERGED hub_retries: Retries for Hugging Face Hub requests that `huggingface_hub` does not retry itself.
 
 from __future__ import annotations
 
@@ -16,18 +17,21 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped
-from ...errors import iter_causes
+from ...errors import iter_causes, one_line_message
 from ..locations import display_location
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 Headers = Mapping[str, str] | Message
-
-log = logging.getLogger(__name__)
 
 # Below the 600 s after which an isolated worker that decodes no frame is reported as a hung decoder.
 MAX_RETRY_WAIT_SECONDS = 300.0
 LOGGED_WAIT_SECONDS = 5.0  # only longer waits are logged
 JITTER = 0.2  # waits are extended by up to this fraction, so that processes do not all retry at the same moment
+
+
+PAUSES_SECONDS = (0.5, 1.0)  # between attempts, unless the Hub sends Retry-After
 
 
 class RetryableError(OSError):
@@ -129,3 +133,52 @@ def _wait(seconds: float, reason: str) -> None:
     while (left := end - time.monotonic()) > 0:
         raise_if_stopped()
         time.sleep(min(left, POLL_SECONDS))
+
+
+def call_hub_with_retries(
+    request: Callable[[], T], pauses: Sequence[float] = PAUSES_SECONDS, *, is_download: bool = False
+) -> T:
+    """Call a `huggingface_hub` function through `call_with_retries`.
+
+    With `is_download`, 408 and 429 are not retried here, because the library's download functions already do.
+    """
+    from huggingface_hub import constants
+    from huggingface_hub.errors import HfHubHTTPError
+
+    def attempt() -> T:
+        try:
+            return with_pip_certificates(request)
+        except HfHubHTTPError as error:
+            status = 0 if error.response is None else error.response.status_code
+            if not is_retryable_status(status) or (is_download and status < 500):
+                raise
+            reason = f"the Hub returned {format_http_status(status)}"
+            raise RetryableError(reason, status, error.response.headers) from error
+        except Exception as error:  # the type depends on the library's HTTP client
+            if not is_temporary_dns_failure(error):
+                raise
+            raise RetryableError(one_line_message(error)) from error
+
+    return call_with_retries(attempt, constants.ENDPOINT, pauses, max_wait=max(MAX_RETRY_WAIT_SECONDS, sum(pauses)))
+
+
+def with_pip_certificates(request: Callable[[], T]) -> T:
+    """Call a `huggingface_hub` function, and retry with `ssl_context` if it rejects the server's certificate.
+
+    The library's client is process-wide, so it is replaced only after it has failed.
+    """
+    import huggingface_hub
+
+    from .connection import is_certificate_error, ssl_context
+
+    try:
+        return request()
+    except Exception as error:
+        if not is_certificate_error(error) or not hasattr(huggingface_hub, "set_client_factory"):  # added in 1.0
+            raise
+    failed = huggingface_hub.get_session()
+    huggingface_hub.set_client_factory(
+        lambda: type(failed)(verify=ssl_context(), event_hooks=failed.event_hooks, follow_redirects=True, timeout=None)
+    )
+    huggingface_hub.constants.HF_HUB_DISABLE_XET = True  # Xet has its own HTTP client
+    return request()

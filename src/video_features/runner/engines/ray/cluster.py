@@ -9,7 +9,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ....errors import SettingsError, one_line_message
+from ....errors import SettingsError, missing_extra_message, one_line_message
 from ....runtimes.memory_budget import DEFAULT_CPUS_PER_WORKER
 from ....settings import RunSettings
 
@@ -23,7 +23,7 @@ def import_ray() -> Any:
     try:
         import ray
     except ImportError:
-        raise SettingsError('engine=ray needs the extra: pip install "video_features[ray]"') from None
+        raise SettingsError(missing_extra_message("engine=ray", "ray")) from None
     return ray
 
 

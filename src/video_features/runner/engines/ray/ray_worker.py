@@ -17,9 +17,8 @@ from ....results import Outcome
 from ....runtimes.devices import choose_device
 from ...video_processor import VideoProcessor, WorkerConfig
 from ..base import Completed, Observer
-from ..local_executor import create_local_executor
-from ..messages import LogMessage
-from ..worker_loop import LogForwarder
+from ..executor_factory import create_local_executor
+from ..worker_loop import LogForwarder, LogMessage
 
 
 @dataclass(frozen=True)
@@ -74,7 +73,7 @@ class RayWorker:
             )
         threads = max(1, int(self._cpus))
         self._observer = Observer()
-        self._processor = self._config.work(threads)
+        self._processor = self._config.create_processor(threads)
         self._executor = create_local_executor(self._config, self._processor, self._observer, threads=threads)
         if not self._config.run.in_processes:  # worker processes load their own models
             self._processor.load(choose_device(self._config.run.device))

@@ -1,0 +1,200 @@
+"""A clip before it is cut, and afterward."""
+# MERGED settings: The settings that determine the content of a clip.
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field, fields, replace
+from numbers import Integral, Real
+from pathlib import Path
+from typing import Any, Literal
+
+from ..errors import SettingsError, short_repr
+from ..media import Identity
+from ..media.source import PLAYBACK_READ_OPTIONS, ReadOptions
+from ..media.timeline.segments import Segment
+from ..media.video_spec import Video
+from ..outputs.segments import SegmentRow
+from ..settings.feature_settings import check_stream_selector
+from ..settings.validation import FPS_BOUNDS
+from ..settings.visual_settings import check_background
+from ..storage.locations import display_location, is_remote
+
+ClipStatus = Literal["done", "skipped", "too short", "failed"]
+
+PRESETS = ("ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow", "slower", "veryslow")
+DEFAULT_CRF, DEFAULT_PRESET = 18, "veryfast"
+MAX_CRF = 51
+MAX_SIDE = 16_384  # x264's limit
+
+
+@dataclass(frozen=True)
+class Clip:
+    """The outcome of cutting one row of a table.
+
+    Attributes:
+        row: The row.
+        status: "done", "skipped" (the file is up to date), "too short" (for `frames`) or "failed".
+        file: The clip. None if the row is too short or has failed.
+        reason: Why there is no file, in one line that names the source.
+        start_seconds: Where the clip starts in the source.
+        end_seconds: Where it ends.
+        frames: The number of frames. None for audio.
+        widened_seconds: With `copy`, the time that was added before the row's first frame and after its last one.
+    """
+
+    row: SegmentRow
+    status: ClipStatus
+    file: Path | None = None
+    reason: str = ""
+    start_seconds: float | None = None
+    end_seconds: float | None = None
+    frames: int | None = None
+    widened_seconds: tuple[float, float] = (0.0, 0.0)
+
+    @property
+    def seconds(self) -> float:
+        """The duration of the file, or 0 if there is none."""
+        return (self.end_seconds or 0) - (self.start_seconds or 0)
+
+    def as_json(self) -> dict[str, Any]:
+        """Return a JSON-serializable dict, with the source's `path` in place of the row."""
+        values = {item.name: getattr(self, item.name) for item in fields(self) if item.name != "row"}
+        return {"path": display_location(str(self.row.path)), **values, "file": self.file and str(self.file)}
+
+
+@dataclass(eq=False)
+class ClipTask:
+    """One file to write. Rows that agree in source, times and id share it.
+
+    Attributes:
+        video: The source and the time range.
+        id: The name that the table asks for, if any.
+        rows: The rows by their position in the table.
+        name: The file name without its suffix, once it is assigned.
+    """
+
+    video: Video
+    identity: Identity
+    id: str | None
+    rows: dict[int, SegmentRow] = field(default_factory=dict)
+    name: str = ""
+
+    @property
+    def segment(self) -> Segment:
+        return self.video.segment or Segment()
+
+    @property
+    def source_key(self) -> str:
+        """Equal for all spellings of a path. URLs that differ in their query may be different videos."""
+        return self.video.path if is_remote(self.video.path) else self.identity.address
+
+    @property
+    def origin(self) -> list[Any]:
+        """The source and the time range as they are stored, without a URL's secrets."""
+        return [self.identity.address, self.video.start_seconds, self.video.end_seconds]
+
+
+@dataclass(frozen=True)
+class WrittenClip:
+    """A finished clip under a temporary name. See `Clip` for the other fields."""
+
+    temporary: Path
+    suffix: str
+    start_seconds: float
+    end_seconds: float
+    frames: int | None = None
+    widened_seconds: tuple[float, float] = (0.0, 0.0)
+
+
+@dataclass(frozen=True)
+class TooShort:
+    """A row that has fewer frames than `frames` asks for."""
+
+    frames: int
+
+
+CutResult = tuple[ClipTask, WrittenClip | TooShort | Exception]
+
+
+@dataclass(frozen=True, kw_only=True)
+class CutSettings:
+    """See `cut` for the fields. Raises SettingsError if one is invalid."""
+
+    copy: bool = False
+    fps: float | None = None
+    size: int | str | None = None
+    frames: int | None = None
+    crf: float = DEFAULT_CRF
+    preset: str = DEFAULT_PRESET
+    audio: bool = True
+    source_fps: float | None = None
+    audio_stream: int | str | None = None
+    video_stream: int | str | None = None
+    deinterlace: bool = False
+    background: str | None = None
+
+    def __post_init__(self) -> None:
+        for name in ("fps", "source_fps"):
+            if getattr(self, name) is not None:
+                self._set_number(name, FPS_BOUNDS.minimum, FPS_BOUNDS.maximum)
+        self._set_number("crf", 0, MAX_CRF)
+        if self.frames is not None:
+            if not isinstance(self.frames, Integral) or self.frames < 1:
+                raise SettingsError(f"frames must be a whole number of at least 1, got {short_repr(self.frames)}")
+            object.__setattr__(self, "frames", int(self.frames))
+        if self.size is not None:
+            object.__setattr__(self, "size", _check_size(self.size))
+        if self.preset not in PRESETS:
+            raise SettingsError(f"preset must be one of {', '.join(PRESETS)}, got {short_repr(self.preset)}")
+        for name in ("audio_stream", "video_stream"):
+            if getattr(self, name) is not None:
+                object.__setattr__(self, name, str(getattr(self, name)))
+            check_stream_selector(self, name)
+        if self.audio_stream is not None and not self.audio:
+            raise SettingsError("audio_stream selects audio that audio=False (--no-audio) drops; remove one")
+        if self.background is not None:
+            check_background(str(self.background))
+        encoding = ("fps", "size", "frames", "crf", "preset", "deinterlace", "background")
+        if self.copy and (changed := [name for name in encoding if getattr(self, name) != getattr(CutSettings, name)]):
+            raise SettingsError(f"copy does not re-encode, so it cannot apply {' or '.join(changed)}; remove one")
+
+    def _set_number(self, name: str, minimum: float, maximum: float) -> None:
+        value = getattr(self, name)
+        if not isinstance(value, Real) or not minimum <= float(value) <= maximum:
+            raise SettingsError(f"{name} must be a number from {minimum:g} to {maximum:g}, got {short_repr(value)}")
+        object.__setattr__(self, name, float(value))
+
+    @property
+    def frame_size(self) -> int | tuple[int, int] | None:
+        """`size` as the shorter side, or as (width, height)."""
+        if self.size is None:
+            return None
+        width, _, height = str(self.size).partition("x")
+        return (int(width), int(height)) if height else int(width)
+
+    @property
+    def read_options(self) -> ReadOptions:
+        return replace(
+            PLAYBACK_READ_OPTIONS,
+            audio_stream=None if self.audio_stream is None else str(self.audio_stream),
+            video_stream=None if self.video_stream is None else str(self.video_stream),
+            deinterlace=self.deinterlace,
+            background=self.background,
+            colours="bt601" if self.background is None else "tagged",  # only blending goes through RGB
+        )
+
+    @property
+    def needs_video(self) -> bool:
+        return (self.fps, self.size, self.frames) != (None, None, None)
+
+
+def _check_size(size: object) -> str:
+    text = str(size).lower().replace("×", "x")
+    if not re.fullmatch(r"[1-9]\d{0,4}(x[1-9]\d{0,4})?", text):
+        raise SettingsError(
+            f"size must be the shorter side, such as 480, or a width and height, '832x480', got {short_repr(size)}"
+        )
+    if any(int(side) % 2 or int(side) > MAX_SIDE for side in text.split("x")):
+        raise SettingsError(f"size must be even and at most {MAX_SIDE}, as H.264 requires, got {text}")
+    return text

@@ -1,0 +1,240 @@
+"""Encodes one clip: H.264 and AAC in MP4, or FLAC for a source without video. Some audio needs another codec."""
+
+from __future__ import annotations
+
+import math
+import sys
+from contextlib import suppress
+from fractions import Fraction
+from pathlib import Path
+
+from .._utils.signals import raise_if_stopped
+from ..errors import MediaError
+from ..extraction.sampling.frame_sampler import FrameSampler
+from ..media import Frame, FrameTrack, MediaSource
+from ..media.container import FFMPEG_ERRORS
+from ..media.encoding.audio_encoder import AudioCodec, AudioEncoder, choose_audio_codec
+from ..media.encoding.remuxing import get_pixel_aspect
+from ..media.encoding.video_encoder import FrameFormatter, VideoEncoder, open_output
+from ..media.rendering.container_crop import choose_crop
+from ..media.seeking.range_readers import AudioReader
+from ..media.timeline.frame_ranges import ROUNDING_SECONDS, SLIDE_SECONDS
+from ..media.timeline.segments import Segment
+from ..media.video.video_track import VideoFileTrack
+from ..settings import VisualSettings
+from .clip import CutSettings, TooShort, WrittenClip
+
+ALPHA_CHECK_INTERVAL = 25  # frames; a check converts the frame to RGB
+
+
+class VideoClipEncoder:
+    """Selects the frames of a segment as extraction does, and encodes them with the audio that plays meanwhile."""
+
+    def __init__(
+        self,
+        path: Path,
+        segment: Segment | None,
+        settings: CutSettings,
+        source: MediaSource,
+        track: FrameTrack,
+        audio: AudioReader | None,
+    ) -> None:
+        limit = settings.frames or sys.maxsize
+        self.sampler = FrameSampler(VisualSettings(extraction_fps=settings.fps), track, segment, limit=limit)
+        self._path = path
+        self._settings = settings
+        self._source = source
+        self._audio_reader = audio
+        self._output: _Output | None = None  # opened at the first frame, which determines the format
+
+    @property
+    def seconds(self) -> Fraction:
+        """The duration so far."""
+        return Fraction(0) if self._output is None else self._output.end - self._output.start
+
+    def push(self, frame: Frame) -> None:
+        """Add the source's next frame."""
+        for selected in self.sampler.push(frame):
+            self._write(selected)
+
+    def finish(self) -> WrittenClip | TooShort:
+        """Complete the file. Raises MediaError if the segment has no frame."""
+        for selected in () if self.sampler.is_done else self.sampler.finish():
+            self._write(selected)
+        if self._output is None:
+            raise empty_range_error(self._source, "frame", self.sampler.track.end_seconds)
+        if (count := self.sampler.num_selected) < (self._settings.frames or 0):
+            self.discard()
+            return TooShort(count)
+        self._output.finish()
+        if self._output.has_clipped_audio:
+            self._source.warnings.add(
+                "the audio exceeds full scale, which a clip limits; copy (--copy) keeps its peaks"
+            )
+        if any(self.sampler.warnings()):
+            self._source.warnings.add("the video timestamps have a gap, during which a clip displays one frame")
+        return WrittenClip(self._path, self._output.suffix, float(self._output.start), float(self._output.end), count)
+
+    def discard(self) -> None:
+        with suppress(*FFMPEG_ERRORS):
+            if self._output is not None:
+                self._output.container.close()
+            self._path.unlink(missing_ok=True)
+
+    def _write(self, frame: Frame) -> None:
+        raise_if_stopped()
+        if self._output is None:
+            formatter = self._create_formatter(frame)
+            self._output = _Output(self._path, frame, formatter, self.sampler.fps, self._settings, self._audio_reader)
+        self._warn_about_losses(frame, self._output)
+        end, until = frame.end_seconds, self.sampler.segment.end
+        if self._settings.fps is None and until is not None and frame.seconds < until <= end - SLIDE_SECONDS:
+            end = until  # a slide stays on screen long after the range
+        self._output.write(frame, end)
+
+    def _create_formatter(self, first: Frame) -> FrameFormatter:
+        track, pixel_aspect, cropped_lines, is_transparent = self.sampler.track, Fraction(1), 0, _has_alpha(first)
+        if isinstance(track, VideoFileTrack):
+            pixel_aspect = get_pixel_aspect(track)
+            margins = choose_crop(track.container, track.stream, apply=True) if is_interlaced(first) else None
+            cropped_lines = 0 if margins is None else margins.top
+            is_transparent |= track.container.is_heif  # its alpha is a separate stream
+        formatter = FrameFormatter(
+            first,
+            self._settings.frame_size,
+            pixel_aspect,
+            has_shifted_fields=cropped_lines % 2 == 1,
+            is_blended=is_transparent and self._settings.background is not None,
+        )
+        if self._settings.size is None and formatter.size != formatter.source_size:
+            old, new = ("{}×{}".format(*size) for size in (formatter.source_size, formatter.size))
+            unit = " for each field" if formatter.keeps_fields else ""
+            self._source.warnings.add(f"H.264 needs an even size{unit}, so {old} becomes {new}")
+        return formatter
+
+    def _warn_about_losses(self, frame: Frame, output: _Output) -> None:
+        if is_interlaced(frame) and not output.formatter.keeps_fields:
+            self._source.warnings.add(
+                "interlaced frames lose their field order in a clip that is resized, rotated, cropped or partly "
+                "progressive, so motion looks combed or blurred; deinterlace (--deinterlace) avoids that"
+            )
+        if output.frames % ALPHA_CHECK_INTERVAL == 0 and _has_alpha(frame):
+            _ = frame.rgb  # the conversion warns if it ignores transparency
+
+
+class _Output:
+    """An MP4 or MOV file whose time 0 is the start of its first frame. `start` and `end` are times in the source."""
+
+    def __init__(
+        self,
+        path: Path,
+        first: Frame,
+        formatter: FrameFormatter,
+        fps: Fraction,
+        settings: CutSettings,
+        audio: AudioReader | None,
+    ) -> None:
+        self.start = self.end = first.seconds
+        self.frames = 0
+        self.formatter, self._fps = formatter, fps
+        like, options = formatter.convert(first), {"crf": f"{settings.crf:g}", "preset": settings.preset}
+        codec = "aac" if audio is None else choose_audio_codec(audio.track, has_video=True)
+        self.suffix = ".mov" if codec.startswith("pcm_") else ".mp4"  # few programs read PCM in MP4
+        self.container = open_output(path, self.suffix)
+        self._video = VideoEncoder(self.container, like, fps, options, pixel_aspect=formatter.pixel_aspect)
+        self._audio: _AudioWriter | None = None
+        if audio is not None:
+            encoder = AudioEncoder(self.container, audio.rate, audio.track.layout, codec)
+            self._audio = _AudioWriter(audio, encoder, self.start)
+
+    @property
+    def has_clipped_audio(self) -> bool:
+        return self._audio is not None and self._audio.encoder.has_clipped
+
+    def write(self, frame: Frame, end: Fraction) -> None:
+        self._video.write(self.formatter.convert(frame), self._to_clip_time(frame.seconds), self._to_clip_time(end))
+        self.end = max(self.end, end)
+        self.frames += 1
+        while self._audio and self._audio.write_step(self.end, partial=False):
+            pass
+
+    def finish(self) -> None:
+        self._video.finish()
+        if self._audio:
+            self._audio.write_step(self.end)
+            self._audio.encoder.finish()
+        self.container.close()
+
+    def _to_clip_time(self, seconds: Fraction) -> Fraction:
+        """Undo Matroska's rounding to milliseconds, which would make a constant frame rate variable."""
+        time = seconds - self.start
+        on_grid = round(time * self._fps) / self._fps
+        return on_grid if abs(on_grid - time) <= ROUNDING_SECONDS else time
+
+
+class _AudioWriter:
+    """Moves audio from a reader to an encoder, starting at a time in the source."""
+
+    def __init__(self, reader: AudioReader, encoder: AudioEncoder, start: Fraction) -> None:
+        self.encoder = encoder
+        self._reader = reader
+        self._first = self._position = round(start * reader.rate)
+
+    def write_step(self, until: Fraction, *, partial: bool = True) -> bool:
+        """Write the next second, or with `partial` what is left of it before `until`. Return whether there was any."""
+        raise_if_stopped()
+        full = self._position + self._reader.rate
+        stop = min(full, round(until * self._reader.rate))
+        if stop <= self._position or (stop < full and not partial):
+            return False
+        self.encoder.write(self._reader.read(self._position, stop), self._position - self._first, self._reader.rate)
+        self._position = stop
+        return True
+
+
+def encode_audio_clip(path: Path, segment: Segment, source: MediaSource, reader: AudioReader) -> WrittenClip:
+    """Write exactly the samples of a segment. Raises MediaError if it has none."""
+    return _encode_audio(path, segment, source, reader, choose_audio_codec(reader.track, has_video=False))
+
+
+def _encode_audio(
+    path: Path, segment: Segment, source: MediaSource, reader: AudioReader, codec: AudioCodec
+) -> WrittenClip:
+    rate, suffix = reader.rate, ".flac" if codec == "flac" else ".wav"
+    first = position = math.ceil(max(segment.start, reader.track.start_seconds) * rate)
+    with open_output(path, suffix) as container:
+        encoder = AudioEncoder(container, rate, reader.track.layout, codec)
+        while True:
+            raise_if_stopped()
+            stop = position + rate if segment.end is None else min(position + rate, math.ceil(segment.end * rate))
+            waveform = reader.read(position, max(position, stop))
+            if reader.end is not None:
+                waveform = waveform[: max(0, reader.end - position)]
+            if not len(waveform):
+                break
+            encoder.write(waveform, position - first, rate)
+            position += len(waveform)
+        if position == first:
+            raise empty_range_error(source, "audio", reader.track.end_seconds)
+        encoder.finish()
+    if encoder.has_clipped:  # lossy codecs can exceed full scale, too
+        return _encode_audio(path, segment, source, reader, "pcm_f32le")
+    return WrittenClip(path, suffix, first / rate, position / rate)
+
+
+def empty_range_error(source: MediaSource, noun: str, end: Fraction | None) -> MediaError:
+    length = "" if end is None else f", and the source ends at {float(end):.2f} s"
+    return MediaError(f"{source.location}: no {noun} lies in this range{length}; correct or remove the row")
+
+
+def is_interlaced(frame: Frame) -> bool:
+    decoded = frame.decoded()
+    return decoded is not None and bool(decoded.pixels.interlaced_frame)
+
+
+def _has_alpha(frame: Frame) -> bool:
+    decoded = frame.decoded()
+    if decoded is None:
+        return False
+    format = decoded.pixels.format
+    return format.has_palette or any(component.is_alpha for component in format.components)

@@ -1,0 +1,248 @@
+"""The output folder: which clips are ours and up to date, and how they are replaced without risk to other files."""
+# MERGED metadata_file: `metadata.csv`: a segment table of the clips in a folder, in the form of Hugging Face's `videofolder`.
+# MERGED naming: Gives each clip a file name that stays in its folder, and is valid and unique on Linux, macOS and Windows.
+
+from __future__ import annotations
+
+import csv
+import hashlib
+import io
+import json
+import logging
+import os
+import re
+import unicodedata
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from .._utils.signals import signals_blocked
+from ..errors import pluralize
+from ..media import Identity
+from ..outputs.segments import SEGMENT_COLUMNS, parse_cell
+from ..outputs.segments.csv import escape_formula
+from ..storage.atomic_write import (
+    atomic_replace,
+    fsync_path,
+    remove_file,
+    remove_stale_temporaries,
+    short_hash,
+    temporary_path,
+    translate_write_errors,
+    write_file_atomically,
+)
+from ..storage.file_lock import file_lock
+from ..storage.locations import is_remote
+from ..storage.write_guard import Journal, WriteGuard, WrittenFile
+from .clip import ClipTask
+
+log = logging.getLogger(__name__)
+
+JOURNAL_NAME, LOCK_NAME = ".cut.jsonl", ".cut.lock"
+SOURCE_VERSION = "version of the source"  # the key of [size, modification time] in `FileEntry.inputs`
+
+METADATA_NAME = "metadata.csv"
+CLIP_COLUMNS = ("file_name", "actual_start_seconds", "actual_end_seconds", "actual_frames")
+# `videofolder` would try to open these columns as videos, or replace them with the clip.
+RESERVED_COLUMN = re.compile(r"(.*_)?file_names?|video|audio")
+
+# A leading dot would hide the file. Surrogates stand for bytes that are not UTF-8.
+FORBIDDEN = re.compile(r'[<>:"/\\|?*\x00-\x1f\x7f\ud800-\udfff]|^[. ]')
+WINDOWS_DEVICE = re.compile(r"^(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(?=\.|$)", re.IGNORECASE)
+MAX_NAME_BYTES = 200  # of 255, to leave room for a hash and a suffix
+HASH_DIGITS = 8
+
+
+@dataclass(frozen=True)
+class FileEntry(WrittenFile):
+    """A line of the journal. For metadata.csv, only the fields of `WrittenFile` are set.
+
+    Attributes:
+        origin: The source's address, and the row's start and end.
+        inputs: Everything else that determines the content: the settings, and the version of the source.
+        content: The fields of `Clip` that describe the file.
+        rows: The further columns of each row that names this file.
+    """
+
+    origin: list[Any] = field(default_factory=list)
+    inputs: dict[str, Any] = field(default_factory=dict)
+    content: dict[str, Any] = field(default_factory=dict)
+    rows: list[dict[str, Any]] = field(default_factory=list)
+
+    @property
+    def key(self) -> str:
+        return fold_name(self.file.rpartition(".")[0])
+
+
+class ClipFolder:
+    """A locked output folder. Use `open_clip_folder`.
+
+    Attributes:
+        clips: Our unchanged clips by folded name, in the order of metadata.csv.
+    """
+
+    def __init__(self, path: Path, guard: WriteGuard) -> None:
+        self.path = path
+        self.clips: dict[str, FileEntry] = {}
+        self._guard = guard
+        self._journal = Journal(path / JOURNAL_NAME, FileEntry)
+        self._metadata: FileEntry | None = None
+        for name, versions in self._journal.read().items():
+            if Path(name).name != name:  # never a file outside the folder
+                continue
+            entry = next((entry for entry in reversed(versions) if entry.matches(path / name)), None)
+            if name == METADATA_NAME:
+                self._metadata = entry
+            elif entry is not None:
+                self.clips[entry.key] = entry
+        self.check_writable(METADATA_NAME)
+
+    def create_temporary_path(self) -> Path:
+        return temporary_path(self._journal.path)
+
+    def check_writable(self, name: str) -> None:
+        """Raise OutputError if a file of this name exists, and is an input or not ours."""
+        path = self.path / name
+        entry = self._metadata if name == METADATA_NAME else self.clips.get(FileEntry(name).key)
+        self._guard.check_replaceable(path, "cut", lambda: entry is not None and entry.matches(path))
+
+    def add(self, temporary: Path, entry: FileEntry) -> FileEntry:
+        """Move a finished clip into place, replacing our earlier clip of that name."""
+        earlier = self.clips.get(entry.key)
+        with signals_blocked():
+            if earlier is not None and earlier.file != entry.file:  # by its suffix or case
+                self.remove(earlier)
+            entry = self.clips[entry.key] = self._commit(temporary, entry)
+        return entry
+
+    def remove(self, entry: FileEntry) -> None:
+        self.check_writable(entry.file)
+        with translate_write_errors(self.path / entry.file):
+            remove_file(self.path / entry.file)
+        del self.clips[entry.key]
+
+    def follow_moved_sources(self, sources: Iterable[Identity]) -> None:
+        """Assign clips whose source is gone to the only source with its name and size, or they would be cut twice."""
+        addresses = defaultdict(set)
+        for source in sources:
+            addresses[Path(source.address).name, source.size_bytes].add(source.address)
+        for key, entry in self.clips.items():
+            old, *times = entry.origin
+            matches = addresses[Path(old).name, entry.inputs[SOURCE_VERSION][0]]
+            if len(matches) == 1 and not is_remote(old) and not os.path.lexists(old):
+                self.clips[key] = replace(entry, origin=[*matches, *times])
+
+    def move_to_end(self, name: str) -> None:
+        if (entry := self.clips.pop(fold_name(name), None)) is not None:
+            self.clips[entry.key] = entry
+
+    def save(self) -> None:
+        """Update metadata.csv, and drop the outdated lines of the journal."""
+        content = render_metadata(
+            (_to_metadata(entry), columns) for entry in self.clips.values() for columns in entry.rows
+        )
+        is_outdated = self._metadata is None or self._metadata.sha256 != hashlib.sha256(content).hexdigest()
+        if is_outdated and (self.clips or self._metadata):
+            with translate_write_errors(self.path / METADATA_NAME):
+                (temporary := self.create_temporary_path()).write_bytes(content)
+            self._metadata = self._commit(temporary, FileEntry(METADATA_NAME))
+        entries = filter(None, [*self.clips.values(), self._metadata])
+        write_file_atomically(self._journal.path, lambda file: file.writelines(entry.to_line() for entry in entries))
+
+    def _commit(self, temporary: Path, entry: FileEntry) -> FileEntry:
+        with translate_write_errors(self.path / entry.file):
+            fsync_path(temporary)
+            self.check_writable(entry.file)
+            entry = self._journal.add(entry, temporary)
+            atomic_replace(temporary, self.path / entry.file)
+        return entry
+
+
+@contextmanager
+def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
+    """Create and lock a folder.
+
+    Raises:
+        OutputError: The folder cannot be written, or has a metadata.csv that is not ours.
+    """
+    with ExitStack() as stack:
+        with translate_write_errors(path):
+            path.mkdir(parents=True, exist_ok=True)
+            stack.enter_context(file_lock(path / LOCK_NAME, lambda: log.info("Waiting for another `cut` in %s", path)))
+            remove_stale_temporaries(path / JOURNAL_NAME)
+            folder = ClipFolder(path, guard)
+        stack.callback(remove_stale_temporaries, path / JOURNAL_NAME)
+        yield folder
+
+
+def _to_metadata(entry: FileEntry) -> dict[str, Any]:
+    source = dict(zip(SEGMENT_COLUMNS, entry.origin, strict=True))
+    clip = {f"actual_{name}": entry.content[name] for name in ("start_seconds", "end_seconds", "frames")}
+    return {"file_name": entry.file, **source, **clip}
+
+
+def render_metadata(rows: Iterable[tuple[Mapping[str, Any], Mapping[str, Any]]]) -> bytes:
+    """Return the file for pairs of (our columns, the table's further columns).
+
+    Unlike in other tables, only formulas are escaped for spreadsheets: a data loader takes the apostrophe for part of
+    a caption.
+    """
+    records = [{**{_rename(name): _format(value) for name, value in cells.items()}, **own} for own, cells in rows]
+    names = dict.fromkeys([*SEGMENT_COLUMNS, *CLIP_COLUMNS, *(name for record in records for name in record)])
+    writer = csv.DictWriter(text := io.StringIO(), names)
+    writer.writeheader()
+    writer.writerows(records)
+    return text.getvalue().encode(errors="backslashreplace")  # file names need not be UTF-8
+
+
+def _rename(column: str) -> str:
+    return escape_formula(f"{column}_in_table" if RESERVED_COLUMN.fullmatch(column) else column)
+
+
+def _format(value: Any) -> Any:
+    if isinstance(value, str) and isinstance(parse_cell(value), str):  # -1E3 is no formula
+        return escape_formula(value)
+    return json.dumps(value, ensure_ascii=False) if isinstance(value, list | dict) else value
+
+
+def fold_name(name: str) -> str:
+    """Return a key that is equal for names that macOS or Windows treat as the same."""
+    return unicodedata.normalize("NFD", name).upper().casefold()
+
+
+def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -> None:
+    """Name each task after its id, or its source and times. If that name is taken, append a hash of source and times.
+
+    `existing` has the origin of each clip in the folder, by folded name. These clips keep their names, so the order of
+    the rows does not matter. An id that the folder has for another origin is a changed row, and gets the same name.
+    """
+    taken: set[str] = set()
+    choices = {task: _list_choices(task) for task in tasks}
+    for task in tasks:
+        own = (name for name in choices[task] if existing.get(fold_name(name)) == task.origin)
+        if name := next((name for name in own if fold_name(name) not in taken), None):
+            task.name = name
+            taken.add(fold_name(name))
+    for task in tasks:
+        if not task.name:
+            plain, hashed = choices[task]
+            is_taken = fold_name(plain) in taken or (task.id is None and fold_name(plain) in existing)
+            task.name = hashed if is_taken else plain
+            while fold_name(task.name) in taken:
+                task.name += "_"
+            taken.add(fold_name(task.name))
+    if renamed := [task for task in tasks if task.id not in (None, task.name)]:
+        count, first = pluralize(len(renamed), "clip"), renamed[0]
+        log.warning("%s renamed, as the id is repeated or no valid file name: %r → %s", count, first.id, first.name)
+
+
+def _list_choices(task: ClipTask) -> tuple[str, str]:
+    wanted = task.id or task.video.named(task.identity.name)
+    plain = WINDOWS_DEVICE.sub(r"\1_", FORBIDDEN.sub("_", wanted)).encode()[:MAX_NAME_BYTES].decode(errors="ignore")
+    if escape_formula(plain) != plain:  # metadata.csv cannot escape it, since `videofolder` opens the file by it
+        plain = f"_{plain}"
+    key = repr((wanted, task.source_key, task.video.start_seconds, task.video.end_seconds))
+    return plain, f"{plain}-{short_hash(key, HASH_DIGITS)}"

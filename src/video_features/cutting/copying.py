@@ -1,0 +1,167 @@
+"""Copies the clips of one source without re-encoding: one pass indexes the packets, and one distributes them."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from fractions import Fraction
+from pathlib import Path
+from typing import Any
+
+from av.packet import Packet
+
+from .._utils.signals import raise_if_stopped
+from ..errors import MediaError
+from ..media import MediaSource
+from ..media.audio.audio_track import AudioFileTrack
+from ..media.container import FFMPEG_ERRORS, ffmpeg_error_text, iter_packets
+from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
+from ..media.parsers.h264 import NalParser
+from ..media.seeking.seek import DELIVERY_CODECS, can_start_at, is_seekable
+from ..media.video.video_track import VideoFileTrack
+from .clip import ClipTask, CutResult, WrittenClip
+from .clip_encoder import empty_range_error
+
+MARGIN_SECONDS = 2  # a clip's packets may be stored this long before its start
+MIN_SEEK_SECONDS = 30
+H264_IDR_SLICE = 5  # the NAL unit type of a keyframe after which nothing refers to earlier frames
+
+
+@dataclass
+class _Copy:
+    task: ClipTask
+    span: CopyRange
+    path: Path
+    remuxer: Remuxer | None = None
+
+
+class CopyingPass:
+    """Copies ranges of a source. Raises MediaError if its packets cannot be indexed, or no container holds them."""
+
+    def __init__(
+        self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None, create_path: Callable[[], Path]
+    ) -> None:
+        self._source, self._video, self._audio = source, video, audio
+        self._planner = CopyPlanner(video)
+        self._create_path = create_path
+        self._suffix = choose_suffix(video, audio, create_path())
+        self._waiting: deque[_Copy] = deque()
+        self._active: list[_Copy] = []
+        self._video_until = Fraction(0)  # how far each stream has been read
+        self._audio_until = Fraction(0) if audio is None else audio.start_seconds
+
+    def run(self, tasks: Sequence[ClipTask]) -> Iterator[CutResult]:
+        """Yield each clip when it is finished. `tasks` are sorted by start."""
+        for task in tasks:
+            try:
+                if (span := self._planner.plan(task.segment)) is None:
+                    raise empty_range_error(self._source, "frame", self._video.end_seconds)
+                self._waiting.append(_Copy(task, span, self._create_path()))
+            except MediaError as error:
+                yield task, error
+        try:
+            for packet in self._read_packets():
+                raise_if_stopped()
+                self._note_time(packet)
+                for copy in self._active.copy():
+                    yield from self._advance(copy, packet)
+            self._active += self._waiting
+            for copy in self._active.copy():
+                yield from self._advance(copy, None)
+        finally:
+            for copy in self._active:
+                _discard(copy)
+
+    def _read_packets(self) -> Iterator[Packet[Any]]:
+        handle, video = self._video.container.handle, self._video
+        streams = [track.stream for track in (video, self._audio) if track is not None]
+        packets, target = iter_packets(handle, *streams), Fraction(0)
+        while self._active or self._waiting:
+            if not self._active and is_seekable(video):
+                start = self._waiting[0].span.start_seconds - MARGIN_SECONDS
+                if start - max(target, self._video_until) > MIN_SEEK_SECONDS:
+                    ticks = int(start / video.stream.time_base) + video.container.start_ticks(video.stream)
+                    handle.seek(ticks, stream=video.stream)
+                    packets, target = iter_packets(handle, *streams), start
+            if (packet := next(packets, None)) is None:
+                return
+            if packet.size and packet.pts is not None:
+                yield packet
+
+    def _note_time(self, packet: Packet[Any]) -> None:
+        """Advance a stream's position, and start the clips that it approaches."""
+        seconds = self._video.container.to_seconds(packet.stream, packet.pts or 0)
+        if packet.stream.type == "video":
+            self._video_until = max(self._video_until, seconds)
+        else:
+            self._audio_until = max(self._audio_until, seconds)
+        while self._waiting and self._waiting[0].span.start_seconds - MARGIN_SECONDS <= max(seconds, Fraction(0)):
+            self._active.append(self._waiting.popleft())
+
+    def _advance(self, copy: _Copy, packet: Packet[Any] | None) -> Iterator[CutResult]:
+        """Give a clip the next packet, or None after the last one, and yield its result if it has ended."""
+        try:
+            remuxer = copy.remuxer or Remuxer(copy.path, self._suffix, copy.span, self._video, self._audio)
+            copy.remuxer = remuxer
+            if packet is not None:
+                self._write(remuxer, copy.span, packet)
+                if remuxer.missing_packets or not self._has_all_audio(copy.span):
+                    return
+            result: CutResult = copy.task, self._finish(copy, remuxer)
+        except (MediaError, OSError) as error:
+            _discard(copy)
+            result = copy.task, error
+        except Exception as error:  # PyAV raises errors of many types
+            _discard(copy)
+            result = copy.task, self._error(f"its streams cannot be copied ({ffmpeg_error_text(error)})")
+        self._active.remove(copy)
+        yield result
+
+    def _write(self, remuxer: Remuxer, span: CopyRange, packet: Packet[Any]) -> None:
+        if packet.stream.type != "video":
+            remuxer.add_audio(packet)
+            return
+        if packet.pts == span.first_pts and packet.is_keyframe:  # not if an edit list hides the file's first keyframe
+            self._check_keyframe(packet)
+        remuxer.add_video(packet)
+
+    def _check_keyframe(self, packet: Packet[Any]) -> None:
+        """Raise MediaError if a file cannot start with this packet."""
+        parser = NalParser.from_stream(self._video.stream)
+        if parser is not None and not parser.is_hevc and not parser.find_first(bytes(packet), H264_IDR_SLICE):
+            raise self._error("this range starts in an open GOP, so browsers could not play a copy")
+        if self._video.codec in DELIVERY_CODECS and not can_start_at(self._video, [packet]):
+            raise self._error("the keyframe before this range cannot be decoded on its own")
+
+    def _has_all_audio(self, span: CopyRange) -> bool:
+        if self._audio is None or self._audio_until >= span.end_seconds:
+            return True
+        end = self._audio.end_seconds
+        return end is not None and self._video_until > end + MARGIN_SECONDS >= self._audio_until
+
+    def _finish(self, copy: _Copy, remuxer: Remuxer) -> WrittenClip:
+        if remuxer.missing_packets:
+            raise self._error("some packets of this range were not found")
+        remuxer.finish()
+        audio = self._audio
+        if (
+            audio
+            and not remuxer.has_audio
+            and audio.start_seconds <= copy.span.start_seconds < (audio.end_seconds or 0)
+        ):
+            self._source.warnings.add(f"a copy is silent, as no audio has timestamps in its range; {REENCODE_HINT}")
+        span, suffix = copy.span, self._suffix
+        widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
+        return WrittenClip(copy.path, suffix, float(span.start_seconds), float(span.end_seconds), span.frames, widened)
+
+    def _error(self, cause: str) -> MediaError:
+        return MediaError(f"{self._source.location}: {cause}; {REENCODE_HINT}")
+
+
+def _discard(copy: _Copy) -> None:
+    with suppress(*FFMPEG_ERRORS):
+        if copy.remuxer is not None:
+            copy.remuxer.close()
+        copy.path.unlink(missing_ok=True)

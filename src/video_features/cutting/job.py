@@ -1,0 +1,363 @@
+"""`cut`, and the job behind it: plans a file for each row, skips finished ones, and cuts the rest source by source."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections import defaultdict
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing
+from dataclasses import asdict, replace
+from functools import cache, partial
+from pathlib import Path
+from typing import Any
+
+from av.error import FFmpegError
+
+from .._utils.signals import raise_if_stopped, raise_on_interrupt
+from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
+from ..inputs.videos import Task
+from ..media import identify
+from ..media.container import ffmpeg_error_text
+from ..media.encoding.video_encoder import DISK_ERRNOS
+from ..media.video_spec import Video
+from ..outputs.readers.video_names import list_stems
+from ..outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
+from ..results import Outcome
+from ..runner.engines.base import Observer
+from ..runner.progress import ProgressObserver
+from ..settings.parsing import check_not_empty
+from ..storage.locations import display_location, parse_location
+from ..storage.write_guard import WriteGuard
+from .clip import DEFAULT_CRF, DEFAULT_PRESET, Clip, ClipStatus, ClipTask, CutSettings, TooShort, WrittenClip
+from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, fold_name, open_clip_folder
+from .source_cutter import SourceCutter
+from .table_input import TableInput, read_rows, suggest_video_root
+
+log = logging.getLogger(__name__)
+
+IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the table
+
+WORKER = "cut"
+REVISION = {"revision": 1}  # in `FileEntry.inputs`. Clips without it may have faults that were corrected since.
+
+
+def cut(
+    table: TableInput,
+    *,
+    into: str | os.PathLike[str],
+    copy: bool = False,
+    fps: float | None = None,
+    size: int | str | None = None,
+    frames: int | None = None,
+    crf: float = DEFAULT_CRF,
+    preset: str = DEFAULT_PRESET,
+    audio: bool = True,
+    audio_stream: int | str | None = None,
+    video_stream: int | str | None = None,
+    deinterlace: bool = False,
+    background: str | None = None,
+    overwrite: bool = False,
+    prune: bool = False,
+    source_fps: float | None = None,
+    video_root: str | os.PathLike[str] | None = None,
+    progress: bool = True,
+) -> list[Clip]:
+    """Write a file for each row of a segment table, and a `metadata.csv` that lists the files with the other columns.
+
+    A clip has exactly the frames that `extract` selects for its row, as H.264 with AAC audio in MP4. A source without
+    video gives FLAC files. Multichannel and float audio get a codec that keeps them, which may need MOV or WAV.
+    Files are named after the `id` column, or else the source and the times. Finished clips are skipped, and a source
+    that fails does not stop the others.
+
+    Args:
+        table: The path or URL of a table, a `SegmentTable`, or rows such as the hits of `search`.
+        into: The local output folder.
+        copy: Copy the streams without re-encoding. Clips are widened to keyframes; see `Clip.widened_seconds`.
+        fps: The frame rate of the clips. By default, every frame is kept at its time.
+        size: The shorter side in pixels, or "WIDTHxHEIGHT", which scales and then crops the center.
+        frames: Keep the first this many frames of each row. A shorter row gets no file, and is never padded.
+        crf: The quality of x264, from 0 (lossless) to 51.
+        preset: The speed of x264, from "ultrafast" to "veryslow". Slower presets give smaller files.
+        audio: Keep the audio.
+        audio_stream: The audio stream to keep: its index in ffprobe, or its language, such as "eng". By default, the
+            one that ffmpeg selects.
+        video_stream: The same for video.
+        deinterlace: Deinterlace with FFmpeg's yadif filter. By default, interlaced frames keep their fields.
+        background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb".
+        overwrite: Replace clips that were cut from another source or range, or with other settings. Files that `cut`
+            did not write are never replaced.
+        prune: Remove the clips that `cut` wrote into the folder and that the table no longer has, and log their names.
+            Without it, a warning counts them.
+        source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
+        video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
+        progress: Show a progress bar on standard error.
+
+    Returns:
+        One `Clip` for each row, in the order of the table. Check their `status`.
+
+    Raises:
+        SettingsError: A setting or the table is invalid.
+        OutputError: The folder cannot be written, or has a `metadata.csv` that `cut` did not write.
+    """
+    settings = CutSettings(
+        copy=copy,
+        fps=fps,
+        size=size,
+        frames=frames,
+        crf=crf,
+        preset=preset,
+        audio=audio,
+        source_fps=source_fps,
+        audio_stream=audio_stream,
+        video_stream=video_stream,
+        deinterlace=deinterlace,
+        background=background,
+    )
+    job = CutJob(table, into, settings, overwrite=overwrite, prune=prune, video_root=video_root)
+    clips = dict(job.run(ProgressObserver(job.num_sources) if progress else Observer()))
+    if failed := [clip for clip in clips.values() if clip.status == "failed"]:
+        log.warning("%s failed; the first: %s", pluralize(len(failed), "row"), failed[0].reason)
+    return [clips[index] for index in range(len(clips))]
+
+
+class CutJob:
+    """One run of `cut`. The constructor reads the table, and raises SettingsError if it is invalid.
+
+    Attributes:
+        removed: The clips that `prune` has removed.
+        num_unlisted: How many clips in the folder the table does not have, after the run.
+    """
+
+    def __init__(
+        self,
+        table: TableInput,
+        into: str | os.PathLike[str],
+        settings: CutSettings,
+        *,
+        overwrite: bool = False,
+        prune: bool = False,
+        video_root: str | os.PathLike[str] | None = None,
+    ) -> None:
+        check_not_empty("into", os.fspath(into))
+        if not isinstance(folder := parse_location(into), Path):
+            raise SettingsError(f"{display_location(folder)}: into must be a local folder; upload the clips afterward")
+        self.folder = folder
+        self.rows = read_rows(table, settings.source_fps, video_root)
+        self._settings = settings
+        self._overwrite, self._prune = overwrite, prune
+        self.removed: list[Path] = []
+        self.num_unlisted = 0
+        if prune and not self.rows:
+            raise SettingsError(
+                f"the table has no rows, so --prune would remove all clips in {folder}; check its filter"
+            )
+        suggest = partial(suggest_video_root, table=table, video_root=video_root)
+        self._tasks, self._unreadable = _create_tasks(self.rows, suggest)
+        self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
+        for task in self._tasks:
+            self._by_source[task.source_key].append(task)
+        self._guard = WriteGuard(table, *self._by_source)
+
+    @property
+    def num_sources(self) -> int:
+        return len(self._by_source)
+
+    def run(self, observer: Observer) -> Generator[tuple[int, Clip], None, None]:
+        """Yield each row's position and outcome as it ends. However the run ends, metadata.csv lists the clips."""
+        raise_on_interrupt()  # nothing has been written up to this point
+        with closing(observer), open_clip_folder(self.folder, self._guard) as folder:
+            folder.follow_moved_sources({task.identity for task in self._tasks})
+            assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
+            observer.ready(WORKER, "Cutting")
+            try:
+                yield from self._unreadable.items()
+                for tasks in self._by_source.values():
+                    yield from self._cut_source(tasks, folder, observer)
+                self._handle_unlisted(folder)
+            finally:
+                for task in self._tasks:
+                    folder.move_to_end(task.name)
+                folder.save()
+
+    def _handle_unlisted(self, folder: ClipFolder) -> None:
+        """Remove or count the clips that no row names."""
+        listed = {fold_name(task.name) for task in self._tasks}
+        unlisted = [entry for key, entry in folder.clips.items() if key not in listed]
+        # A row whose source cannot be read has no name, but its clip may be the only copy left.
+        unreadable = [clip.row for clip in self._unreadable.values()]
+        ids = {fold_name(str(row.columns["id"])) for row in unreadable if "id" in row.columns}
+        origins = {_describe_origin(str(row.path), row.start_seconds, row.end_seconds) for row in unreadable}
+        for entry in unlisted:
+            if entry.key in ids or _describe_origin(*entry.origin) in origins:
+                continue
+            if self._guard.is_input(folder.path / entry.file):
+                continue
+            if self._prune:
+                folder.remove(entry)
+                self.removed.append(folder.path / entry.file)
+                log.warning("removed: %s", escape_unprintable(str(folder.path / entry.file)))
+            else:
+                self.num_unlisted += 1
+        if self.num_unlisted:
+            text = (
+                "%s has %s that the table does not have, also in metadata.csv; --prune (prune=True) removes such clips"
+            )
+            log.warning(text, escape_unprintable(str(folder.path)), pluralize(self.num_unlisted, "clip"))
+
+    def _cut_source(self, tasks: Sequence[ClipTask], folder: ClipFolder, observer: Observer) -> IndexedClips:
+        pending, finished = [], {}
+        for task in tasks:
+            try:
+                entry = self._find_finished(task, folder)
+            except OutputError as error:
+                yield from _report_problem(task, "failed", error)
+                continue
+            if entry is None:
+                pending.append(task)
+            else:
+                finished[task] = entry
+        legacy = [task for task, entry in finished.items() if "revision" not in entry.inputs]
+        if legacy and self._needs_correction(legacy, folder):
+            for task in legacy:
+                pending.append(task)
+                del finished[task]
+        for task, entry in finished.items():
+            folder.clips[entry.key] = replace(entry, inputs={**entry.inputs, **REVISION}, rows=_list_columns(task))
+            yield from _report_file(task, "skipped", folder, entry)
+        source, finished_seconds = Task(Video(tasks[0].video.shown), 0, ""), 0.0
+
+        def show_progress(seconds: float) -> None:
+            observer.progress(WORKER, source, finished_seconds + seconds, cutter.total_seconds)
+
+        if pending:
+            cutter = SourceCutter(pending, self._settings, folder.create_temporary_path, show_progress)
+            with closing(cutter.run()) as results:
+                for task, result in results:
+                    if isinstance(result, WrittenClip):
+                        finished_seconds += result.end_seconds - result.start_seconds
+                    yield from self._store(task, result, folder)
+                    show_progress(0)
+        observer.idle(WORKER)
+        observer.ended([Outcome("", WORKER, "done" if pending else "skipped", video_seconds=finished_seconds)])
+
+    def _needs_correction(self, tasks: Sequence[ClipTask], folder: ClipFolder) -> bool:
+        """Return whether legacy clips of one source have a known fault, and warn if so."""
+        try:
+            lost = SourceCutter(tasks, self._settings, folder.create_temporary_path, lambda _: None).find_legacy_fault()
+        except MediaError:  # they could not be cut again either
+            return False
+        if lost is not None:
+            text = "%s: cutting %s again, because an older version did not keep the %s"
+            log.warning(text, escape_unprintable(tasks[0].video.shown), pluralize(len(tasks), "clip"), lost)
+        return lost is not None
+
+    def _find_finished(self, task: ClipTask, folder: ClipFolder) -> FileEntry | None:
+        """Return a task's clip if it is up to date. Raises OutputError if another file is in the way."""
+        if (entry := folder.clips.get(fold_name(task.name))) is None:
+            if not self._settings.copy:  # saves the encoding; other suffixes are checked afterward
+                folder.check_writable(f"{task.name}.mp4")
+            return None
+        inputs = self._describe_inputs(task)
+        stored = {**_describe_settings(CutSettings()), **entry.inputs}  # a setting may be newer than the clip
+        changes = [name for name, value in inputs.items() if stored.get(name) != value]
+        if entry.origin != task.origin:
+            changes = ["source or time range"]
+        if not changes:
+            return entry
+        folder.check_writable(entry.file)
+        if not self._overwrite:
+            raise OutputError(
+                f"the clip {folder.path / entry.file} was cut with a different {' and '.join(changes)}; "
+                "replace it with --overwrite (overwrite=True), or cut into another folder"
+            )
+        return None
+
+    def _describe_inputs(self, task: ClipTask) -> dict[str, Any]:
+        version = {SOURCE_VERSION: [task.identity.size_bytes, task.identity.modified_ns]}
+        settings = self._settings if task.identity.is_stills else replace(self._settings, source_fps=None)
+        return {**_describe_settings(settings), **version}
+
+    def _store(self, task: ClipTask, result: WrittenClip | TooShort | Exception, folder: ClipFolder) -> IndexedClips:
+        if isinstance(result, OSError) and result.errno in DISK_ERRNOS:
+            raise WriteError(f"{folder.path}: cannot be written ({result.strerror})") from result
+        if isinstance(result, FFmpegError):
+            result = MediaError(
+                f"FFmpeg cannot write this clip ({ffmpeg_error_text(result)}); try with or without --copy"
+            )
+        if isinstance(result, Exception):
+            return _report_problem(task, "failed", result)
+        try:
+            if isinstance(result, TooShort):
+                if outdated := folder.clips.get(fold_name(task.name)):
+                    folder.remove(outdated)
+                cause = f"{pluralize(result.frames, 'frame')} of {self._settings.frames}"
+                return _report_problem(task, "too short", SettingsError(cause))
+            content = {name: value for name, value in asdict(result).items() if name not in ("temporary", "suffix")}
+            entry = FileEntry(
+                task.name + result.suffix,
+                origin=task.origin,
+                inputs={**self._describe_inputs(task), **REVISION},
+                content=content,
+                rows=_list_columns(task),
+            )
+            return _report_file(task, "done", folder, folder.add(result.temporary, entry))
+        except WriteError:
+            raise
+        except OutputError as error:
+            return _report_problem(task, "failed", error)
+
+
+def _describe_origin(path: str, start: float | None, end: float | None) -> tuple[object, ...]:
+    """Return a key that is equal for a clip and its row, however the row names the source."""
+    return min(list_stems(path), key=len), start or 0, end
+
+
+def _describe_settings(settings: CutSettings) -> dict[str, Any]:
+    return {f"{name} setting": value for name, value in asdict(settings).items()}
+
+
+def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> tuple[list[ClipTask], dict[int, Clip]]:
+    """Return the files to write, and the outcomes of the rows that have invalid times or no source."""
+
+    @cache
+    def identify_once(path: str) -> Any:
+        try:
+            return identify(path)
+        except Exception as error:  # any error fails this source only
+            return MediaError(f"{error}; {suggest(path)}") if str(error).endswith(": no such file") else error
+
+    tasks: dict[tuple[object, ...], ClipTask] = {}
+    failed = {}
+    for index, row in enumerate(rows):
+        raise_if_stopped()
+        try:
+            video = Video(row.path, row.start_seconds, row.end_seconds)
+            if isinstance(identity := identify_once(video.path), Exception):
+                raise identity
+        except Exception as error:
+            failed[index] = Clip(row, "failed", reason=failure_reason(error, display_location(str(row.path))))
+            continue
+        name = _to_cells(row).get("id")
+        task = ClipTask(video, identity, None if name in (None, "") else str(name))
+        tasks.setdefault((task.source_key, task.segment, task.id), task).rows[index] = row
+    return list(tasks.values()), failed
+
+
+def _to_cells(row: SegmentRow) -> dict[str, Any]:
+    cells = Header(dict.fromkeys(row.columns)).to_dict(row) | row.get_spellings()
+    return {name: value for name, value in cells.items() if name not in SEGMENT_COLUMNS}
+
+
+def _list_columns(task: ClipTask) -> list[dict[str, Any]]:
+    return [_to_cells(row) for row in task.rows.values()]
+
+
+def _report_file(task: ClipTask, status: ClipStatus, folder: ClipFolder, entry: FileEntry) -> IndexedClips:
+    content = {**entry.content, "widened_seconds": tuple(entry.content["widened_seconds"])}
+    return ((index, Clip(row, status, folder.path / entry.file, **content)) for index, row in task.rows.items())
+
+
+def _report_problem(task: ClipTask, status: ClipStatus, error: Exception) -> IndexedClips:
+    reason = Task(task.video, 0, "").failed_outcome(WORKER, error).reason
+    return ((index, Clip(row, status, reason=reason)) for index, row in task.rows.items())

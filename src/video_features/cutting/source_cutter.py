@@ -1,0 +1,215 @@
+"""Opens one source, and cuts all of its clips."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
+from fractions import Fraction
+from pathlib import Path
+
+from ..errors import MediaError, NotApplicableError
+from ..extraction.segmentation import warn_if_beyond_end
+from ..media import FrameTrack, MediaSource, open_source
+from ..media.audio.audio_track import AudioFileTrack
+from ..media.container import MATROSKA
+from ..media.encoding.audio_encoder import choose_audio_codec
+from ..media.encoding.remuxing import REENCODE_HINT, has_container_aspect
+from ..media.formats.playlists import SNIFF_BYTES
+from ..media.media_file import MediaFile
+from ..media.remote_files import MAX_COPY_BYTES, open_remote
+from ..media.rendering.alpha import has_webm_alpha
+from ..media.seeking.range_readers import AudioReader, FrameReader
+from ..media.source import iter_samples
+from ..media.video.video_track import VideoFileTrack
+from ..storage.locations import is_remote
+from .clip import ClipTask, CutResult, CutSettings, WrittenClip
+from .clip_encoder import VideoClipEncoder, encode_audio_clip, is_interlaced
+from .copying import CopyingPass
+from .transcoding import TranscodingPass
+
+# Roughly what range requests for a clip would transfer. A smaller remote file is downloaded once instead.
+BYTES_PER_CLIP, BYTES_PER_SECOND = 32 << 20, 1 << 20
+END_TOLERANCE_SECONDS = 0.05  # tables round their times, and audio often outlasts the video by a frame
+
+
+class SourceCutter:
+    """Cuts tasks that share a source.
+
+    Args:
+        create_path: Returns a new path for a temporary file.
+        on_progress: Receives the total duration of the unfinished clips so far, in seconds.
+
+    Attributes:
+        total_seconds: The expected duration of all clips, once the source is open and if it is known.
+    """
+
+    def __init__(
+        self,
+        tasks: Sequence[ClipTask],
+        settings: CutSettings,
+        create_path: Callable[[], Path],
+        on_progress: Callable[[float], object],
+    ) -> None:
+        self.total_seconds: float | None = None
+        self._tasks = sorted(tasks, key=lambda task: task.segment.start)
+        self._settings = settings
+        self._create_path = create_path
+        self._on_progress = on_progress
+        self._declared_end: Fraction | None = None  # of the video, once it is open
+        self._location = tasks[0].video.path
+        self._identity = tasks[0].identity
+
+    def run(self) -> Generator[CutResult, None, None]:
+        """Yield one result for each task. Errors are results too."""
+        unfinished = dict.fromkeys(self._tasks)
+        try:
+            with ExitStack() as stack:
+                if is_remote(self._location) and self._is_worth_downloading():
+                    self._download(stack)
+                source = stack.enter_context(self._open())
+                for task, result in self._cut(source, stack):
+                    del unfinished[task]
+                    if isinstance(result, WrittenClip):
+                        self._warn_if_shortened(source, task, result)
+                    yield task, result
+        except Exception as error:  # any error fails this source only
+            for task in unfinished:
+                yield task, error
+
+    def find_legacy_fault(self) -> str | None:
+        """Return what legacy clips of this source have lost, or None. Raises MediaError if it is unreadable."""
+        with self._open() as source:
+            try:
+                video = self._select_video(source)
+            except NotApplicableError:
+                video = None
+            if self._settings.copy and isinstance(video, VideoFileTrack):
+                if has_webm_alpha(video.container, video.stream):
+                    return "transparency"
+                return "aspect ratio" if has_container_aspect(video) else None
+            audio = self._find_audio(source)
+            codec = "aac" if audio is None else choose_audio_codec(audio, has_video=video is not None)
+            if codec == "pcm_f32le":
+                return "audio levels above full scale"
+            if video is None:
+                return None
+            if codec != "aac":
+                return "audio channels"
+            first = next(iter_samples(source, video), None)
+            return "field order" if first is not None and is_interlaced(first) else None
+
+    def _warn_if_shortened(self, source: MediaSource, task: ClipTask, clip: WrittenClip) -> None:
+        end = task.segment.end
+        if end is None or self._settings.frames is not None:  # with `frames`, every clip has the requested length
+            return
+        if end - clip.end_seconds > self._get_end_tolerance(end, clip):
+            kind = "audio" if clip.frames is None else "video"
+            source.warnings.add(
+                f"the clip {task.name} is {end - clip.end_seconds:.2f} s shorter than its row, which ends at "
+                f"{float(end):.2f} s, after the end of the {kind} at {clip.end_seconds:.2f} s"
+            )
+
+    def _get_end_tolerance(self, end: Fraction, clip: WrittenClip) -> float:
+        """Return how much earlier than its row a clip may end. Within the source, rounding can cost part of a frame."""
+        is_within_source = self._declared_end is not None and end <= self._declared_end + END_TOLERANCE_SECONDS
+        if is_within_source and clip.frames:
+            return max(END_TOLERANCE_SECONDS, (clip.end_seconds - clip.start_seconds) / clip.frames)
+        return END_TOLERANCE_SECONDS
+
+    def _select_video(self, source: MediaSource) -> FrameTrack:
+        options = self._settings.read_options
+        if self._settings.copy and isinstance(source, MediaFile) and source.container.format == MATROSKA:
+            options = replace(options, background="black")  # a copy keeps WebM's alpha, so do not warn about it
+        return source.frame_track(options)
+
+    def _cut(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
+        try:
+            video = self._select_video(source)
+        except NotApplicableError as error:
+            if self._settings.needs_video or not self._settings.audio:
+                raise MediaError(f"{error}; to cut audio, remove fps, size, frames and --no-audio") from None
+            yield from self._cut_audio(source, stack)
+            return
+        warn_if_beyond_end(source, video, [task.segment for task in self._tasks])
+        self._declared_end = video.end_seconds
+        if end := video.end_seconds:
+            ranges = (task.segment.overlap(video.start_seconds, end) for task in self._tasks)
+            self.total_seconds = float(sum(until - since for since, until in ranges))
+        audio = self._find_audio(source)
+        if not self._settings.copy:
+            yield from self._transcode(source, video, None if audio is None else self._open_audio_reader(stack))
+        elif isinstance(video, VideoFileTrack):
+            yield from CopyingPass(source, video, audio, self._create_path).run(self._tasks)
+        else:
+            raise MediaError(f"{source.location}: images have no video stream to copy; {REENCODE_HINT}")
+
+    def _transcode(self, source: MediaSource, video: FrameTrack, audio: AudioReader | None) -> Iterator[CutResult]:
+        def create_encoder(task: ClipTask) -> VideoClipEncoder:
+            return VideoClipEncoder(self._create_path(), task.video.segment, self._settings, source, video, audio)
+
+        tasks = self._tasks
+        while tasks:
+            transcoding = TranscodingPass(tasks, FrameReader(source, video), create_encoder, self._on_progress)
+            yield from transcoding.run()
+            tasks = transcoding.deferred
+
+    def _cut_audio(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
+        reader = stack.enter_context(closing(self._create_audio_reader(source)))
+        warn_if_beyond_end(source, reader.track, [task.segment for task in self._tasks])
+        for task in self._tasks:
+            try:
+                result: CutResult = task, encode_audio_clip(self._create_path(), task.segment, source, reader)
+            except MediaError as error:
+                result = task, error
+            yield result
+
+    def _open(self) -> MediaSource:
+        return open_source(self._location, fps=self._settings.source_fps, identity=self._identity)
+
+    def _find_audio(self, source: MediaSource) -> AudioFileTrack | None:
+        try:
+            track = source.sound_track(self._settings.read_options) if self._settings.audio else None
+        except NotApplicableError:
+            return None
+        except MediaError as error:
+            raise MediaError(f"{error}; audio=False (--no-audio) cuts the video alone") from None
+        return track if isinstance(track, AudioFileTrack) else None
+
+    def _open_audio_reader(self, stack: ExitStack) -> AudioReader:
+        """Open the source a second time, so that audio and video advance independently, however they are stored."""
+        source = stack.enter_context(self._open())
+        return stack.enter_context(closing(self._create_audio_reader(source)))
+
+    def _create_audio_reader(self, source: MediaSource) -> AudioReader:
+        track = source.sound_track(self._settings.read_options)
+        assert isinstance(track, AudioFileTrack)
+        return AudioReader(track)
+
+    def _is_worth_downloading(self) -> bool:
+        size = self._identity.size_bytes
+        if size is None or size > MAX_COPY_BYTES:
+            return False
+        segments = [task.segment for task in self._tasks]
+        if self._settings.copy or any(segment.end is None for segment in segments):
+            return True
+        seconds = sum(segment.end - segment.start for segment in segments if segment.end)
+        return size <= BYTES_PER_CLIP * len(segments) + BYTES_PER_SECOND * seconds
+
+    def _download(self, stack: ExitStack) -> None:
+        """Read from a temporary copy from now on, unless the URL is a playlist, whose entries are relative to it."""
+        with closing(open_remote(self._location)) as remote:
+            if b"#EXTM3U" in (head := remote.read(SNIFF_BYTES)):
+                return
+            path = self._create_path()
+            stack.callback(_remove, path)
+            with path.open("xb") as file:
+                file.write(head)
+                shutil.copyfileobj(remote, file)
+        self._location = str(path)
+
+
+def _remove(path: Path) -> None:
+    with suppress(OSError):
+        path.unlink()

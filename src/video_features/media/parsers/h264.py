@@ -1,0 +1,209 @@
+"""Parses the NAL units in H.264 and HEVC packets."""
+# MERGED h264_fields: Detects field-coded H.264, in which each field of a frame is a separate packet, as in camcorder and TV footage.
+#
+#     packets    T0 B0  T1 B1  F2  T3 B3      T, B: top and bottom field; F: a full frame
+#     frames     0      1      2   3
+#
+# FFmpeg's decoder outputs frames, but the packets, rates and durations that it reports refer to fields.
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from fractions import Fraction
+from itertools import islice, pairwise, takewhile
+from typing import TYPE_CHECKING, Any
+
+from ..container import Container, iter_packets
+from ..timestamps import DEFAULT_FPS
+
+if TYPE_CHECKING:
+    from av.packet import Packet
+
+START_CODE = b"\0\0\1"  # precedes each unit in Annex B streams
+
+SPS_NAL_TYPE = 7
+SLICE_NAL_TYPES = (1, 2, 5)
+CHROMA_PROFILES = (100, 110, 122, 244, 44, 83, 86, 118, 128, 138, 139, 134, 135)  # their SPS has a chroma format
+SLICE_HEADER_BYTES = 32  # enough to reach the field flags
+FIELD_PROBE_PACKETS = 100
+TIME_SCALE_TOLERANCE = Fraction(1, 10)
+
+
+@dataclass(frozen=True)
+class NalParser:
+    """Splits the packets of one stream into NAL units."""
+
+    is_hevc: bool  # else H.264
+    length_bytes: int  # size of each unit's length prefix; 0 for start codes
+
+    @classmethod
+    def from_stream(cls, stream: Any) -> NalParser | None:
+        """Return None for other codecs, and for streams without extradata."""
+        codec, header = stream.codec_context.codec.canonical_name, stream.codec_context.extradata
+        if codec not in ("h264", "hevc") or not header:
+            return None
+        at = 21 if codec == "hevc" else 4
+        return cls(codec == "hevc", (header[at] & 3) + 1 if header[0] == 1 and len(header) > at else 0)
+
+    def split(self, data: bytes) -> Iterator[tuple[int, bytes]]:
+        """Yield the type and the bytes of each unit."""
+        if not self.length_bytes:
+            yield from ((self._type(unit[0]), unit.rstrip(b"\0")) for unit in data.split(START_CODE)[1:] if unit)
+            return
+        end = 0
+        while (start := end + self.length_bytes) < len(data):
+            end = start + int.from_bytes(data[end:start], "big")
+            yield self._type(data[start]), data[start:end]
+
+    def find_first(self, data: bytes, *types: int) -> bytes:
+        """Return the first unit of one of these types; empty if there is none."""
+        return next((unit for unit_type, unit in self.split(data) if unit_type in types), b"")
+
+    def parameter_sets(self, packet: Packet[Any]) -> tuple[bytes, ...]:
+        """Return the parameter sets (VPS, SPS, PPS) that precede the first slice of a packet."""
+        slices, parameters = (range(32), (32, 33, 34)) if self.is_hevc else (range(1, 6), (7, 8))
+        before = takewhile(lambda unit: unit[0] not in slices, self.split(bytes(packet)))
+        return tuple(unit for unit_type, unit in before if unit_type in parameters)
+
+    def is_base_layer(self, packet: Packet[Any]) -> bool:
+        """Return whether an HEVC packet belongs to the lowest temporal layer, judging by its first unit."""
+        _, unit = next(self.split(bytes(packet)), (0, b""))
+        return len(unit) > 1 and unit[1] & 7 == 1
+
+    def _type(self, first: int) -> int:
+        return first >> 1 & 63 if self.is_hevc else first & 31
+
+
+class BitReader:
+    """Reads the bits of a NAL unit. Raises ValueError at its end."""
+
+    def __init__(self, unit: bytes) -> None:
+        data = unit.replace(b"\0\0\3", b"\0\0")  # remove emulation prevention bytes
+        self._text = "".join(f"{byte:08b}" for byte in data)
+        self._at = 0
+
+    def read_bits(self, count: int) -> int:
+        self._at += count
+        if self._at > len(self._text):
+            raise ValueError("the unit is too short")
+        return int(self._text[self._at - count : self._at] or "0", 2)
+
+    def read_golomb(self) -> int:
+        """Read an unsigned Exp-Golomb code."""
+        zeros = self._text.index("1", self._at) - self._at  # raises ValueError if no 1 is left
+        self._at += zeros
+        return self.read_bits(zeros + 1) - 1
+
+
+@dataclass(frozen=True)
+class FieldCoding:
+    """The timing of a field-coded video, estimated from its first packets."""
+
+    packets_per_frame: Fraction  # on average; more than 1
+    fps: Fraction
+    time_scale: Fraction  # real seconds per timestamp second: 1/2 if each field was given a full frame's duration
+
+    @classmethod
+    def detect(cls, container: Container, stream: Any) -> FieldCoding | None:
+        """Read the first packets in a separate pass. Returns None if each is a full frame."""
+        slices = _SliceHeaderParser.from_stream(stream)
+        if slices is None:
+            return None
+        packets: list[Packet[Any]] = []
+        with container.probe() as handle:
+            packets += islice(iter_packets(handle, handle.streams[stream.index]), FIELD_PROBE_PACKETS)
+        packets = [packet for packet in packets if packet.size]
+        frames = slices.drop_second_fields(packets)
+        if len(frames) == len(packets):
+            return None
+        times = sorted(packet.pts for packet in frames if packet.pts is not None)
+        steps = sorted(after - before for before, after in pairwise(times))
+        step = steps[len(steps) // 2] * Fraction(stream.time_base) if steps else Fraction(0)
+        rate = stream.codec_context.framerate  # if the bitstream declares one
+        # Muxing a raw stream at its frame rate causes this. If there is audio, it matches the timestamps: keep them.
+        is_slowed = bool(rate) and abs(step * rate - 2) < TIME_SCALE_TOLERANCE and len(container.handle.streams) == 1
+        if is_slowed:
+            container.warnings.add(
+                "the timestamps give each field of the video the duration of a frame; reading it at the codec's "
+                f"{float(rate):.6g} frames per second"
+            )
+        fps = Fraction(rate or (1 / step if step else DEFAULT_FPS))
+        return cls(Fraction(len(packets), len(frames)), fps, Fraction(1, 2 if is_slowed else 1))
+
+
+@dataclass(frozen=True)
+class _SliceHeaderParser:
+    """Parses just enough of a slice header to distinguish fields from frames."""
+
+    nal_units: NalParser
+    color_plane_bits: int
+    frame_num_bits: int
+
+    @classmethod
+    def from_stream(cls, stream: Any) -> _SliceHeaderParser | None:
+        """Return None if the stream cannot contain field packets."""
+        nal_units, header = NalParser.from_stream(stream), stream.codec_context.extradata or b""
+        if nal_units is None or nal_units.is_hevc:
+            return None
+        parameters = header[8:] if nal_units.length_bytes else nal_units.find_first(header, SPS_NAL_TYPE)
+        try:
+            return cls._from_sps(nal_units, BitReader(parameters[1:]))
+        except ValueError:  # the SPS is truncated, which decoding reports
+            return None
+
+    @classmethod
+    def _from_sps(cls, nal_units: NalParser, bits: BitReader) -> _SliceHeaderParser | None:
+        profile, plane_bits = bits.read_bits(24) >> 16, 0
+        bits.read_golomb()  # SPS ID
+        if profile in CHROMA_PROFILES:
+            chroma = bits.read_golomb()
+            plane_bits = 2 * bits.read_bits(1) if chroma == 3 else 0
+            bits.read_golomb(), bits.read_golomb(), bits.read_bits(1)  # luma and chroma depth, transform bypass
+            if bits.read_bits(1):
+                for size in [16] * 6 + [64] * (6 if chroma == 3 else 2):
+                    _skip_scaling_list(bits, size)
+        frame_num_bits = bits.read_golomb() + 4
+        order_count_type = bits.read_golomb()
+        if order_count_type == 0:
+            bits.read_golomb()
+        elif order_count_type == 1:
+            bits.read_bits(1), bits.read_golomb(), bits.read_golomb()
+            for _ in range(bits.read_golomb()):
+                bits.read_golomb()
+        bits.read_golomb(), bits.read_bits(1), bits.read_golomb(), bits.read_golomb()  # references, gaps, width, height
+        has_frames_only = bits.read_bits(1)
+        return None if has_frames_only else cls(nal_units, plane_bits, frame_num_bits)
+
+    def drop_second_fields(self, packets: list[Packet[Any]]) -> list[Packet[Any]]:
+        kept = []
+        first: tuple[int, int] | None = None  # a field whose partner has not arrived yet
+        for packet in packets:
+            field = self._parse_field(packet)
+            if first is not None and field == (first[0], 1 - first[1]):
+                first = None
+            else:
+                first = field
+                kept.append(packet)
+        return kept
+
+    def _parse_field(self, packet: Packet[Any]) -> tuple[int, int] | None:
+        """Return (frame_num, bottom_field_flag), or None if the packet is a full frame."""
+        try:
+            bits = BitReader(self.nal_units.find_first(bytes(packet), *SLICE_NAL_TYPES)[1:SLICE_HEADER_BYTES])
+            bits.read_golomb(), bits.read_golomb(), bits.read_golomb(), bits.read_bits(self.color_plane_bits)
+            frame_num = bits.read_bits(self.frame_num_bits)
+            return (frame_num, bits.read_bits(1)) if bits.read_bits(1) else None
+        except ValueError:  # damaged
+            return None
+
+
+def _skip_scaling_list(bits: BitReader, size: int) -> None:
+    if not bits.read_bits(1):
+        return
+    last = following = 8
+    for _ in range(size):
+        if following:
+            code = bits.read_golomb()
+            following = (last + (code + 1 >> 1 if code & 1 else -(code >> 1))) % 256
+        last = following or last

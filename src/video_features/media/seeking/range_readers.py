@@ -1,0 +1,192 @@
+"""Reads several time ranges of a video in one forward pass, seeking between them where that is exact."""
+# MERGED audio_reader: Reads the audio of any time range, in one sample rate and channel layout.
+# MERGED single_frame: Read one frame of a video, for thumbnails.
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Generator, Iterator
+from contextlib import closing, suppress
+from fractions import Fraction
+from typing import Any
+
+import av
+import numpy as np
+import numpy.typing as npt
+from av.audio.resampler import AudioResampler
+
+from ...errors import MediaError
+from ..audio.audio_track import AudioFileTrack
+from ..audio.downmix import is_custom
+from ..container import FFMPEG_ERRORS
+from ..encoding.audio_encoder import to_audio_frame
+from ..file_track import decode_track
+from ..open_source import open_source
+from ..source import PLAYBACK_READ_OPTIONS, RGB, AudioChunk, Frame, FrameTrack, MediaSource, iter_samples
+from ..timeline.segments import Segment
+from ..video.video_track import VideoFileTrack
+from .seek import SEEKABLE_FORMATS, decode_from
+
+Waveform = npt.NDArray[np.float32]  # (n, channels)
+
+SEEKABLE_AUDIO_FORMATS = {*SEEKABLE_FORMATS, "wav", "flac"}
+PREROLL_SECONDS = 1  # decoded before a range, as each packet of a lossy codec depends on earlier ones
+MIN_SEEK_SECONDS = 10
+HISTORY_SECONDS = 5  # kept before the latest request, for ranges that overlap
+
+
+class FrameReader:
+    """The frames of a track, from ascending start times. Where seeking is not possible, one decoder reads on."""
+
+    def __init__(self, source: MediaSource, track: FrameTrack) -> None:
+        self._source = source
+        self._track = track
+        self._sequential: Iterator[Frame] = iter_samples(source, track)
+        self._error: MediaError | None = None  # what ended the sequential pass
+
+    def read_from(self, seconds: Fraction) -> Generator[Frame, None, None]:
+        """Yield frames from the one displayed at `seconds`, or earlier. Close the result before the next call.
+
+        Raises:
+            MediaError: Decoding failed. Later ranges may still be readable.
+        """
+        has_frames = False
+        if isinstance(self._track, VideoFileTrack) and not self._track.needs_every_frame:
+            with closing(decode_from(self._track, seconds)) as frames:
+                for frame in frames:
+                    if isinstance(frame, MediaError):
+                        raise frame
+                    if frame.is_damaged:
+                        self._source.warnings.add("some frames are damaged, and are kept as the decoder repaired them")
+                    has_frames = True
+                    yield frame
+        if not has_frames:
+            yield from self._read_on()
+
+    def _read_on(self) -> Iterator[Frame]:
+        if self._error is not None:
+            raise self._error
+        try:
+            while (frame := next(self._sequential, None)) is not None:  # `yield from` would close it too
+                yield frame
+        except MediaError as error:
+            self._error = error
+            raise
+
+
+class AudioReader:
+    """Random access to an audio track. Roughly ascending requests decode each packet at most once.
+
+    Attributes:
+        rate: The sample rate in Hz.
+        end: The number of samples up to the end of the audio, or None until decoding has reached it.
+    """
+
+    def __init__(self, track: AudioFileTrack) -> None:
+        if not track.rate or not track.channels:
+            raise MediaError(f"{track.container.location}: the audio stream declares no sample rate or no channels")
+        self.track = track
+        self.rate = track.rate
+        self._layout = _name_layout(track.layout, track.channels)
+        self.end: int | None = None
+        self._can_seek = track.container.format in SEEKABLE_AUDIO_FORMATS
+        self._chunks: Generator[Any, None, None] | None = None
+        self._buffer: deque[tuple[int, Waveform]] = deque()  # (index of the first sample, samples)
+        self._first: float = -math.inf  # earlier samples were skipped or dropped from the buffer
+        self._stop = 0  # the end of the decoded samples
+        self._error: MediaError | None = None
+
+    def read(self, first: int, stop: int) -> Waveform:
+        """Return the samples [first, stop), where sample 0 is at 0 s, with silence where the track has none.
+
+        Raises:
+            MediaError: The range cannot be decoded.
+        """
+        is_far_ahead = self._can_seek and self.end is None and first - self._stop > MIN_SEEK_SECONDS * self.rate
+        if self._chunks is None or first < self._first or is_far_ahead:
+            self._restart(first)
+        while self._stop < stop and self._decode_chunk():
+            self._drop_before(first - HISTORY_SECONDS * self.rate)
+        waveform = np.zeros((stop - first, self.track.channels), np.float32)
+        for start, samples in self._buffer:
+            since, until = max(first, start), min(stop, start + len(samples))
+            if since < until:
+                waveform[since - first : until - first] = samples[since - start : until - start]
+        return waveform
+
+    def close(self) -> None:
+        if self._chunks is not None:
+            self._chunks.close()
+
+    def _restart(self, first: int) -> None:
+        self.close()
+        self._buffer.clear()
+        self._first, self._stop, self._error = -math.inf, min(0, first), None
+        self._chunks = self._decode_from(Fraction(first, self.rate))
+
+    def _decode_from(self, seconds: Fraction) -> Generator[Any, None, None]:
+        seconds = min(seconds, self.track.end_seconds or seconds)
+        if self._can_seek and (target := seconds - PREROLL_SECONDS) > self.track.start_seconds:
+            with self.track.reopen() as reopened, suppress(*FFMPEG_ERRORS):
+                # By the default stream: Matroska indexes only the video.
+                reopened.container.handle.seek(int((target + reopened.container.clock_start) * av.time_base))
+                chunks = decode_track(reopened)
+                if isinstance(chunk := next(chunks, None), AudioChunk) and chunk.seconds <= seconds:
+                    self._first = math.floor(seconds * self.rate)
+                    yield chunk
+                    yield from chunks
+                    return
+            self._can_seek = False
+        with self.track.reopen() as reopened:
+            yield from decode_track(reopened)
+
+    def _decode_chunk(self) -> bool:
+        """Add a chunk to the buffer, or return False at the end of the audio."""
+        assert self._chunks is not None
+        chunk = self._error or next(self._chunks, None)
+        if isinstance(chunk, MediaError):
+            self._error = chunk
+            raise chunk
+        if chunk is None:
+            self.end = self._stop
+            return False
+        start, samples = math.floor(chunk.seconds * self.rate), self._convert(chunk)
+        self._buffer.append((start, samples))
+        self._stop = start + len(samples)
+        return True
+
+    def _drop_before(self, first: int) -> None:
+        while self._buffer and (stop := self._buffer[0][0] + len(self._buffer[0][1])) <= first:
+            self._buffer.popleft()
+            self._first = max(self._first, stop)
+
+    def _convert(self, chunk: AudioChunk) -> Waveform:
+        """Return a chunk's samples in the track's declared format, which a broadcast may leave at any time."""
+        channels = chunk.waveform.shape[1]
+        if (chunk.rate, channels) == (self.rate, self.track.channels):
+            return chunk.waveform
+        resampler = AudioResampler("flt", self._layout, self.rate)
+        frame = to_audio_frame(chunk.waveform, chunk.rate, _name_layout(chunk.layout, channels))
+        parts = [part.to_ndarray() for part in (*resampler.resample(frame), *resampler.resample(None))]
+        return np.concatenate([np.zeros((1, 0)), *parts], axis=1, dtype=np.float32).reshape(-1, self.track.channels)
+
+
+def _name_layout(layout: str, channels: int) -> str:
+    """Replace a custom layout or a mere count, such as "3 channels", by FFmpeg's default layout, if there is one."""
+    if not (layout.endswith("channels") or is_custom(layout)):
+        return layout
+    with suppress(ValueError):
+        return av.AudioLayout(f"{channels}c").name
+    return f"{channels} channels"
+
+
+def read_frame_at(location: str, seconds: float) -> RGB:
+    """Return the frame that is displayed at a time. Raises MediaError if there is none."""
+    time = Fraction(max(0.0, seconds)).limit_denominator(1000)
+    with open_source(location, fps=25, segment=Segment(time)) as source:
+        for frame in iter_samples(source, source.frame_track(PLAYBACK_READ_OPTIONS)):
+            rgb = frame.rgb
+            if frame.end_seconds > time:
+                break
+    return rgb

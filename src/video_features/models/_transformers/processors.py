@@ -1,0 +1,230 @@
+"""Converts transformers' image and video processors to an `ImageTransform`, so that preprocessing needs no PyTorch.
+
+Most processors resize in PyTorch, which is reproduced bit for bit. The exception is a processor that PIL matches to
+within one pixel value: its frames are resized by PIL, because stored embeddings were computed that way.
+"""
+# MERGED audio_processors: NumPy versions of transformers' audio feature extractors, so that preprocessing does not import the library.
+#
+# The formulas follow `transformers.audio_utils` and the feature extractors of Whisper, CLAP, AST and wav2vec 2.0:
+# https://github.com/huggingface/transformers/tree/main/src/transformers/models.
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from ...errors import one_line_message
+from ...extraction import RGB, ImageTransform
+from ...runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
+from ...settings import ResizeSettings
+from .._library_transforms import PROBE_SIZES, build_image_transform
+
+VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
+LEVELS = 256
+PIL_FILTERS = {0: "nearest", 1: "lanczos", 2: "bilinear", 3: "bicubic"}
+CONVNEXT_WARP_SIDE = 384  # from this size on, ConvNeXt resizes to a square instead of cropping
+GRAY_IMAGE = np.full((256, 256, 3), 128, np.uint8)
+
+Floats = npt.NDArray[np.floating[Any]]
+
+MIN_POWER = 1e-10  # anything quieter counts as silence
+TOLERANCE = 1e-4  # relative to the largest value; a feature extractor may compute in float32, with PyTorch
+
+
+def inspect_image_processor(processor: Any) -> dict[str, Any]:
+    """Return the processor's output `size` (h, w), and its `transform` as by `describe_image_processor`."""
+    size = apply_image_processor(processor, GRAY_IMAGE).shape[1:]
+    return {"size": list(size), "transform": describe_image_processor(processor)}
+
+
+@cacheable_conversion
+def describe_image_processor(processor: Any) -> dict[str, Any]:
+    """Describe the `ImageTransform` that reproduces the processor on random images."""
+    name = type(processor).__name__
+    try:
+        generic = _parse_processor(processor)
+        specific = _apply_model_options(generic, processor)
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise ConversionError(f"{name} is not supported ({one_line_message(error)})") from error
+    images = [np.random.default_rng(0).integers(0, LEVELS, (*size, 3), np.uint8) for size in PROBE_SIZES]
+    probes = [(rgb, apply_image_processor(processor, rgb)) for rgb in images]
+    for transform, levels in ((generic, 1), (replace(specific, backend="pytorch"), 0), (specific, 0)):
+        if all(_is_within(levels, transform, *probe) for probe in probes):
+            return asdict(transform)
+    raise ConversionError(f"{name} could not be reproduced on test images")
+
+
+def _is_within(levels: int, transform: ImageTransform, rgb: RGB, expected: Floats) -> bool:
+    """Whether the transformed image differs from `expected` by at most this many pixel values."""
+    step = np.abs(np.diff(transform.values, axis=1)).max(axis=1)[:, None, None]  # one pixel value, after normalization
+    actual = transform(rgb)
+    return actual.shape == expected.shape and bool((np.abs(actual - expected) <= (levels + 0.01) * step).all())
+
+
+def build_processor_transform(
+    conversion: Conversion, load_processor: Callable[[], Any], settings: ResizeSettings | None = None
+) -> Callable[[RGB], npt.NDArray[Any]]:
+    """Like `build_image_transform`, with the library's processor as the fallback."""
+    return build_image_transform(conversion, lambda: partial(apply_image_processor, load_processor()), settings)
+
+
+def apply_image_processor(processor: Any, rgb: RGB, **overrides: Any) -> Floats:
+    """Apply the library's processor to a frame: uint8 (H, W, 3) → float32 (3, h, w)."""
+    options = {"input_data_format": "channels_last", "return_tensors": "pt", **overrides}
+    if hasattr(processor, "do_sample_frames"):
+        options["do_sample_frames"] = False
+    batch = np.asarray(next(iter(processor(rgb[None], **options).values())), np.float32)
+    return batch.reshape(batch.shape[-3:])  # drop the batch and time axes
+
+
+def _parse_processor(processor: Any) -> ImageTransform:
+    """Read the options that all processors share."""
+    size, crop = processor.size, processor.crop_size
+    fields: dict[str, Any] = {"rounds_centre_down": True}
+    if processor.do_resize:
+        if size.get("longest_edge") or size.get("max_height"):
+            raise ValueError("it limits the longer side of images")
+        short = size.get("shortest_edge")
+        fields["resize"] = (short,) if short else (size["height"], size["width"])
+        fields["interpolation"] = PIL_FILTERS[int(processor.resample)]
+    if processor.do_center_crop:
+        fields["crop"] = (crop["height"], crop["width"])
+    levels = np.tile(np.arange(LEVELS, dtype=np.uint8)[:, None], (LEVELS, 1, 3))
+    values = apply_image_processor(processor, levels, do_resize=False, do_center_crop=False)[:, 0]
+    return ImageTransform(**fields, values=tuple(map(tuple, values.astype(float).tolist())))
+
+
+def _apply_model_options(transform: ImageTransform, processor: Any) -> ImageTransform:
+    """Add what the processors of some architectures do differently. ConvNeXt's also serves ResNet, RegNet and CvT."""
+    transform = replace(transform, is_bgr=bool(getattr(processor, "do_flip_channel_order", False)))
+    if not transform.resize:
+        return transform
+    side = transform.resize[0]
+    match type(processor).__name__.partition("ImageProcessor")[0]:
+        case "ConvNext" if side >= CONVNEXT_WARP_SIDE:
+            return replace(transform, resize=(side, side))
+        case "ConvNext":
+            return replace(transform, resize=(int(side / processor.crop_pct),), crop=(side, side))
+        case "PoolFormer" if processor.crop_pct:
+            return replace(transform, resize=(int(side / processor.crop_pct),))
+        case "Levit" if len(transform.resize) == 1:
+            return replace(transform, resize=(int(256 / 224 * side),))
+    return transform
+
+
+def build_audio_transform(name: str, options: Mapping[str, Any]) -> Callable[[Floats], npt.NDArray[np.float32]]:
+    """Build the transform, float32 (n,) → model input, from the result of `describe_audio_processor`."""
+    arguments = {key: np.array(value) if key == "filters" else value for key, value in options.items()}
+    return lambda samples: np.asarray(AUDIO_TRANSFORMS[name][1](samples, **arguments), np.float32)
+
+
+def build_extractor_transform(
+    conversion: Conversion, load_extractor: Callable[[], Any]
+) -> Callable[[Floats], npt.NDArray[np.float32]]:
+    """Like `build_audio_transform`, with the library's feature extractor as the fallback."""
+    try:
+        return build_audio_transform(**unwrap_conversion(conversion))
+    except ConversionError as error:
+        report_fallback(f"{error}; preprocessing with transformers, which takes seconds to import")
+        return partial(apply_audio_processor, load_extractor())
+
+
+@cacheable_conversion
+def describe_audio_processor(extractor: Any, model_type: str) -> dict[str, Any]:
+    """Describe the transform that reproduces the feature extractor on noise."""
+    name = model_type if model_type in AUDIO_TRANSFORMS else "waveform"
+    try:
+        options = AUDIO_TRANSFORMS[name][0](extractor)
+        for seconds in (1.0, 3.3):
+            noise = np.random.default_rng(0).normal(0, 0.1, round(seconds * extractor.sampling_rate)).astype(np.float32)
+            actual, expected = build_audio_transform(name, options)(noise), apply_audio_processor(extractor, noise)
+            if actual.shape != expected.shape or np.abs(actual - expected).max() > TOLERANCE * np.abs(expected).max():
+                raise ConversionError(f"{type(extractor).__name__} could not be reproduced on test audio")
+    except (AttributeError, TypeError, ValueError) as error:
+        raise ConversionError(f"{type(extractor).__name__} is not supported ({one_line_message(error)})") from error
+    return {"name": name, "options": options}
+
+
+def apply_audio_processor(extractor: Any, samples: Floats) -> npt.NDArray[np.float32]:
+    """Apply the library's feature extractor to mono audio: float32 (n,) in [-1, 1] → model input."""
+    batch = extractor(samples, sampling_rate=extractor.sampling_rate, return_tensors="np")
+    return np.asarray(batch[extractor.model_input_names[0]][0], np.float32)
+
+
+def _normalize_waveform(samples: Floats, *, normalize: bool) -> Floats:
+    return (samples - samples.mean()) / np.sqrt(samples.var() + 1e-7) if normalize else samples
+
+
+def _whisper_spectrogram(samples: Floats, *, length: int, size: int, hop: int, filters: Floats) -> Floats:
+    """Log-mel spectrogram (bands, frames). Short audio is padded with silence."""
+    bands = np.log10(_centered_mel_power(samples, length, size, hop, filters)[:-1])
+    return (np.maximum(bands, bands.max() - 8).T + 4) / 4
+
+
+def _clap_spectrogram(samples: Floats, *, length: int, size: int, hop: int, copies: int, filters: Floats) -> Floats:
+    """Mel spectrogram in decibels (copies, frames, bands). Short audio is repeated as often as it fits, then padded."""
+    repeated = np.tile(samples, length // len(samples))
+    return np.stack([10 * np.log10(_centered_mel_power(repeated, length, size, hop, filters))] * copies)
+
+
+def _ast_spectrogram(samples: Floats, *, frames: int, mean: float, std: float, filters: Floats) -> Floats:
+    """Kaldi-style filter bank features (frames, bands), zero-padded before normalization."""
+    windows = np.lib.stride_tricks.sliding_window_view(samples.astype(np.float64), 400)[::160][:frames]
+    centered = windows - windows.mean(axis=1, keepdims=True)
+    emphasized = centered - 0.97 * np.concatenate([centered[:, :1], centered[:, :-1]], axis=1)
+    bands = np.log(np.maximum(_mel_power(emphasized, np.hanning(400), 512, filters), np.finfo(np.float32).eps))
+    return (np.pad(bands, ((0, frames - len(bands)), (0, 0))) - mean) / (2 * std)
+
+
+def _centered_mel_power(samples: Floats, length: int, size: int, hop: int, filters: Floats) -> Floats:
+    """Mel power (T, bands) of audio zero-padded to `length`, from a centered, reflect-padded STFT."""
+    padded = np.pad(samples, (0, length - len(samples)))
+    reflected = np.pad(padded.astype(np.float64), size // 2, mode="reflect")
+    windows = np.lib.stride_tricks.sliding_window_view(reflected, size)[::hop]
+    return np.maximum(_mel_power(windows, np.hanning(size + 1)[:-1], size, filters), MIN_POWER)
+
+
+def _mel_power(windows: Floats, taper: Floats, fft_size: int, filters: Floats) -> Floats:
+    """Windows (T, n), taper (n,) and filters (fft_size / 2 + 1, bands) → power (T, bands)."""
+    return np.abs(np.fft.rfft(windows * taper, fft_size)) ** 2 @ filters
+
+
+# {model type: (reads the options from a feature extractor, applies them)}. Unlisted types use "waveform".
+AUDIO_TRANSFORMS: dict[str, tuple[Callable[[Any], dict[str, Any]], Callable[..., Floats]]] = {
+    "waveform": (lambda extractor: {"normalize": bool(extractor.do_normalize)}, _normalize_waveform),
+    "whisper": (
+        lambda extractor: {
+            "length": extractor.n_samples,
+            "size": extractor.n_fft,
+            "hop": extractor.hop_length,
+            "filters": extractor.mel_filters.tolist(),
+        },
+        _whisper_spectrogram,
+    ),
+    "clap": (
+        lambda extractor: {
+            "length": extractor.nb_max_samples,
+            "size": extractor.fft_window_size,
+            "hop": extractor.hop_length,
+            "copies": 4 if extractor.truncation == "fusion" else 1,
+            "filters": (
+                extractor.mel_filters if extractor.truncation == "fusion" else extractor.mel_filters_slaney
+            ).tolist(),
+        },
+        _clap_spectrogram,
+    ),
+    "audio-spectrogram-transformer": (
+        lambda extractor: {
+            "frames": extractor.max_length,
+            "mean": extractor.mean if extractor.do_normalize else 0.0,
+            "std": extractor.std if extractor.do_normalize else 0.5,
+            "filters": extractor.mel_filters.tolist(),
+        },
+        _ast_spectrogram,
+    ),
+}

@@ -1,0 +1,261 @@
+"""Renders the dataset card: what the features are, how they were extracted, and how to load them."""
+# MERGED card_merge: Updates an existing dataset card without losing manual edits.
+#
+# ---                                          front matter: our tag and configs are merged in
+# tags: [video_features]
+# ---
+# # Title, manual text                         kept
+# <!-- video-features push: begin HASH … -->
+# The generated description                    replaced; kept below the new one if it no longer matches HASH
+# <!-- video-features push: end -->
+
+from __future__ import annotations
+
+import glob
+import json
+import logging
+import math
+import re
+from collections import Counter
+from collections.abc import Iterable
+from copy import copy
+from dataclasses import dataclass, field
+from itertools import chain, count
+from pathlib import Path, PurePosixPath
+from typing import Any, ClassVar
+
+import yaml
+
+from ...storage.atomic_write import short_hash
+from ..provenance import Provenance
+from .hub_upload import suggest_conversion
+
+log = logging.getLogger(__name__)
+
+MARKER_PATTERN = re.compile(r"<!-- video-features push: (?:begin (\w+))?.*?-->(?:\r?\n)?")
+FRONT_MATTER_PATTERN = re.compile(r"\s*^---[ \t]*\r?\n(.*?)^---[ \t]*(?:\r?\n|\Z)", re.DOTALL | re.M)
+PUSHED_FILE_PATTERN = re.compile(r".*-\d+-[0-9a-f]{8}\.parquet")
+INVALID_CONFIG_CHARS = re.compile(r"[<>:/\\|?*]")  # the `datasets` library rejects these in config names
+
+
+@dataclass
+class FeatureGroup:
+    """The outputs of one feature with the same settings and weights.
+
+    `files` are relative to the uploaded folder, and `shapes` are those of one time step.
+    """
+
+    provenance: Provenance
+    files: dict[str, None] = field(default_factory=dict)  # an ordered set
+    num_videos: int = 0
+    num_steps: int = 0
+    shapes: dict[str, list[int]] = field(default_factory=dict)
+
+    @property
+    def title(self) -> str:
+        return " ".join(filter(None, (self.provenance.feature, self.provenance.model_name)))
+
+
+def list_lance_datasets(groups: Iterable[FeatureGroup]) -> list[str]:
+    files = (PurePosixPath(name) for group in groups for name in group.files if name.endswith(".lance"))
+    return list(dict.fromkeys(str(file.parent.parent) for file in files))
+
+
+def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: str) -> dict[str, list[str]]:
+    """Return `{config name: files}`, with one config per set of Parquet files that `datasets` reads as one table.
+
+    Warns about legacy files with tensor columns, which `datasets` cannot read.
+    """
+    tables: dict[tuple[str, str], tuple[str, list[str]]] = {}
+    unreadable: dict[str, None] = {}
+    for group in groups:
+        for name in group.files:
+            if name.endswith(".parquet"):
+                import pyarrow as pa  # optional dependency
+                import pyarrow.parquet as pq
+
+                schema = pq.read_schema(folder / name).remove_metadata()
+                if any(isinstance(column, pa.BaseExtensionType) for column in schema.types):
+                    unreadable[name] = None
+                    continue
+                table = tables.setdefault((name.rpartition("/")[0], str(schema)), (group.title, []))
+                table[1].append(name)
+    if unreadable:
+        cause = "the `datasets` library cannot load these legacy files"
+        log.warning(
+            "%s: %s: %s; %s", folder, cause, ", ".join(unreadable), suggest_conversion(folder, "parquet", target)
+        )
+    titles = Counter(title for title, _ in tables.values())
+    numbered = [
+        title if titles[title] == 1 else f"{title} {number}" for number, (title, _) in enumerate(tables.values(), 1)
+    ]
+    files = (list(dict.fromkeys(names)) for _, names in tables.values())
+    return dict(zip(_make_config_names(numbered), files, strict=True))
+
+
+def _make_config_names(titles: list[str]) -> list[str]:
+    """Return a unique config name for each title. Titles that `datasets` accepts stay unchanged."""
+    names: list[str] = []
+    for title in titles:
+        base = INVALID_CONFIG_CHARS.sub("_", title)
+        candidates = chain([base], (f"{base} {number}" for number in count(2)))
+        taken = {*names, *(other for other in titles if other != title)}
+        names.append(next(name for name in candidates if name not in taken))
+    return names
+
+
+DESCRIPTION_TEMPLATE = """Features of videos, with the time span of each row.
+
+| feature | model | videos | rows | a row |
+|---|---|---|---|---|
+{table}
+
+## How they were made
+
+{made_by}
+## How to load them
+
+```python
+{loading}
+```
+"""
+LOADING_EXAMPLE = """from video_features import iter_features
+
+for features in iter_features("FOLDER"):  # to which you have downloaded this dataset
+    print(features.source, features.shapes)"""
+
+
+def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> str:
+    loading = LOADING_EXAMPLE
+    metadata: dict[str, Any] = {"tags": ["video_features"]}
+    if tables := _group_parquet_files(groups, folder, f"hf://datasets/{repo_id}"):
+        first = json.dumps(next(iter(tables)), ensure_ascii=False)
+        loading = (
+            f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {first})\n```\n\n```python\n{loading}'
+        )
+        metadata["configs"] = [  # `data_files` are glob patterns
+            {"config_name": title, "data_files": [glob.escape(file) for file in files]}
+            for title, files in tables.items()
+        ]
+    for dataset in list_lance_datasets(groups):
+        url = f"hf://{PurePosixPath('datasets', repo_id, dataset)}"
+        loading = f'import lance\n\nlance.dataset("{url}")\n```\n\n```python\n{loading}'
+    description = DESCRIPTION_TEMPLATE.format(
+        table="\n".join(_render_table_row(group) for group in groups),
+        made_by="\n".join(_render_provenance(group) for group in groups),
+        loading=loading,
+    )
+    return f"---\n{dump_front_matter(metadata)}---\n# {repo_id.partition('/')[2]}\n\n{wrap_in_markers(description)}"
+
+
+def _render_table_row(group: FeatureGroup) -> str:
+    shapes = ", ".join(f"{key} {' × '.join(map(str, shape)) or '1'}" for key, shape in group.shapes.items())
+    provenance = group.provenance
+    return f"| {provenance.feature} | {provenance.model_name} | {group.num_videos:,} | {group.num_steps:,} | {shapes} |"
+
+
+def _render_provenance(group: FeatureGroup) -> str:
+    lines = [f"### {group.title}", ""]
+    for name, value in group.provenance.settings.items():
+        if value is not None:
+            lines.append(f"- {name}: {value if isinstance(value, str) else json.dumps(value)}")
+    for key, weights in group.provenance.weights.items():
+        licence = weights.licence and f"licence {weights.licence}"
+        facts = filter(None, (f"SHA-256 `{weights.sha256}`", weights.source, licence, weights.paper))
+        lines.append(f"- weights of {key}: {', '.join(facts)}")
+    return "\n".join([*lines, ""])
+
+
+def merge_cards(card: str, new: str) -> str:
+    """Merge the generated card `new` into `card`. Raises yaml.YAMLError if the front matter of `card` is invalid."""
+    (metadata, text), (new_metadata, new_text) = _split_front_matter(card), _split_front_matter(new)
+    tags = _ensure_list(metadata.get("tags"))
+    metadata["tags"] = tags + [tag for tag in new_metadata["tags"] if tag not in tags]
+    titles = re.findall("^### (.*)", INVALID_CONFIG_CHARS.sub("_", new_text), re.M)
+    configs = _ensure_list(metadata.get("configs"))
+    metadata["configs"] = _merge_configs(configs, new_metadata.get("configs", []), titles)
+    if not metadata["configs"]:
+        del metadata["configs"]
+    front_matter = f"---\n{dump_front_matter(metadata)}---\n"
+    if "\r\n" in card:
+        front_matter, new_text = front_matter.replace("\n", "\r\n"), new_text.replace("\n", "\r\n")
+    return front_matter + (_replace_description(text, new_text) if text.strip() else new_text)
+
+
+def wrap_in_markers(description: str) -> str:
+    """Add the comments by which `merge_cards` finds a description and detects edits to it."""
+    begin = f"begin {_hash_words(description)}. A push renews this part: write your own text above or below it."
+    return f"<!-- video-features push: {begin} -->\n{description}<!-- video-features push: end -->\n"
+
+
+def _hash_words(text: str) -> str:
+    return short_hash(" ".join(text.split()), 8)
+
+
+def _replace_description(text: str, new: str) -> str:
+    begin = MARKER_PATTERN.search(text)
+    if begin is None:
+        return text + new.removeprefix(new.splitlines()[0])  # without the title
+    rest = text[begin.end() :]
+    ends = (line.end() for line in re.finditer("\n", rest))  # the end marker may have been deleted
+    end = next((end for end in ends if _hash_words(rest[:end]) == begin[1]), 0)
+    return text[: begin.start()] + new[new.index("<!--") :] + MARKER_PATTERN.sub("", rest[end:])
+
+
+def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles: list[str]) -> list[Any]:
+    """Combine the configs, dropping those that a previous push wrote for the same titles.
+
+    Other configs of previous pushes get valid names, since one invalid name keeps the entire dataset from loading.
+    """
+    new = {config["config_name"]: config for config in generated}
+    replaced = re.compile(f"({'|'.join(map(re.escape, titles))})( [0-9]+)*")
+    configs = []
+    for config in existing:
+        fields = config if isinstance(config, dict) else {}
+        name = INVALID_CONFIG_CHARS.sub("_", str(fields.get("config_name")))
+        files = [str(file) for file in _ensure_list(fields.get("data_files"))]
+        if name in new:
+            configs.append({**fields, **new.pop(name)})
+        elif not files or not all(map(PUSHED_FILE_PATTERN.fullmatch, files)):
+            configs.append(config)
+        elif not replaced.fullmatch(name):
+            configs.append({**fields, "config_name": name})
+    return [*configs, *new.values()]
+
+
+def _ensure_list(value: Any) -> list[Any]:
+    """Handwritten YAML may have a single value, or none, in place of a list."""
+    return value if isinstance(value, list) else [value] if value not in (None, "", "~", "null") else []
+
+
+def _split_front_matter(card: str) -> tuple[dict[str, Any], str]:
+    if match := FRONT_MATTER_PATTERN.match(card):
+        metadata = yaml.load(f"\n{match[1]}", _VerbatimLoader)  # the newline keeps line numbers right in errors
+        if isinstance(metadata, dict) or not match[1].strip():  # otherwise `---` is a horizontal rule
+            return metadata or {}, card[match.end() :]
+    return {}, card
+
+
+def dump_front_matter(value: Any) -> str:
+    return yaml.safe_dump(value, sort_keys=False, allow_unicode=True, width=math.inf)
+
+
+class _VerbatimScalar(str):
+    """A scalar that keeps its YAML node, so that it is written back as is. Parsed, the language `no` would be False."""
+
+    node: yaml.ScalarNode
+
+
+class _VerbatimLoader(yaml.SafeLoader):  # without constructors, every scalar stays a string
+    yaml_constructors: ClassVar[dict[str | None, Any]] = {}
+
+    def construct_scalar(self, node: Any) -> _VerbatimScalar:
+        value = _VerbatimScalar(node.value)
+        value.node = node
+        if node.style == '"' and value.isprintable():
+            node.style = "'"  # in double quotes, PyYAML escapes emoji
+        return value
+
+
+# A copy, because a node that is written twice becomes a YAML alias.
+yaml.SafeDumper.add_representer(_VerbatimScalar, lambda _, value: copy(value.node))

@@ -1,0 +1,113 @@
+"""Uploads files to a dataset on the Hugging Face Hub, and reads its card."""
+# MERGED storage_limits: The storage limits of the Hugging Face Hub: https://huggingface.co/docs/hub/storage-limits.
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Iterable
+from functools import partial
+from pathlib import Path
+from posixpath import dirname
+from tempfile import TemporaryDirectory
+
+from ..._utils.hints import shell_quote
+from ...errors import OutputError
+from ...storage.http.retries import call_hub_with_retries
+from ...storage.locations import absolute_path
+
+log = logging.getLogger(__name__)
+
+CARD_NAME = "README.md"
+FILES_PER_COMMIT = 100  # as the Hub recommends: it checks each file, and times out after a minute
+UPLOAD_RETRY_DELAYS_SECONDS = (5, 15, 60, 300, 600, 1200, 1800)  # outlasts the Hub's hourly commit limit
+FILES_MESSAGE = "Upload features of videos"
+CARD_MESSAGE = "Describe the features of videos"
+
+_with_retries = partial(call_hub_with_retries, pauses=UPLOAD_RETRY_DELAYS_SECONDS)
+
+MAX_FOLDER_ENTRIES = 10_000  # files and subfolders; a hard limit
+RECOMMENDED_MAX_FILES, RECOMMENDED_MAX_FILE_BYTES = 100_000, 200 * 10**9
+
+
+class HubDataset:
+    """A dataset repository, created as private if it does not exist. Errors of `huggingface_hub` pass through."""
+
+    def __init__(self, repo_id: str) -> None:
+        from huggingface_hub import HfApi
+
+        logging.getLogger("huggingface_hub.hf_api").addFilter(_is_relevant_log)
+        self._repo_id = repo_id
+        self._hub = HfApi(library_name="video_features")
+        _with_retries(partial(self._hub.create_repo, repo_id, repo_type="dataset", private=True, exist_ok=True))
+
+    def upload(self, folder: Path, names: list[str]) -> None:
+        """Upload files. The Hub skips those it already has, so an interrupted upload resumes."""
+        for start in range(0, len(names), FILES_PER_COMMIT):
+            batch = names[start : start + FILES_PER_COMMIT]
+            self._commit({name: folder / name for name in batch}, FILES_MESSAGE)
+            if len(names) > FILES_PER_COMMIT:
+                log.info("uploaded %s of %s files", f"{start + len(batch):,}", f"{len(names):,}")
+
+    def write_card(self, text: str) -> None:
+        self._commit({CARD_NAME: text.encode()}, CARD_MESSAGE)
+
+    def read_card(self) -> str:
+        """Return the card with its original line endings, or "" if there is none."""
+        if not _with_retries(partial(self._hub.file_exists, self._repo_id, CARD_NAME, repo_type="dataset")):
+            return ""
+        with TemporaryDirectory() as cache:  # with the shared cache, a network error would return a stale card
+            download = partial(
+                self._hub.hf_hub_download, self._repo_id, CARD_NAME, repo_type="dataset", cache_dir=cache
+            )
+            return Path(_with_retries(download, is_download=True)).read_bytes().decode("utf-8-sig")
+
+    def _commit(self, files: dict[str, Path | bytes], message: str) -> None:
+        from huggingface_hub import CommitOperationAdd
+
+        def commit() -> None:  # `create_commit` mutates the operations, so each attempt needs new ones
+            operations = [CommitOperationAdd(name, content) for name, content in files.items()]
+            self._hub.create_commit(self._repo_id, operations, commit_message=message, repo_type="dataset")
+
+        _with_retries(commit)
+
+
+def _is_relevant_log(record: logging.LogRecord) -> bool:
+    """Drop the warning about an empty commit, which is expected when an upload resumes."""
+    return not record.getMessage().startswith("No files have been modified")
+
+
+def check_hub_limits(folder: Path, names: list[str], *, pack_as: str, target: str) -> None:
+    """Raise OutputError if the files `names` exceed a hard limit, and warn if they exceed a recommended one.
+
+    The messages suggest converting to the dataset format `pack_as`, and pushing that to `target`.
+    """
+    how_to_pack = suggest_conversion(folder, pack_as, target)
+    ((fullest, count),) = Counter(map(dirname, _add_parent_folders(names))).most_common(1)
+    if count > MAX_FOLDER_ENTRIES:
+        raise OutputError(
+            f"{folder / fullest}: has {count:,} files to upload, and the Hugging Face Hub takes up to "
+            f"{MAX_FOLDER_ENTRIES:,} in a folder; {how_to_pack}"
+        )
+    if len(names) > RECOMMENDED_MAX_FILES:
+        advice = f"the Hugging Face Hub advises against more than {RECOMMENDED_MAX_FILES:,}"
+        log.warning("%s: has %s files to upload, and %s; %s", folder, f"{len(names):,}", advice, how_to_pack)
+    for name in names:
+        if (size := (folder / name).stat().st_size) > RECOMMENDED_MAX_FILE_BYTES:
+            message = "%s: has %.0f GB, and the Hugging Face Hub advises against files of more than %.0f GB"
+            log.warning(message, folder / name, size / 1e9, RECOMMENDED_MAX_FILE_BYTES / 1e9)
+
+
+def suggest_conversion(folder: Path, format: str, target: str) -> str:
+    source = folder if folder.name not in ("", "..") else absolute_path(folder)
+    converted = source.with_name(f"{source.name}-{format}")
+    return (
+        f"convert them with `video-features convert {shell_quote(str(source))} --to {format}`, "
+        f"then `video-features push {shell_quote(str(converted))} {target}`"
+    )
+
+
+def _add_parent_folders(names: Iterable[str]) -> set[str]:
+    paths = set(names)
+    folders = {dirname(name) for name in paths} - {""}
+    return paths | _add_parent_folders(folders) if folders else paths

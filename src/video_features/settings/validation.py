@@ -1,0 +1,201 @@
+"""Valid ranges of numeric settings."""
+# MERGED choices: Settings with a fixed set of values, which are declared as `Literal` types.
+#
+# Validation, `--help`, shell completion and config templates all read the choices from the annotation:
+#
+#     pool: Literal["cls", "mean"] | None = setting(None, "How tokens are pooled.")
+
+from __future__ import annotations
+
+import dataclasses
+import difflib
+import functools
+import inspect
+import math
+import numbers
+import re
+import types
+import typing
+from collections.abc import Iterable, Sequence
+from typing import Any, Literal, Union, get_args, get_origin
+
+from .._utils.option_names import ALIASES, to_option
+from ..errors import SettingsError, short_repr
+
+# A plug-in that redeclares one of these as `str` has choices of its own, or means something else by the name.
+REDEFINABLE_SETTINGS = ("per", "tail", "tone_map")
+MAX_LISTED_NAMES = 12
+MIN_SIMILARITY = 0.75  # two swapped letters in a word of four
+MIN_SHORT_SIMILARITY = 0.66  # one wrong letter in a word of three
+SIMILARITY_MARGIN = 0.05  # further suggestions must be nearly as close as the best one
+
+
+@dataclasses.dataclass(frozen=True)
+class Bounds:
+    """The valid range of a numeric setting. Choose it generously: it should only reject absurd values.
+
+    Attributes:
+        minimum: The smallest valid value.
+        maximum: The largest valid value.
+        why: The reason for the range, shown in the error message.
+    """
+
+    minimum: float
+    maximum: float
+    why: str
+
+
+# A lower rate would round to the fraction 0.
+FPS_BOUNDS = Bounds(0.00001, 10_000, "from one frame a day to the rate of high-speed cameras")
+EXTRACTION_TOTAL_BOUNDS = Bounds(1, 1_000_000, "a million frames are 11 hours at 25 fps; omit it to use every frame")
+BATCH_SIZE_BOUNDS = Bounds(1, 65_536, "a batch must fit in memory")
+# Over an hour at 25 fps. `memory_limit` usually allows far fewer frames.
+STACK_SIZE_BOUNDS = Bounds(1, 100_000, "a clip must fit in memory")
+# The maximum already yields one embedding per video.
+STEP_SIZE_BOUNDS = Bounds(1, 10_000_000, "ten million frames are four days at 25 fps")
+
+
+def get_bounds(cls: type, name: str) -> Bounds | None:
+    """Return the bounds of a setting. A redeclared setting inherits them."""
+    for base in cls.__mro__:
+        field = base.__dict__.get("__dataclass_fields__", {}).get(name)
+        if field is not None and (bounds := field.metadata.get("bounds")) is not None:
+            return typing.cast(Bounds, bounds)
+    return None
+
+
+def check_bounds(settings: Any) -> None:
+    """Raise SettingsError if a number is outside its bounds."""
+    for field in dataclasses.fields(settings):
+        value, bounds = getattr(settings, field.name), get_bounds(type(settings), field.name)
+        if value is None or bounds is None or bounds.minimum <= value <= bounds.maximum:
+            continue
+        if value <= 0 and bounds.minimum == 1:
+            raise SettingsError(f"{field.name} must be greater than 0, got {short_repr(value)}")
+        if value <= 0 and bounds.minimum == 0:
+            raise SettingsError(f"{field.name} must be at least 0, got {short_repr(value)}")
+        side, limit = ("most", bounds.maximum) if value > bounds.maximum else ("least", bounds.minimum)
+        decimal = f"{limit:f}".rstrip("0").rstrip(".")
+        raise SettingsError(f"{field.name} must be at {side} {decimal}, got {short_repr(value)} ({bounds.why})")
+
+
+def check_number(
+    name: str, value: object, *, minimum: float = -math.inf, maximum: float = math.inf, is_integer: bool = False
+) -> None:
+    """Raise SettingsError unless an argument of a function is a finite number within the inclusive limits."""
+    kind = numbers.Integral if is_integer else numbers.Real
+    is_number = isinstance(value, kind) and not isinstance(value, bool)
+    if is_number and minimum <= typing.cast(float, value) <= maximum and value not in (-math.inf, math.inf):
+        return
+    expected = "a whole number" if is_integer else "a number"
+    if maximum < math.inf:
+        expected += f" from {minimum:g} to {maximum:g}"
+    elif minimum > -math.inf:
+        expected += f" of at least {minimum:g}"
+    raise SettingsError(f"{name} must be {expected}, got {short_repr(value)}")
+
+
+def union_members(annotation: Any) -> tuple[Any, ...]:
+    """Return the members of a union type, or the type itself if it is not a union."""
+    return get_args(annotation) if get_origin(annotation) in (Union, types.UnionType) else (annotation,)
+
+
+def literal_values(annotation: Any) -> tuple[Any, ...]:
+    """Return the values of a `Literal` type, including None if it is optional. Empty for any other type."""
+    members = [Literal[None] if member is type(None) else member for member in union_members(annotation)]
+    if any(get_origin(member) is not Literal for member in members):
+        return ()
+    return tuple(value for member in members for value in get_args(member))
+
+
+@functools.cache
+def get_choices(cls: type) -> dict[str, tuple[Any, ...]]:
+    """Return {setting: allowed values} for a settings class. A setting redeclared as `str` inherits its choices."""
+    choices = {name: values for base in reversed(cls.__bases__) for name, values in get_choices(base).items()}
+    for name, annotation in inspect.get_annotations(cls, eval_str=True).items():
+        if values := literal_values(annotation):
+            choices[name] = values
+        elif name in REDEFINABLE_SETTINGS:
+            choices.pop(name, None)
+    return choices
+
+
+def list_choices(cls: type, name: str) -> list[str]:
+    """Return the choices of a setting as a user types them, without None. Empty if it takes any value."""
+    return [str(value) for value in get_choices(cls).get(name, ()) if value is not None]
+
+
+def check_choices(settings: Any) -> None:
+    """Raise SettingsError if the value of a `Literal` setting is not one of its choices."""
+    check_known(settings, **get_choices(settings.__class__))
+
+
+def check_known(settings: Any, **known: Iterable[Any]) -> None:
+    """Check settings against choices that are only known at run time. `Literal` settings are checked automatically.
+
+    Args:
+        settings: The settings object.
+        **known: The allowed values of each setting, as in `pool=("cls", "mean")`.
+
+    Raises:
+        SettingsError: A setting has another value.
+    """
+    for name, values in known.items():
+        if (value := getattr(settings, name)) in values:
+            continue
+        if any(isinstance(choice, int) for choice in values):
+            raise SettingsError(f"{name} must be one of {', '.join(map(str, values))}, got {value}")
+        raise SettingsError(unknown_name_message(name, value, filter(None, values)))
+
+
+def check_tail(settings: Any) -> None:
+    """Check a `tail` setting that a plug-in declares as `str`, with a metavar such as `drop|pad`.
+
+    Args:
+        settings: The settings object, or the value of `tail` itself, which must then be "drop" or "pad".
+
+    Raises:
+        SettingsError: The value is not one of the choices.
+    """
+    if isinstance(settings, str):
+        check_known(types.SimpleNamespace(tail=settings), tail=("drop", "pad"))
+    elif "tail" not in get_choices(settings.__class__):
+        check_known(settings, tail=settings.__dataclass_fields__["tail"].metadata["metavar"].split("|"))
+
+
+def unknown_name_message(kind: str, given: object, known: Iterable[str], *, see: str = "") -> str:
+    """Return an error message such as "unknown feature 'resnett': did you mean resnet?".
+
+    Args:
+        kind: What the name refers to, such as "feature".
+        given: The name that was not recognized.
+        known: The valid names. Close ones are suggested; if none is close, a short list is shown in full.
+        see: A command that lists the valid names, for when there are too many to show.
+    """
+    names, message = list(known), f"unknown {kind} {short_repr(str(given))}"
+    if close := find_close_names(str(given), names):
+        return f"{message}: did you mean {' or '.join(close)}?"
+    if len(names) <= MAX_LISTED_NAMES or (not see and len(names) <= 2 * MAX_LISTED_NAMES):
+        return f"{message}: available: {', '.join(names)}"
+    return f"{message}; see `{see}`" if see else message
+
+
+def find_close_names(given: str, names: Sequence[str]) -> list[str]:
+    """Return up to three names that contain `given` as a word, start with it, or differ from it by a typo."""
+    by_spelling = {name.casefold().lstrip("-"): name for name in names}
+    for setting, alias in ALIASES.items():  # either spelling leads to the one that is preferred in this context
+        if to_option(alias) in names:
+            by_spelling[to_option(setting).lstrip("-")] = to_option(alias)
+        elif setting in names:
+            by_spelling.setdefault(alias, setting)
+    word = given.casefold().lstrip("-")
+    if word in by_spelling:
+        return [by_spelling[word]]
+    close = [name for name in by_spelling if word and word in re.split(r"[-_./]", name)]  # --batch-size for --batch
+    close = close or [name for name in by_spelling if len(word) >= 3 and name.startswith(word)]
+    if not close:
+        cutoff = MIN_SIMILARITY if len(word) > 3 else MIN_SHORT_SIMILARITY
+        similar = difflib.get_close_matches(word, by_spelling, cutoff=cutoff)
+        scores = {name: difflib.SequenceMatcher(None, name, word).ratio() for name in similar}
+        close = [name for name in similar if scores[name] > scores[similar[0]] - SIMILARITY_MARGIN]
+    return list(dict.fromkeys(by_spelling[name] for name in close))[:3]

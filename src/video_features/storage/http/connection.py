@@ -1,0 +1,86 @@
+"""TLS verification with the same certificate authorities as pip."""
+# MERGED proxies: Proxy selection for HTTP(S) URLs.
+
+from __future__ import annotations
+
+import logging
+import os
+import ssl
+import sys
+import urllib.parse
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+
+from ...errors import iter_causes
+
+log = logging.getLogger(__name__)
+
+CA_VARIABLES = ("PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR")
+# Debian, Red Hat and SUSE. Portable Python builds, such as conda's and uv's, may not find these on their own.
+LINUX_BUNDLES = (
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/ca-bundle.pem",
+)
+CERTIFICATE_ADVICE = "if your network has its own certificate authority, set SSL_CERT_FILE to its PEM file"
+
+
+@cache
+def ssl_context() -> ssl.SSLContext:
+    """Return a context that trusts the system, certifi, and the files or folders in `CA_VARIABLES`."""
+    import certifi
+
+    # Not `create_default_context`: since Python 3.13 it rejects the certificates of many corporate proxies.
+    if sys.platform == "darwin" or sys.platform == "win32":
+        import truststore
+
+        context: ssl.SSLContext = truststore.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    else:  # truststore would reload all certificates for each connection
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.set_default_verify_paths()
+    bundles = [certifi.where(), *filter(os.path.isfile, LINUX_BUNDLES), *filter(None, map(os.getenv, CA_VARIABLES))]
+    for bundle in dict.fromkeys(Path(name).expanduser() for name in bundles):
+        try:
+            context.load_verify_locations(**{"capath" if bundle.is_dir() else "cafile": str(bundle)})
+        except OSError as error:
+            log.warning("%s: no certificates can be read from it (%s)", bundle, error.strerror)
+    return context
+
+
+def is_certificate_error(error: BaseException) -> bool:
+    return any(isinstance(cause, ssl.SSLCertVerificationError) for cause in iter_causes(error))
+
+
+def get_proxy(url: str, *, with_socks: bool = False) -> urllib.parse.SplitResult | None:
+    """Return the proxy for a URL, honoring NO_PROXY. An invalid proxy raises ValueError, without its password."""
+    from urllib.request import proxy_bypass
+
+    server = urllib.parse.urlsplit(url)
+    address = get_proxies(with_socks=with_socks).get(server.scheme)
+    if address is None or proxy_bypass(server.netloc.rpartition("@")[2]):
+        return None
+    with suppress(ValueError):  # its message may quote part of the password
+        proxy = urllib.parse.urlsplit(address)
+        if proxy.hostname and proxy.port != 0:  # `port` raises ValueError if it is not a number
+            return proxy
+    raise ValueError(
+        f"the proxy for {server.scheme} URLs has no valid address: expected http://HOST:PORT, with USER:PASSWORD@ "
+        "before HOST if the proxy requires a login, and % escapes for special characters, such as %2F for /"
+    )
+
+
+def get_proxies(*, with_socks: bool = False) -> dict[str, str]:
+    """Return {scheme: proxy URL} from HTTP_PROXY, HTTPS_PROXY and ALL_PROXY, or from the system settings.
+
+    SOCKS proxies are skipped by default, because neither aiohttp nor urllib supports them.
+    """
+    from urllib.request import getproxies  # slow to import
+
+    configured = getproxies()
+    addresses = {scheme: configured.get(scheme) or configured.get("all", "") for scheme in ("http", "https")}
+    return {
+        scheme: address if "://" in address else f"http://{address}"
+        for scheme, address in addresses.items()
+        if address and (with_socks or not address.lower().startswith("socks"))
+    }
