@@ -233,6 +233,8 @@ MODULE_STYLE_FAMILIES = (
 
 # {module: "module:function" of `_compat`, which is called with it}
 ADAPTERS = {
+    "analysis.duplicates.duplicate_pairs": "analysis:adapt_duplicates",
+    "api": "commands:adapt_api",
     "extraction": "contract:adapt_extraction",
     **{f"models.{name}": "families:adapt_family" for name in MODULE_STYLE_FAMILIES},
     "media.formats.stills": "signatures:adapt_stills",
@@ -242,6 +244,7 @@ ADAPTERS = {
     "models.pwc": "families:adapt_pwc",
     "models.raft": "families:adapt_raft",
     "models.registry": "signatures:adapt_registry",
+    "runner.status": "runner:adapt_status",
     "runner.video_processor": "signatures:adapt_video_processor",
     "runtimes.base": "signatures:adapt_runtimes",
     "settings": "signatures:adapt_settings",
