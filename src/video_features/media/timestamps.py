@@ -16,9 +16,11 @@ CLOCK_RESET_SECONDS = Fraction(1, 2)
 # A smaller gap or overlap between audio chunks is rounding. FFmpeg's aresample uses the same threshold.
 MIN_AUDIO_GAP_SECONDS = Fraction(1, 10)
 MAX_GAP_SECONDS = 3600  # a longer gap is a faulty timestamp
-# A frame precedes a gap if it lasts more than LONG_HOLD seconds and LONG_HOLD times as long as the previous frame, or
-# more than MAX_HOLD_SECONDS.
-LONG_HOLD = 10
+FRAME_COUNT_TOLERANCE = 2  # a header that is off by this many frames still counts as right
+# A frame precedes a gap if it lasts more than LONG_HOLD_SECONDS and LONG_HOLD_RATIO times as long as the previous
+# frame, or more than MAX_HOLD_SECONDS.
+LONG_HOLD_SECONDS = Fraction(10)
+LONG_HOLD_RATIO = 10
 MAX_HOLD_SECONDS = Fraction(60)
 
 
@@ -31,11 +33,12 @@ class GapFinder:
 
     def frame_end(self, start: Fraction, following: Fraction) -> Fraction:
         """Return when a frame ends: at the start of the following frame, or of the gap between them."""
-        is_long = following - start > min(MAX_HOLD_SECONDS, LONG_HOLD * max(Fraction(1), self.frame_duration))
+        held = following - start
+        is_long = held > min(MAX_HOLD_SECONDS, max(LONG_HOLD_SECONDS, LONG_HOLD_RATIO * self.frame_duration))
         if not is_long or not self._is_gap(start, following):
-            self.frame_duration = following - start or self.frame_duration
+            self.frame_duration = held or self.frame_duration
             return following
-        return start + min(self.frame_duration, Fraction(LONG_HOLD))
+        return start + min(self.frame_duration, LONG_HOLD_SECONDS)
 
 
 @dataclass(frozen=True)
@@ -81,23 +84,31 @@ class FrameTimes:
 
         They may be off by at most two frames, and by less than half the interval between samples.
         """
-        seconds, declared = self.end - self.starts[0], count / fps
-        is_near = abs(len(self.starts) - count) <= 2 and abs(seconds - declared) * fps <= 2
-        return is_near and abs(seconds - declared) * total * 2 < declared
+        declared_seconds = count / fps
+        error_seconds = abs(self.end - self.starts[0] - declared_seconds)
+        error_frames = max(Fraction(abs(len(self.starts) - count)), error_seconds * fps)
+        return error_frames <= FRAME_COUNT_TOLERANCE and error_seconds * total * 2 < declared_seconds
 
     def extent(self, fps: Fraction) -> VideoExtent:
-        ends, finder = pairwise(self.starts), GapFinder(fps)
-        gaps = sum((following - finder.frame_end(start, following) for start, following in ends), Fraction(0))
+        """Summarize the frames. `fps` supplies the duration of a first frame that precedes a gap."""
+        finder = GapFinder(fps)
+        gaps = Fraction(0)
+        for start, following in pairwise(self.starts):
+            gaps += following - finder.frame_end(start, following)
         return VideoExtent(len(self.starts), self.starts[0], self.starts[-1], self.end, gaps)
 
     def continuous_ranges(self, gaps: GapFinder) -> list[tuple[Fraction, Fraction]]:
         """Return the (start, end) of each time range without a gap."""
-        ranges, begin = [], self.starts[0]
+        ranges = []
+        begin = self.starts[0]
         for start, following in pairwise(chain(self.starts, [self.end])):
-            if (end := gaps.frame_end(start, following)) < following:
+            end = gaps.frame_end(start, following)
+            if end < following:
                 ranges.append((begin, end))
                 begin = following
-        return [*ranges, (begin, self.end)] if begin < self.end else ranges
+        if begin < self.end:
+            ranges.append((begin, self.end))
+        return ranges
 
 
 class PresentationClock:
@@ -121,9 +132,12 @@ class PresentationClock:
             self.is_unreliable = True
         # Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless they were faulty more often than the DTS. AVI
         # stores only DTS; with B-frames they do not belong to the frames that carry them.
-        self._faulty_pts += pts is not None and pts <= self._last_pts
-        self._faulty_dts += dts is not None and dts <= self._last_dts
-        by_pts, by_dts = (dts if pts is None else pts), (pts if dts is None else dts)
+        if pts is not None and pts <= self._last_pts:
+            self._faulty_pts += 1
+        if dts is not None and dts <= self._last_dts:
+            self._faulty_dts += 1
+        by_pts = dts if pts is None else pts
+        by_dts = pts if dts is None else dts
         if by_pts is None or by_dts is None:
             start = expected
         else:
@@ -137,7 +151,7 @@ class PresentationClock:
         held = start - self._last  # the duration of the previous frame
         if not self._frames:
             self._first = start
-        elif held > LONG_HOLD:
+        elif held > LONG_HOLD_SECONDS:
             self._gap_seconds += start - self._gap_finder.frame_end(self._last, start)
         elif held:
             self._gap_finder.frame_duration = held
@@ -160,8 +174,11 @@ class TimestampFaults:
     first_at: Fraction = Fraction(0)
 
     def add(self, at: Fraction, seconds: Fraction, *, is_new: bool = True) -> None:
-        self.first_at = self.first_at if self.count else at
-        self.count += is_new
+        """Count a fault of `seconds` at the time `at`. Unless `is_new`, it only prolongs the previous one."""
+        if not self.count:
+            self.first_at = at
+        if is_new:
+            self.count += 1
         self.total += seconds
 
     def describe(self, kind: str, repair: str) -> str:
@@ -228,7 +245,10 @@ class AudioAligner:
 
     def warnings(self) -> Iterator[str]:
         """Yield a warning for each kind of fault that was repaired."""
-        repairs = {"filled with silence": self._gaps, "later samples are dropped": self._overlaps}
-        for repair, faults in {**repairs, "later audio is appended": self._resets}.items():
+        for faults, repair in (
+            (self._gaps, "filled with silence"),
+            (self._overlaps, "later samples are dropped"),
+            (self._resets, "later audio is appended"),
+        ):
             if faults.count:
                 yield faults.describe("audio", repair)

@@ -12,7 +12,7 @@ from ..container import FFMPEG_ERRORS, iter_packets
 from ..source import FrameTrack
 from ..timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
-from .packet_index import get_packet_index
+from .packet_index import get_packet_index, was_indexed
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS
 
 # Seeking is inexact in these formats, but their packets can be indexed, and then read without being decoded.
@@ -28,15 +28,17 @@ def report_full_decode(track: VideoFileTrack) -> None:
     """Log why the decoder skips none of a track's frames: once for a kind of video, and for each faulty file."""
     if track.is_picture:
         return
-    if (kind := _find_unsupported_kind(track) or _find_need_for_every_frame(track)) is not None:
+    kind = _find_unsupported_kind(track) or _find_need_for_every_frame(track)
+    if kind is not None:
         log_once(f"keyframes: all frames are decoded {kind}")
-    elif track.was_indexed and get_keyframe_times(track) is None:
+    elif was_indexed(track) and get_keyframe_times(track) is None:
         track.container.warnings.add(
             "keyframes: all frames are decoded, as the file's packets or timestamps are too unreliable to skip any"
         )
 
 
 def _find_unsupported_kind(track: VideoFileTrack) -> str | None:
+    """Return why the track cannot skip to keyframes, as the end of a log message, or None if it can."""
     if not track.container.is_local:
         return "for videos that are not local files"
     if track.container.format not in SEEKABLE_FORMATS | SCANNABLE_FORMATS:
@@ -47,6 +49,7 @@ def _find_unsupported_kind(track: VideoFileTrack) -> str | None:
 
 
 def _find_need_for_every_frame(track: VideoFileTrack) -> str | None:
+    """Return which option makes the decoder read every frame, as the end of a log message, or None."""
     if track.needs_every_frame:
         return "with deinterlace" if track.options.deinterlace else "for WebM with an alpha channel"
     return None if track.options.damaged == "keep" else f"with damaged={track.options.damaged}"
@@ -56,7 +59,8 @@ def get_keyframe_times(track: FrameTrack) -> FrameTimes | None:
     """Return the exact frame times and keyframes from the packet index, or None if there is no reliable one."""
     if isinstance(track, VideoFileTrack) and can_decode_only_keyframes(track):
         with suppress(MediaError):  # decoding fails too, and reports the error
-            if (packets := get_packet_index(track)) is not None and packets.can_skip_gops:
+            packets = get_packet_index(track)
+            if packets is not None and packets.can_skip_gops:
                 return packets.frame_times(track)
     return None
 
@@ -66,18 +70,20 @@ def estimate_keyframe_times(track: FrameTrack, read_frame_times: Callable[[], Fr
     if not isinstance(track, VideoFileTrack):
         assert read_frame_times is not None
         return read_frame_times()  # of images, which are all keyframes
-    count, start = track.frame_count(), track.start_seconds
+    count = track.frame_count()
+    start = track.start_seconds
     step = (track.end_seconds - start) / count if track.end_seconds and track.end_seconds > start else 1 / track.fps
     keyframes = _scan_keyframes(track) if track.container.is_local else _read_declared_keyframes(track, step)
     return FrameTimes([start + index * step for index in range(count)], start + count * step, keyframes)
 
 
 def _scan_keyframes(track: VideoFileTrack) -> set[int]:
-    keyframes, per_frame = set(), 1 if track.fields is None else track.fields.packets_per_frame
+    """Return the frame indices of the keyframes, by reading all packets in a separate pass."""
+    keyframes = set()
     with suppress(*FFMPEG_ERRORS), track.reopen() as reopened:
         for index, packet in enumerate(iter_packets(reopened.container.handle, reopened.stream)):
             if packet.is_keyframe:
-                keyframes.add(round(index / per_frame))
+                keyframes.add(round(index / track.packets_per_frame))
     return keyframes
 
 

@@ -11,6 +11,7 @@ from fractions import Fraction
 from functools import cached_property
 from itertools import pairwise
 from typing import Any, overload
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
@@ -24,6 +25,9 @@ from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_ord
 
 # For these codecs, FFmpeg's decoder can skip non-reference frames.
 NONREFERENCE_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4"}
+
+# The result of `get_packet_index`, for as long as its track exists.
+_indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()
 
 
 def _new_integers() -> MutableSequence[int]:
@@ -71,8 +75,10 @@ class PacketIndex:
 class _LazyFrameStarts(Sequence[Fraction]):
     """The start of each frame in seconds, in display order. Computed on access, as a long video has many frames."""
 
-    def __init__(self, packets: PacketIndex, first_tick: int, tick: Fraction) -> None:
-        self._packets, self._first_tick, self._tick = packets, first_tick, tick
+    def __init__(self, packets: PacketIndex, start_ticks: int, time_base: Fraction) -> None:
+        self._packets = packets
+        self._start_ticks = start_ticks  # the timestamp at 0 s
+        self._time_base = time_base
 
     def __len__(self) -> int:
         return len(self._packets.display_order)
@@ -86,7 +92,7 @@ class _LazyFrameStarts(Sequence[Fraction]):
     def __getitem__(self, index: int | slice) -> Fraction | list[Fraction]:
         if isinstance(index, slice):
             return [self[k] for k in range(*index.indices(len(self)))]
-        return (self._packets.pts[self._packets.display_order[index]] - self._first_tick) * self._tick
+        return (self._packets.pts[self._packets.display_order[index]] - self._start_ticks) * self._time_base
 
 
 def read_frame_times(track: VideoFileTrack) -> FrameTimes:
@@ -96,9 +102,11 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
     concatenated transport streams continue past the end that FFmpeg finds.
     """
     can_index = track.container.format in SEEKABLE_FORMATS and track.codec not in HIDDEN_FRAME_CODECS
-    if can_index and (packets := get_packet_index(track)) is not None:
+    packets = get_packet_index(track) if can_index else None
+    if packets is not None:
         return packets.frame_times(track)
-    starts, end = [], Fraction(0)
+    starts = []
+    end = Fraction(0)
     with track.reopen() as reopened:
         for sample in decode_track(reopened):
             if isinstance(sample, MediaError):
@@ -110,27 +118,40 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
 
 
 def get_packet_index(track: VideoFileTrack) -> PacketIndex | None:
-    """Index a track in a separate pass, and cache the result on it. Returns None if its timestamps are unreliable."""
-    if not track.was_indexed:
-        track.was_indexed = True
+    """Index a track in a separate pass, only once. Returns None if its timestamps are unreliable."""
+    if track not in _indexes:
+        _indexes[track] = None  # a failure is not retried
         with suppress(*FFMPEG_ERRORS), track.reopen() as reopened:
-            track.packet_index = build_packet_index(reopened)
-        if (packets := track.packet_index) is not None:
+            _indexes[track] = build_packet_index(reopened)
+        packets = _indexes[track]
+        if packets is not None:
             track.check_header(packets.frame_times(track).extent(track.fps), packets=len(packets.pts))
-    return track.packet_index
+    return _indexes[track]
+
+
+def was_indexed(track: VideoFileTrack) -> bool:
+    """Return whether `get_packet_index` has been called for a track, with or without success."""
+    return track in _indexes
 
 
 def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> PacketIndex | None:
-    """Read all packets of an unread track. `trusts_order` skips the test of `are_pts_in_decoding_order`."""
-    if track.fields is not None:
+    """Index all packets of an unread track, or return None if their timestamps are unreliable.
+
+    With `trusts_order`, PTS that never decrease are accepted even though the codec may reorder frames.
+    """
+    if track.fields is not None:  # a packet is not a frame
         return None
     handle, stream, codec = track.container.handle, track.stream, track.codec
     packets = PacketIndex(can_skip_nonreference=codec in NONREFERENCE_CODECS)
     parser = NalParser.from_stream(stream)
-    displayed, durations, parameter_sets, ended = _new_integers(), _new_integers(), set(), False
+    displayed = _new_integers()  # packet indices
+    durations = _new_integers()  # in ticks
+    parameter_sets = set()  # the distinct ones that precede keyframes
+    ended = False  # an empty packet has flushed the decoder
     ends: dict[Any, int] = {}  # {stream: end of the packets so far, in ticks of the stream}
     # If the video declares no end, read the other streams too, because only they can reveal truncation.
-    for packet in iter_packets(handle, *([stream] if track.declared_end() is not None else []), ends=ends):
+    streams = [] if track.declared_end() is None else [stream]
+    for packet in iter_packets(handle, *streams, ends=ends):
         if packet.stream is not stream:
             continue
         if track.encryption_guard.error_message(packet) is not None or is_repeat_packet(packet):
@@ -146,14 +167,15 @@ def build_packet_index(track: VideoFileTrack, *, trusts_order: bool = False) -> 
         durations.append(packet.duration or 0)
         if not packet.is_discard:
             displayed.append(index)
-        if packet.is_keyframe and (not packet.is_discard or not index):
+        if packet.is_keyframe and (not packet.is_discard or index == 0):
             packets.keyframes.append(index)
             parameter_sets.add(parser.parameter_sets(packet) if parser else ())
         if codec == "hevc" and (parser is None or not parser.is_base_layer(packet)):
             packets.can_skip_nonreference = False  # frames of a higher temporal layer may refer to such a frame
     if not packets.pts or not stream.time_base:
         return None
-    if track.container.format in BROADCAST_FORMATS and packets.keyframes and (first := packets.keyframes[0]):
+    first = packets.keyframes[0] if packets.keyframes else 0
+    if track.container.format in BROADCAST_FORMATS and first > 0:
         # The recording starts in the middle of a GOP. Nothing before its first keyframe can be decoded.
         displayed = array("q", (k for k in displayed if k >= first and packets.pts[k] >= packets.pts[first]))
     packets.file_end = track.container.latest_seconds(ends)
@@ -186,11 +208,12 @@ def _has_ordered_gops(packets: PacketIndex) -> bool:
     """Return whether each keyframe is displayed after all earlier packets, and its GOP after the previous keyframe."""
     if not packets.keyframes or packets.keyframes[0] > min(packets.display_order, default=0):
         return False
-    gops = list(pairwise([*packets.keyframes, len(packets.pts)]))
-    latest_pts = None
-    for (before, _), (first, stop) in zip([(0, 0), *gops], gops, strict=False):
+    latest_pts = None  # of all earlier GOPs
+    previous_keyframe = 0
+    for first, stop in pairwise([*packets.keyframes, len(packets.pts)]):
         pts = packets.pts[first:stop]
-        if latest_pts is not None and (pts[0] <= latest_pts or min(pts) <= packets.pts[before]):
+        if latest_pts is not None and (pts[0] <= latest_pts or min(pts) <= packets.pts[previous_keyframe]):
             return False
         latest_pts = max(pts) if latest_pts is None else max(latest_pts, *pts)
+        previous_keyframe = first
     return True

@@ -1,6 +1,4 @@
-"""Reads several time ranges of a video in one forward pass, seeking between them where that is exact."""
-# MERGED audio_reader: Reads the audio of any time range, in one sample rate and channel layout.
-# MERGED single_frame: Read one frame of a video, for thumbnails.
+"""Reads the frames or the audio of arbitrary time ranges, for clips and thumbnails. Seeks where that is exact."""
 
 from __future__ import annotations
 
@@ -32,8 +30,9 @@ Waveform = npt.NDArray[np.float32]  # (n, channels)
 
 SEEKABLE_AUDIO_FORMATS = {*SEEKABLE_FORMATS, "wav", "flac"}
 PREROLL_SECONDS = 1  # decoded before a range, as each packet of a lossy codec depends on earlier ones
-MIN_SEEK_SECONDS = 10
+MIN_SEEK_SECONDS = 10  # a shorter distance is decoded instead
 HISTORY_SECONDS = 5  # kept before the latest request, for ranges that overlap
+STILLS_FPS = 25  # assumed for thumbnails of an image folder, which has no rate
 
 
 class FrameReader:
@@ -62,9 +61,9 @@ class FrameReader:
                     has_frames = True
                     yield frame
         if not has_frames:
-            yield from self._read_on()
+            yield from self._continue_sequential_pass()
 
-    def _read_on(self) -> Iterator[Frame]:
+    def _continue_sequential_pass(self) -> Iterator[Frame]:
         if self._error is not None:
             raise self._error
         try:
@@ -122,17 +121,22 @@ class AudioReader:
     def _restart(self, first: int) -> None:
         self.close()
         self._buffer.clear()
-        self._first, self._stop, self._error = -math.inf, min(0, first), None
+        self._first = -math.inf
+        self._stop = min(0, first)
+        self._error = None
         self._chunks = self._decode_from(Fraction(first, self.rate))
 
     def _decode_from(self, seconds: Fraction) -> Generator[Any, None, None]:
+        """Yield chunks from `seconds` or earlier, then a MediaError if decoding fails."""
         seconds = min(seconds, self.track.end_seconds or seconds)
-        if self._can_seek and (target := seconds - PREROLL_SECONDS) > self.track.start_seconds:
+        target = seconds - PREROLL_SECONDS
+        if self._can_seek and target > self.track.start_seconds:
             with self.track.reopen() as reopened, suppress(*FFMPEG_ERRORS):
                 # By the default stream: Matroska indexes only the video.
                 reopened.container.handle.seek(int((target + reopened.container.clock_start) * av.time_base))
                 chunks = decode_track(reopened)
-                if isinstance(chunk := next(chunks, None), AudioChunk) and chunk.seconds <= seconds:
+                chunk = next(chunks, None)
+                if isinstance(chunk, AudioChunk) and chunk.seconds <= seconds:
                     self._first = math.floor(seconds * self.rate)
                     yield chunk
                     yield from chunks
@@ -151,13 +155,19 @@ class AudioReader:
         if chunk is None:
             self.end = self._stop
             return False
-        start, samples = math.floor(chunk.seconds * self.rate), self._convert(chunk)
+        start = math.floor(chunk.seconds * self.rate)
+        samples = self._convert(chunk)
         self._buffer.append((start, samples))
         self._stop = start + len(samples)
         return True
 
     def _drop_before(self, first: int) -> None:
-        while self._buffer and (stop := self._buffer[0][0] + len(self._buffer[0][1])) <= first:
+        """Drop the buffered chunks that end at or before this sample."""
+        while self._buffer:
+            start, samples = self._buffer[0]
+            stop = start + len(samples)
+            if stop > first:
+                break
             self._buffer.popleft()
             self._first = max(self._first, stop)
 
@@ -172,6 +182,17 @@ class AudioReader:
         return np.concatenate([np.zeros((1, 0)), *parts], axis=1, dtype=np.float32).reshape(-1, self.track.channels)
 
 
+def read_frame_at(location: str, seconds: float) -> RGB:
+    """Return the frame that is displayed at a time. Raises MediaError if there is none."""
+    time = Fraction(max(0.0, seconds)).limit_denominator(1000)
+    with open_source(location, fps=STILLS_FPS, segment=Segment(time)) as source:
+        for frame in iter_samples(source, source.frame_track(PLAYBACK_READ_OPTIONS)):
+            rgb = frame.rgb
+            if frame.end_seconds > time:
+                break
+    return rgb
+
+
 def _name_layout(layout: str, channels: int) -> str:
     """Replace a custom layout or a mere count, such as "3 channels", by FFmpeg's default layout, if there is one."""
     if not (layout.endswith("channels") or is_custom(layout)):
@@ -179,14 +200,3 @@ def _name_layout(layout: str, channels: int) -> str:
     with suppress(ValueError):
         return av.AudioLayout(f"{channels}c").name
     return f"{channels} channels"
-
-
-def read_frame_at(location: str, seconds: float) -> RGB:
-    """Return the frame that is displayed at a time. Raises MediaError if there is none."""
-    time = Fraction(max(0.0, seconds)).limit_denominator(1000)
-    with open_source(location, fps=25, segment=Segment(time)) as source:
-        for frame in iter_samples(source, source.frame_track(PLAYBACK_READ_OPTIONS)):
-            rgb = frame.rgb
-            if frame.end_seconds > time:
-                break
-    return rgb

@@ -1,10 +1,11 @@
-"""Starts decoding in the middle of a file, with frames identical to those of a full decode."""
-# MERGED keyframes: Checks that decoding can start mid-video: at a real keyframe, and with the right parameter sets.
-#
-# Parameter sets apply until the next ones arrive. In concatenated clips, they may appear in-band and only once:
-#
-#     packets      S K . . . K . . . S K . . . K . . .      K: keyframe, S: parameter sets
-#                                              ^ a decoder that starts here would use those in the file's header
+"""Starts decoding in the middle of a file, with frames identical to those of a full decode.
+
+That needs a real keyframe and the right parameter sets. These apply until the next ones arrive, and in concatenated
+clips they may appear in-band and only once:
+
+    packets      S K . . . K . . . S K . . . K . . .      K: keyframe, S: parameter sets
+                                             ^ a decoder that starts here would use those in the file's header
+"""
 
 from __future__ import annotations
 
@@ -17,15 +18,13 @@ from typing import TYPE_CHECKING, Any
 
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MATROSKA, MP4, iter_packets
-from ..file_track import decode_track
+from ..file_track import FileTrack, decode_track
 from ..parsers.h264 import NalParser
 from ..source import Frame
 from ..video.video_track import VideoFileTrack
 
 if TYPE_CHECKING:
     from av.packet import Packet
-
-    from ..file_track import FileTrack
 
 FramesOrError = Generator[Frame | MediaError, None, None]  # an error is the last item
 
@@ -35,6 +34,12 @@ DELIVERY_CODECS = {"av1", "h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4", "
 SEEKABLE_CODECS = DELIVERY_CODECS | {"dnxhd", "ffv1", "mjpeg", "prores"}
 HIDDEN_FRAME_CODECS = {"vp8"}  # a packet may hold a reference frame that is never displayed
 CHECKED_PACKETS = 32  # how many packets are checked for plausible timestamps
+# If decoding from a keyframe is inexact, seek this much earlier, and BACKOFF_FACTOR times as far with each attempt.
+FIRST_BACKOFF_SECONDS = Fraction(1, 10)
+BACKOFF_FACTOR = 4
+
+# A one-entry cache of (file and stream, changes), because the segments of a video are usually read one after another.
+_cached_changes: tuple[object, list[int]] = (None, [])
 
 
 def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
@@ -44,7 +49,8 @@ def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
     """
     if not is_seekable(track):
         return
-    target, step = seconds, Fraction(1, 10)
+    target = seconds
+    backoff = FIRST_BACKOFF_SECONDS
     while target > track.start_seconds:
         with track.reopen() as reopened:
             reopened.decodes_all_packets = False
@@ -58,7 +64,8 @@ def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
                     yield first
                     yield from frames
                     return
-        target, step = target - step, 4 * step
+        target -= backoff
+        backoff *= BACKOFF_FACTOR
 
 
 def is_seekable(track: VideoFileTrack) -> bool:
@@ -68,6 +75,16 @@ def is_seekable(track: VideoFileTrack) -> bool:
 def are_pts_in_decoding_order(stream: Any, pts: list[int]) -> bool:
     """Return whether the PTS are really DTS: they never decrease although the codec reorders frames (B-frames)."""
     return bool(stream.codec_context.has_b_frames) and pts == sorted(pts)
+
+
+def can_start_at(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
+    """Return whether decoding from `packets`, the first ones after a seek, gives the same frames as a full decode.
+
+    This resets the track's decoder, and the caller must seek again afterward.
+    """
+    if any(packet.has_sidedata("new_extradata") for packet in packets):  # FFmpeg would not deliver it a second time
+        return False
+    return _is_keyframe(track, packets) and not _needs_earlier_parameter_sets(track, packets[0])
 
 
 def _seek(track: VideoFileTrack, seconds: Fraction) -> Fraction | None:
@@ -94,9 +111,15 @@ def _decode_from_keyframe(track: VideoFileTrack, keyframe: Fraction, seconds: Fr
     first = next((sample for sample in samples if isinstance(sample, MediaError) or sample.seconds >= keyframe), None)
     if not isinstance(first, Frame) or first.seconds != keyframe:
         return
-    pending: list[Frame | MediaError] = [first]
-    while _ends_before(pending[-1], seconds) and (following := next(samples, None)) is not None:
-        pending = [pending[-1], following] if isinstance(following, MediaError) else [following]
+    pending: list[Frame | MediaError] = [first]  # the frame that is displayed at `seconds`, and any error after it
+    while _ends_before(pending[-1], seconds):
+        following = next(samples, None)
+        if following is None:
+            break
+        if isinstance(following, MediaError):
+            pending.append(following)
+        else:
+            pending = [following]
     if not track.clock.is_unreliable:
         yield from pending
         yield from samples
@@ -104,16 +127,6 @@ def _decode_from_keyframe(track: VideoFileTrack, keyframe: Fraction, seconds: Fr
 
 def _ends_before(sample: Frame | MediaError, seconds: Fraction) -> bool:
     return isinstance(sample, Frame) and sample.end_seconds <= seconds
-
-
-def can_start_at(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
-    """Return whether decoding from `packets`, the first ones after a seek, gives the same frames as a full decode.
-
-    This resets the track's decoder, and the caller must seek again afterward.
-    """
-    if any(packet.has_sidedata("new_extradata") for packet in packets):  # FFmpeg would not deliver it a second time
-        return False
-    return _is_keyframe(track, packets) and not _needs_earlier_parameter_sets(track, packets[0])
 
 
 def _is_keyframe(track: FileTrack[Any], packets: Sequence[Packet[Any]]) -> bool:
@@ -139,17 +152,14 @@ def _needs_earlier_parameter_sets(track: FileTrack[Any], keyframe: Packet[Any]) 
     return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_parameter_set_changes(track, parser))
 
 
-# A one-entry cache of (file and stream, changes), because the segments of a video are usually read one after another.
-_cached_changes: tuple[object, list[int]] = (None, [])
-
-
 def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> list[int]:
     """Return the PTS of the keyframes whose parameter sets differ from the header's. Reads every keyframe."""
     global _cached_changes
     key = track.container.identity, track.stream.index
     if _cached_changes[0] == key:
         return _cached_changes[1]
-    header, ticks = track.stream.codec_context.extradata or b"", []
+    header = track.stream.codec_context.extradata or b""
+    ticks = []
     with suppress(*FFMPEG_ERRORS), track.reopen() as reopened:
         handle, stream = reopened.container.handle, reopened.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek

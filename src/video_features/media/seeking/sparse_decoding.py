@@ -40,7 +40,7 @@ MIN_KEYFRAME_SEGMENT_SHARE = Fraction(1, 100)
 MAX_PACKETS_TO_SKIP = 50  # seek over longer runs of unneeded packets instead of reading them
 
 
-class PacketMismatch(Exception):
+class _PacketMismatch(Exception):
     """A decoded frame contradicts the packet index, so the index cannot be trusted for the skipped frames either."""
 
 
@@ -49,11 +49,15 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
 
     Yields nothing if the result might be inexact. After a late mismatch, all remaining frames are decoded normally.
     """
-    if wants_keyframes := isinstance(wants, KeyframePredicate):
-        is_supported, min_share, min_frames = can_decode_only_keyframes(track), MIN_KEYFRAME_SEGMENT_SHARE, 1
+    wants_keyframes = isinstance(wants, KeyframePredicate)
+    if wants_keyframes:
+        is_supported = can_decode_only_keyframes(track)
+        min_share = MIN_KEYFRAME_SEGMENT_SHARE
+        min_frames = 1
     else:
         is_supported = track.container.is_local and is_seekable(track) and track.codec not in HIDDEN_FRAME_CODECS
-        min_share, min_frames = MIN_SEGMENT_SHARE, CHECKED_PACKETS + 1
+        min_share = MIN_SEGMENT_SHARE
+        min_frames = CHECKED_PACKETS + 1  # that many are decoded anyway, as a check
     if not is_supported:
         return
     is_short = segment and track.end_seconds and segment.coverage(track.start_seconds, track.end_seconds) < min_share
@@ -69,12 +73,13 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         return
     track.skips_frames = True
     end: Fraction | None = None
-    with suppress(PacketMismatch, *FFMPEG_ERRORS), track.reopen() as reopened:
+    with suppress(_PacketMismatch, *FFMPEG_ERRORS), track.reopen() as reopened:
         try:
             for frame in _SparseReader(reopened, packets, wants).frames():
                 yield frame
                 end = frame.end_seconds
-            reopened.decoded_until, reopened.decodes_all_packets = end, False
+            reopened.decoded_until = end
+            reopened.decodes_all_packets = False
             yield from reopened.finish(packets.file_end)
         except MediaError as error:
             yield error
@@ -123,7 +128,8 @@ class _SparseReader:
         self._handle = track.container.handle
         self._packets = packets
         self._times = packets.frame_times(track)
-        indices, last = sorted(self._wanted_frames(wants)), len(packets.display_order) - 1
+        indices = sorted(self._wanted_frames(wants))
+        last = len(packets.display_order) - 1
         if not isinstance(wants, KeyframePredicate):  # the last frame reveals truncation
             indices = sorted({*indices, *self._frames_to_check(indices), last})
         elif wants(self._times.starts[last], self._times.end):
@@ -143,14 +149,15 @@ class _SparseReader:
         self._packet_index = 0  # index of the next packet
 
     def frames(self) -> Iterator[Frame]:
-        """Yield each frame once, decoded or as part of a placeholder. Raises PacketMismatch or an FFmpeg error."""
+        """Yield each frame once, decoded or as part of a placeholder. Raises _PacketMismatch or an FFmpeg error."""
         count = len(self._packets.display_order)
-        index, needed = 0, next(self._needed, count)  # display indices of the next frame, and of the next needed frame
+        index = 0  # display index of the next frame
+        needed = next(self._needed, count)  # and of the next needed frame
         for run in self._runs:
             for decoded in self._decode(run):
                 position = self._packets.find_frame(decoded.pts)
                 if position is None or not index <= position <= needed or decoded.is_corrupt:
-                    raise PacketMismatch
+                    raise _PacketMismatch
                 if position > index:
                     yield Frame(self._times.starts[index], self._times.starts[position], self._fail_on_skipped_frame)
                 yield self._track.build_frame(decoded, self._times.starts[position], self._times.start_of(position + 1))
@@ -158,7 +165,7 @@ class _SparseReader:
                 if position == needed:
                     needed = next(self._needed, count)
         if needed < count:
-            raise PacketMismatch
+            raise _PacketMismatch
         if index < count:
             yield Frame(self._times.starts[index], self._times.end, self._fail_on_skipped_frame)
 
@@ -172,7 +179,7 @@ class _SparseReader:
             keyframe = self._packets.pts[run.first]
             first = next((frame for frame in decoded if frame.pts is None or frame.pts >= keyframe), None)
             if first is None or first.pts != keyframe or not first.key_frame:
-                raise PacketMismatch  # decoding cannot start at this packet
+                raise _PacketMismatch  # decoding cannot start at this packet
             yield first
         yield from decoded
 
@@ -193,23 +200,24 @@ class _SparseReader:
             self._unread = self._demux()
             # The seek may land earlier than needed, and on packets that are never displayed.
             for landed in self._unread:
-                if (position := packets.find_frame(landed.pts)) is not None:
+                position = packets.find_frame(landed.pts)
+                if position is not None:
                     break
             else:
-                raise PacketMismatch
+                raise _PacketMismatch
             self._packet_index = packets.display_order[position]
             self._unread = itertools.chain([landed], self._unread)
         if self._packet_index > run.first:
-            raise PacketMismatch
+            raise _PacketMismatch
         for packet in self._unread:
             if packet.pts != packets.pts[self._packet_index]:
-                raise PacketMismatch  # the file has changed since it was indexed
+                raise _PacketMismatch  # the file has changed since it was indexed
             self._packet_index += 1
             if self._packet_index > run.first:
                 yield packet
             if self._packet_index == run.stop:
                 return
-        raise PacketMismatch
+        raise _PacketMismatch
 
     def _demux(self) -> Iterator[Packet[Any]]:
         return (packet for packet in iter_packets(self._handle, self._track.stream) if packet.size)
@@ -237,5 +245,6 @@ class _SparseReader:
         first = packets.display_order[wanted[0]] if wanted else 0
         keyframe = max(keyframe for keyframe in packets.keyframes if keyframe <= first)
         for pts in packets.pts[keyframe : keyframe + CHECKED_PACKETS]:
-            if (index := packets.find_frame(pts)) is not None and (not keyframe or pts >= packets.pts[keyframe]):
+            index = packets.find_frame(pts)
+            if index is not None and (keyframe == 0 or pts >= packets.pts[keyframe]):
                 yield index

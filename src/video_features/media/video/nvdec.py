@@ -35,7 +35,8 @@ def create_gpu_decoder(gpu: int, container: Container, stream: Any) -> GpuDecode
     The first frame reveals systematic differences: on a GPU, FFmpeg crops only on the right and at the bottom, and the
     AV1 decoder does not see the container's rotation.
     """
-    codec, reason = stream.codec_context.codec.canonical_name, "the GPU cannot decode them, or not to the same values"
+    codec = stream.codec_context.codec.canonical_name
+    reason = "the GPU cannot decode them, or not to the same values"
     if codec in EXACT_CODECS and stream.pix_fmt in YUV420_FORMATS:
         try:
             decoder = GpuDecoder(create_gpu_context(gpu, container, stream))
@@ -75,6 +76,7 @@ class GpuDecoder:
 
 
 def create_gpu_context(gpu: int, container: Container, stream: Any) -> Any:
+    """Return a PyAV codec context that decodes the stream on the GPU with this index."""
     import torch
 
     # FFmpeg uses the CUDA context that is current in this thread. Make it PyTorch's, so that both see the same memory.
@@ -99,7 +101,8 @@ def _first_frame_matches_cpu(decoder: GpuDecoder, container: Container, stream: 
         with container.reopen() as reopened:
             copy = reopened.handle.streams[stream.index]
             for_gpu, for_cpu = tee(iter_packets(reopened.handle, copy))
-            actual, expected = _decode_first(decoder, for_gpu), _decode_first(copy.codec_context, for_cpu)
+            actual = _decode_first(decoder, for_gpu)
+            expected = _decode_first(copy.codec_context, for_cpu)
         decoder.flush_buffers()
         return frame_signature(actual) == frame_signature(expected)
     except (MediaError, *FFMPEG_ERRORS):  # if the file is damaged, the CPU decoder reports that

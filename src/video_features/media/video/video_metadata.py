@@ -1,5 +1,4 @@
-"""The frame rate, duration and frame count that a file declares, and their comparison with the decoded video."""
-# MERGED gaps: Decides whether a jump in a video's timestamps means missing frames or a still image.
+"""The timing that a file declares for its video, and how the real frames differ: in rate, count, duration and gaps."""
 
 from __future__ import annotations
 
@@ -18,14 +17,13 @@ from ..parsers.h264 import FieldCoding
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import MAX_SECONDS
-from ..timestamps import DEFAULT_FPS, VideoExtent
+from ..timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
 
 # For these formats FFmpeg derives the end from the timestamps or from the frame rate.
 FORMATS_WITHOUT_DECLARED_END = {"avi", "mpeg", "mpegts"}
 MIN_CLOCK_RATE = 1000  # FFmpeg may report a tick rate from this value up as the frame rate
 RATE_TOLERANCE = Fraction(1, 100)  # rates this close count as equal
 MAX_FPS_RATIO = Fraction(5, 4)  # warn if the real frame rate exceeds the declared one by this factor
-
 MAX_AUDIO_PAUSE_SECONDS = 1  # audio with a longer pause is not continuous
 
 
@@ -43,6 +41,11 @@ class VideoTrackMetadata(FileTrack[Frame]):
         self._is_interlaced = False  # True after any interlaced frame, whose fields may be separate packets
         self.gaps = MissingFrameDetector(container)
         self.has_gap = self.gaps.has_gap if self.gaps.may_exist else None
+
+    @property
+    def packets_per_frame(self) -> Fraction:
+        """The average, which exceeds 1 if the two fields of a frame can be separate packets."""
+        return Fraction(1) if self.fields is None else self.fields.packets_per_frame
 
     @property
     def codec(self) -> str:
@@ -73,10 +76,12 @@ class VideoTrackMetadata(FileTrack[Frame]):
 
     @property
     def _has_steady_rate(self) -> bool:
+        """True if the average frame rate agrees with the rate that FFmpeg guesses from the timestamps."""
         average, guessed = self.stream.average_rate, self.stream.guessed_rate
         return bool(average and guessed) and abs(average - guessed) <= RATE_TOLERANCE * guessed
 
     def declared_end(self) -> Fraction | None:
+        """Return the end in seconds according to the file's index or, failing that, its header."""
         if self._avi_frames:
             return self._avi_frames * self._time_base
         if self._indexed_end is not None:
@@ -96,7 +101,9 @@ class VideoTrackMetadata(FileTrack[Frame]):
         entries = self.stream.index_entries
         if not is_complete or not (is_reordered or self.index_summary) or not len(entries):
             return None
-        pts, last_dts, last_duration = [0], None, 0
+        pts = [0]
+        last_dts = None
+        last_duration = 0
         with self.container.probe() as handle:
             stream = handle.streams[self.stream.index]
             handle.seek(entries[-1].timestamp, stream=stream)
@@ -122,8 +129,8 @@ class VideoTrackMetadata(FileTrack[Frame]):
         entries = self.stream.index_entries
         if self.container.format != "avi" or not len(entries):
             return 0
-        size = int.from_bytes(self.container.read_first_bytes(8)[4:], "little") + 8
-        return 0 if size > (self.container.handle.size or 0) else int(entries[-1].timestamp) + 1
+        riff_bytes = int.from_bytes(self.container.read_first_bytes(8)[4:], "little") + 8  # the declared file size
+        return 0 if riff_bytes > (self.container.handle.size or 0) else int(entries[-1].timestamp) + 1
 
     @cached_property
     def _declared_frames(self) -> int:
@@ -131,7 +138,7 @@ class VideoTrackMetadata(FileTrack[Frame]):
         count, entries = self.stream.frames, self.stream.index_entries
         if self._avi_frames or (self.container.format == MP4 and len(entries) == count):
             count = sum(entry.size > 0 for entry in entries)  # an empty packet repeats a frame
-        return count if self.fields is None else round(count / self.fields.packets_per_frame)
+        return round(count / self.packets_per_frame)
 
     def frame_count(self) -> int:
         if self.index_summary is not None:
@@ -150,39 +157,45 @@ class VideoTrackMetadata(FileTrack[Frame]):
                 # As in `decode_tracks`, invalid data ends the stream. Decoding reports whether frames were lost.
                 with suppress(av.error.InvalidDataError):
                     for packet in iter_packets(reopened.container.handle, reopened.stream):
-                        times += [packet.pts] if packet.size else []
+                        if packet.size:
+                            times.append(packet.pts)
             except FFMPEG_ERRORS as error:
                 raise decoding_error(self.container.location, None, error) from error
         if not times:
             raise MediaError(f"{self.container.location}: no frame in the video stream")
-        per_frame = 1 if self.fields is None else self.fields.packets_per_frame
         ticks = [time for time in times if time is not None] or [0]
-        if 0 < (seconds := (max(ticks) - min(ticks)) * self._time_base) < MAX_SECONDS:
-            self.fps = as_fraction((len(ticks) - 1) / seconds / per_frame)
-        return round(len(times) / per_frame)
+        seconds = (max(ticks) - min(ticks)) * self._time_base
+        if 0 < seconds < MAX_SECONDS:
+            self.fps = as_fraction((len(ticks) - 1) / seconds / self.packets_per_frame)
+        return round(len(times) / self.packets_per_frame)
 
     def check_header(self, extent: VideoExtent, *, packets: int) -> None:
         """Correct the frame rate, and warn if the header contradicts the frames decoded from `packets` packets."""
-        frames, fps, declared = extent.frames, self.fps, self._declared_frames
+        frames = extent.frames
+        fps = self.fps
+        declared = self._declared_frames
         lengths = [extent.seconds_without_gaps, extent.seconds] if self.gaps.may_exist else [extent.seconds]
         if not lengths[0] > 0:
             return
         mismatches = []
-        if all(abs(frames - fps * length) > max(2, frames // 50) for length in lengths):
+        tolerance = max(FRAME_COUNT_TOLERANCE, frames // 50)  # or 2 %
+        if all(abs(frames - fps * length) > tolerance for length in lengths):
             self.fps = as_fraction(frames / lengths[0])
             # Without a declared end, the rate was only FFmpeg's guess. Variable rates are often declared slightly
             # wrong, and too high for recordings that drop duplicate frames.
             if self.end_seconds is not None and self.fps > fps * MAX_FPS_RATIO:
                 mismatches.append(f"{float(fps):.6g} frames per second, but the average is {float(self.fps):.6g}")
-        if declared and abs(declared - frames) > 2:
+        if declared and abs(declared - frames) > FRAME_COUNT_TOLERANCE:
             mismatches.append(f"{pluralize(declared, 'frame')}, but {frames} are displayed")
         length = self._declared_duration()
-        if length is not None and extent.seconds > length + 2 / fps:
+        if length is not None and extent.seconds > length + FRAME_COUNT_TOLERANCE / fps:
             mismatches.append(f"a duration of {float(length):.2f} s, but the frames last {float(extent.seconds):.2f} s")
         hidden = packets - frames
+        are_many_hidden = hidden > max(FRAME_COUNT_TOLERANCE, packets // 10)  # or 10 %
+        may_be_fields = self._is_interlaced and packets <= 2 * frames + FRAME_COUNT_TOLERANCE
         if mismatches:
             self.container.warnings.add(f"the video header declares {'; '.join(mismatches)}")
-        elif hidden > max(2, packets // 10) and not (self._is_interlaced and packets <= 2 * frames + 2):
+        elif are_many_hidden and not may_be_fields:
             self.container.warnings.add(f"{hidden} of {packets} video packets produced no frame")
 
     def _declared_duration(self) -> Fraction | None:
@@ -192,15 +205,6 @@ class VideoTrackMetadata(FileTrack[Frame]):
         if self.index_summary is not None and self.stream.duration and self._has_steady_rate:
             return Fraction(self.stream.duration * self._time_base)
         return None if self.end_seconds is None else self.end_seconds - self.start_seconds
-
-
-def _declared_fps(stream: Any) -> Fraction:
-    """Return the declared or guessed frame rate. For DV and one-frame transport streams, FFmpeg gives the tick rate."""
-    rates = [rate for rate in (stream.average_rate, stream.guessed_rate, stream.codec_context.framerate) if rate]
-    if len(rates) > 1 and rates[0] == rates[1]:
-        return Fraction(rates[0])
-    clock = 1 / stream.time_base if stream.time_base else 0
-    return Fraction(next((rate for rate in rates if rate != clock or rate < MIN_CLOCK_RATE), DEFAULT_FPS))
 
 
 class MissingFrameDetector:
@@ -224,18 +228,32 @@ class MissingFrameDetector:
     @cached_property
     def _audio_ranges(self) -> list[tuple[Fraction, Fraction]]:
         """The first and last packet time, in seconds, of each run of continuous audio. Takes a separate pass."""
-        runs: list[tuple[Any, int, int]] = []  # (stream, first PTS, last PTS)
-        latest: dict[Any, int] = {}  # {stream: index of its latest run}
+        runs: dict[Any, list[list[int]]] = {}  # {stream: [first PTS, last PTS] of each run}
         with self._container.reopen() as reopened:
-            handle, to_seconds = reopened.handle, reopened.to_seconds
+            handle = reopened.handle
+            if not handle.streams.audio:
+                return []
             with suppress(*FFMPEG_ERRORS):  # decoding reports a damaged file
-                for packet in iter_packets(handle, *handle.streams.audio) if handle.streams.audio else ():
+                for packet in iter_packets(handle, *handle.streams.audio):
                     if packet.pts is None:
                         continue
-                    stream, k = packet.stream, latest.get(packet.stream, -1)
-                    if k >= 0 and 0 <= (packet.pts - runs[k][2]) * packet.time_base <= MAX_AUDIO_PAUSE_SECONDS:
-                        runs[k] = stream, runs[k][1], packet.pts
+                    stream_runs = runs.setdefault(packet.stream, [])
+                    pause = (packet.pts - stream_runs[-1][1]) * packet.time_base if stream_runs else None
+                    if pause is not None and 0 <= pause <= MAX_AUDIO_PAUSE_SECONDS:
+                        stream_runs[-1][1] = packet.pts
                     else:
-                        latest[stream] = len(runs)
-                        runs.append((stream, packet.pts, packet.pts))
-            return [(to_seconds(stream, first), to_seconds(stream, last)) for stream, first, last in runs]
+                        stream_runs.append([packet.pts, packet.pts])
+            return [
+                (reopened.to_seconds(stream, first), reopened.to_seconds(stream, last))
+                for stream, stream_runs in runs.items()
+                for first, last in stream_runs
+            ]
+
+
+def _declared_fps(stream: Any) -> Fraction:
+    """Return the declared or guessed frame rate. For DV and one-frame transport streams, FFmpeg gives the tick rate."""
+    rates = [rate for rate in (stream.average_rate, stream.guessed_rate, stream.codec_context.framerate) if rate]
+    if len(rates) > 1 and rates[0] == rates[1]:
+        return Fraction(rates[0])
+    clock = 1 / stream.time_base if stream.time_base else 0
+    return Fraction(next((rate for rate in rates if rate != clock or rate < MIN_CLOCK_RATE), DEFAULT_FPS))

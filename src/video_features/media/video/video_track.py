@@ -30,9 +30,8 @@ if TYPE_CHECKING:
     from av.packet import Packet
     from av.video.frame import VideoFrame
 
-    from ..seeking.packet_index import PacketIndex
-
 MAX_DECODER_PIXELS = 300_000_000  # across all frames that are decoded at once; half a gigabyte at 8 bits
+MAX_FFMPEG_THREADS = 16  # FFmpeg's own limit for the automatic thread count
 MAX_DELAYED_FRAMES = 256  # far more than reordering and decoder threads hold back
 
 
@@ -41,8 +40,6 @@ class VideoFileTrack(VideoTrackMetadata):
 
     def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
-        self.packet_index: PacketIndex | None = None  # cached by `get_packet_index`
-        self.was_indexed = False
         self.skips_frames = False  # True once `decode_sparsely` may yield frames without pixels
         self.decodes_all_packets = True  # False when seeking
         self.clock = PresentationClock(self._time_base or 1 / self.fps, self._start_ticks, self.fps)
@@ -54,13 +51,7 @@ class VideoFileTrack(VideoTrackMetadata):
         self._repeated_until = Fraction(0)  # the end of the latest repeat packet, in seconds
         self._incomplete: set[int | None] = set()  # PTS of packets with missing data
         self._keyframe_pts: deque[int | None] = deque(maxlen=MAX_DELAYED_FRAMES)  # of the latest keyframe packets
-        # Each of FFmpeg's decoder threads holds a frame. FFmpeg starts one more than there are cores, at most 16, and
-        # knows nothing of CPU quotas or other workers.
-        threads = MAX_DECODER_PIXELS // max(1, stream.codec_context.width * stream.codec_context.height)
-        threads = min(threads, 1 + (1 if is_user_worker() else available_cpus()))
-        is_in_use = stream.codec_context.is_open  # by a track of this stream with other options
-        if threads < min(16, (os.cpu_count() or 1) + 1) and not is_in_use:
-            stream.codec_context.thread_count = max(1, threads)
+        _limit_decoder_threads(stream.codec_context)
 
     @property
     def needs_every_frame(self) -> bool:
@@ -71,10 +62,12 @@ class VideoFileTrack(VideoTrackMetadata):
     def decoder(self) -> Any:
         if self._converter.needs_alpha_decoder:
             return create_webm_alpha_decoder(self.container, self.stream)
-        on_gpu = None if self.options.gpu is None else create_gpu_decoder(self.options.gpu, self.container, self.stream)
-        return on_gpu or self.stream.codec_context
+        if self.options.gpu is None:
+            return self.stream.codec_context
+        return create_gpu_decoder(self.options.gpu, self.container, self.stream) or self.stream.codec_context
 
     def _decode_packet(self, packet: Packet[Any]) -> Iterable[VideoFrame]:
+        """Decode a packet, and keep the facts about it that its frame will need."""
         if packet.size:
             self._packet_count += 1
             if packet.is_keyframe:
@@ -96,9 +89,11 @@ class VideoFileTrack(VideoTrackMetadata):
         start = self.clock.advance(decoded.pts, decoded.dts, expected=self.decoded_until or Fraction(0))
         if self._pending is not None:
             yield self.build_frame(*self._pending, start)
-        self._pending, self.decoded_until = (decoded, start), start + self._duration(decoded.duration)
+        self._pending = (decoded, start)
+        self.decoded_until = start + self._duration(decoded.duration)
 
     def _flush(self) -> Iterator[Frame]:
+        """Yield the last frame, whose end follows from its declared duration and any repeat packets."""
         if self._pending is not None and self.decoded_until is not None:
             if self.container.format == MP4:  # there, durations refer to decoding order, so use the last packet's
                 self.decoded_until = self._pending[1] + self._duration(self._last_duration)
@@ -122,7 +117,8 @@ class VideoFileTrack(VideoTrackMetadata):
         """Wrap a decoded frame with its times in seconds. Raises MediaError if its duration is implausible."""
         if end - start > MAX_GAP_SECONDS:
             self._check_end(start, end)
-        size, is_damaged = (decoded.height, decoded.width), decoded.is_corrupt or decoded.pts in self._incomplete
+        size = (decoded.height, decoded.width)
+        is_damaged = decoded.is_corrupt or decoded.pts in self._incomplete
         # Prefer the packet's flag, as the packet index does. The decoder's flag may differ.
         is_keyframe = bool(decoded.key_frame) if decoded.pts is None else decoded.pts in self._keyframe_pts
         pixels = self._converter.to_lazy_frame(decoded)
@@ -159,3 +155,14 @@ class DeinterlacedTrack(VideoFileTrack):
 def is_repeat_packet(packet: Packet[Any]) -> bool:
     """Return True for an empty packet that repeats the previous frame, as opposed to the final flush packet."""
     return not packet.size and (packet.pts is not None or packet.dts is not None)
+
+
+def _limit_decoder_threads(context: Any) -> None:
+    """Lower FFmpeg's thread count, one more than there are cores, to what memory, CPU quotas and workers allow."""
+    max_by_memory = MAX_DECODER_PIXELS // max(1, context.width * context.height)  # each thread holds a frame
+    cpus = 1 if is_user_worker() else available_cpus()
+    threads = min(max_by_memory, cpus + 1)
+    default_threads = min(MAX_FFMPEG_THREADS, (os.cpu_count() or 1) + 1)
+    is_in_use = context.is_open  # by a track of this stream with other options
+    if threads < default_threads and not is_in_use:
+        context.thread_count = max(1, threads)
