@@ -26,10 +26,21 @@ from .segments import Segment
 ROUNDING_SECONDS = Fraction(1, 1000)
 # Frame numbers divided by 29.97, 23.976 or 59.94 instead of the exact NTSC rate are late by this fraction.
 NTSC_DRIFT = Fraction(1, 1_000_000)
-NTSC_BASES = (24, 30, 48, 60, 120, 240)  # times 1000 / 1001
+NTSC_BASES = (24, 30, 48, 60, 120, 240)  # each NTSC rate is one of these times 1000 / 1001
+# A frame that stays on screen this long after a range's start is content of the range, not the end of what came before.
 SLIDE_SECONDS = 1
-SAME_RATE_TOLERANCE = Fraction(1, 10_000)  # relative difference
+# A sampling rate this close to the video's, relatively, is the video's own: 29.97 is 30000/1001, but 30 is not.
+SAME_RATE_TOLERANCE = Fraction(1, 10_000)
+# Stands for an open end in a `range` of ticks. The length of a range with two open ends must fit into 63 bits.
 UNBOUNDED_TICKS = 1 << 61
+
+# How far `number / fps` may miss the start of frame `number` and still address it. A boundary may be almost one frame
+# early, or up to half a frame late. These limits are just under half of that, as an end may be a start plus a length.
+MAX_FRAMES_EARLY = 0.45
+MAX_FRAMES_LATE = 0.24
+# A late time must also be explained by NTSC_DRIFT, the only drift that `FrameRange` tolerates. The factor 2 is a margin
+# that admits 29.97 and 59.94, but not 47.95, which drifts 40 times as fast.
+MAX_RELATIVE_LATENESS = 2 * NTSC_DRIFT
 
 
 def frame_number_to_seconds(number: Decimal, fps: Decimal) -> Decimal:
@@ -37,20 +48,25 @@ def frame_number_to_seconds(number: Decimal, fps: Decimal) -> Decimal:
 
     The quotient is kept as long as it addresses the same frame, since stored outputs are named after it.
     """
-    seconds, exact = number / fps, Decimal(1000 * round(fps)) / 1001
-    if round(fps) not in NTSC_BASES or fps not in (round(exact, 2), round(exact, 3)):
+    seconds = number / fps
+    exact_fps = Decimal(1000 * round(fps)) / 1001
+    is_rounded_ntsc = round(fps) in NTSC_BASES and fps in (round(exact_fps, 2), round(exact_fps, 3))
+    if not is_rounded_ntsc:
         return seconds
-    frames_late = float(seconds * exact - number)
-    # Half of what a boundary tolerates, as an end may be the sum of a start and a length.
-    is_same_frame = -0.45 < frames_late < min(0.24, 2 * NTSC_DRIFT * float(number))
-    return seconds if is_same_frame else number / exact
+    frames_late = float(seconds * exact_fps - number)
+    max_frames_late = min(MAX_FRAMES_LATE, MAX_RELATIVE_LATENESS * float(number))
+    is_same_frame = -MAX_FRAMES_EARLY < frames_late < max_frames_late
+    return seconds if is_same_frame else number / exact_fps
 
 
 def intersect_segments(first: Segment, second: Segment) -> Segment | None:
     """Return the intersection, or None if it is empty or only the rounding error between neighbors."""
-    start, end = max(first.start, second.start), min(filter(None, (first.end, second.end)), default=None)
+    start = max(first.start, second.start)
+    end = min((segment.end for segment in (first, second) if segment.end is not None), default=None)
     is_nested = (start, end) in ((first.start, first.end), (second.start, second.end))
-    return Segment(start, end) if end is None or is_nested or end - start > ROUNDING_SECONDS else None
+    if end is None or is_nested or end - start > ROUNDING_SECONDS:
+        return Segment(start, end)
+    return None
 
 
 class RangePosition(IntEnum):
@@ -67,7 +83,7 @@ class FrameRange:
     def __init__(self, segment: Segment, fps: Fraction) -> None:
         self.segment = segment
         self._fps = fps
-        self._drift = 0 if fps.denominator == 1 else NTSC_DRIFT
+        self._drift = 0 if fps.denominator == 1 else NTSC_DRIFT  # a whole frame rate has no rounded form
 
     def position(self, start: Fraction, end: Fraction) -> RangePosition:
         """Return the position of the frame that is displayed from `start` to `end` (seconds)."""
@@ -80,10 +96,12 @@ class FrameRange:
 
     def indices(self, count: int, start_of: Callable[[int], Fraction]) -> range:
         """Return which of `count` frames are inside. `start_of(k)` is frame k's start; for `count`, the video's end."""
-        first, stop = (
-            bisect_left(range(count), position, key=lambda k: self.position(start_of(k), start_of(k + 1)))
-            for position in (RangePosition.INSIDE, RangePosition.AFTER)
-        )
+
+        def position_of(index: int) -> RangePosition:
+            return self.position(start_of(index), start_of(index + 1))
+
+        first = bisect_left(range(count), RangePosition.INSIDE, key=position_of)
+        stop = bisect_left(range(count), RangePosition.AFTER, key=position_of)
         return range(first, stop)
 
     def effective_start(self, start: Fraction, end: Fraction) -> Fraction:
@@ -104,16 +122,22 @@ class FrameRange:
 
         since, until = self.segment.start, self.segment.end
         first = first_from(since) if since else -UNBOUNDED_TICKS
-        return range(first, UNBOUNDED_TICKS if until is None else first_from(until))
+        stop = UNBOUNDED_TICKS if until is None else first_from(until)
+        return range(first, stop)
 
     def _tolerance(self, boundary: Fraction) -> Fraction:
+        """Return by how many seconds a boundary at this time may be late through rounding alone."""
         return ROUNDING_SECONDS + self._drift * boundary
 
     def _starts_before(self, boundary: Fraction, start: Fraction, end: Fraction) -> bool:
+        """Return whether the frame from `start` to `end` starts before a boundary by more than a rounding error."""
         # At high frame rates several frames start within the tolerance, and the boundary snaps to the nearest one.
         return boundary - start > min(self._tolerance(boundary), (end - start) / 2)
 
     def _fills_range(self, start: Fraction, end: Fraction) -> bool:
-        if (until := self.segment.end) is None:
+        """Return whether the frame from `start` to `end` is on screen from the range's middle to its end."""
+        until = self.segment.end
+        if until is None:
             return False
-        return start <= (self.segment.start + until) / 2 < end and until - end <= self._tolerance(until)
+        middle = (self.segment.start + until) / 2
+        return start <= middle < end and until - end <= self._tolerance(until)

@@ -8,13 +8,15 @@ from __future__ import annotations
 import math
 from fractions import Fraction
 
+MAX_DENOMINATOR = 1_001_000  # the limit with which FFmpeg parses a frame rate
+
 
 def as_fraction(number: float | Fraction) -> Fraction:
     """Return the fraction that FFmpeg reads for a number: 2997/100 for 29.97, 30000/1001 (NTSC) for 29.97002997.
 
     A positive number stays positive even where FFmpeg reads 0: a damaged header may declare a duration of years.
     """
-    return Fraction(number).limit_denominator(1001000) or Fraction(number)
+    return Fraction(number).limit_denominator(MAX_DENOMINATOR) or Fraction(number)
 
 
 def rate_for_total(total: int, fps: Fraction, frame_count: Fraction | int) -> Fraction:
@@ -46,7 +48,7 @@ class ConstantRate:
     def __init__(self, fps: Fraction, origin: Fraction = Fraction(0)) -> None:
         self.fps = fps
         self.origin = origin
-        self._next: int | None = None
+        self._next: int | None = None  # the first tick that `ticks` has not handed out
 
     def ticks(self, start: Fraction, end: Fraction) -> range:
         """Return the ticks that select the frame displayed from `start` to `end`. Call this in presentation order."""

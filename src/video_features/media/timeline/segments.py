@@ -28,6 +28,7 @@ class Segment:
         return max(self.start, start) if self.start else start
 
     def ends_by(self, seconds: Fraction) -> bool:
+        """Return whether the segment is over at this time."""
         return self.end is not None and seconds >= self.end
 
     def select_ticks(self, ticks: range, rate: Fraction | int, origin: Fraction = Fraction(0)) -> range:
@@ -48,7 +49,8 @@ class Segment:
 
     def describe(self) -> str:
         """Format as `from 12 s to 14.5 s`, or `from 12 s on`."""
-        return f"from {format_seconds(self.start)} {'on' if self.end is None else f'to {format_seconds(self.end)}'}"
+        until = "on" if self.end is None else f"to {format_seconds(self.end)}"
+        return f"from {format_seconds(self.start)} {until}"
 
 
 def make_segment(start_seconds: float | None, end_seconds: float | None) -> Segment | None:
@@ -56,7 +58,8 @@ def make_segment(start_seconds: float | None, end_seconds: float | None) -> Segm
     if start_seconds is None and end_seconds is None:
         return None
     start = _validate_seconds("start_seconds", 0 if start_seconds is None else start_seconds)
-    return Segment(start, None if end_seconds is None else _validate_seconds("end_seconds", end_seconds))
+    end = None if end_seconds is None else _validate_seconds("end_seconds", end_seconds)
+    return Segment(start, end)
 
 
 def _validate_seconds(name: str, seconds: float) -> Fraction:

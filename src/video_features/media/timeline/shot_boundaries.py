@@ -61,6 +61,7 @@ def find_transitions(frames: ScoredFrames, threshold: float) -> list[Transition]
 
 
 def _add_transitions(transitions: list[Transition], frames: ScoredFrames, within: range, threshold: float) -> None:
+    """Append a transition for each run of cut frames among `within`, or merge it into the previous transition."""
     for is_cut, run in groupby(within, lambda index: frames[index].cut > threshold):
         indices = list(run)
         if not is_cut or indices[-1] == len(frames) - 1:
@@ -73,12 +74,16 @@ def _add_transitions(transitions: list[Transition], frames: ScoredFrames, within
 
 
 def _expand_transition(frames: ScoredFrames, first: int, middle: int) -> Transition:
-    stop, probability = middle, max(frame.cut for frame in frames[first:middle])
+    """Extend the cut frames [first, middle) over the transition's other frames, but never to the video's ends."""
+    stop = middle
+    probability = max(frame.cut for frame in frames[first:middle])
     while first > 1 and frames[first - 1].within > TRANSITION_THRESHOLD:
         first -= 1
     while stop < len(frames) - 1 and frames[stop].within > TRANSITION_THRESHOLD:
         stop += 1
-    return Transition(max(first, 1) if stop - first > 1 else stop, middle, stop, probability)
+    is_hard_cut = stop - first <= 1  # all frames belong to a shot
+    first = stop if is_hard_cut else max(first, 1)
+    return Transition(first, middle, stop, probability)
 
 
 def _is_same_transition(old: Transition, new: Transition, frames: ScoredFrames) -> bool:
@@ -91,8 +96,10 @@ def _is_same_transition(old: Transition, new: Transition, frames: ScoredFrames) 
 def shots_from_transitions(
     transitions: Iterable[Transition], frames: ScoredFrames, *, drop_transitions: bool, start: int = 0
 ) -> Iterator[Shot]:
+    """Yield the shots from frame `start` on. Each transition's frames are dropped, or divided at its middle."""
     for first, middle, stop, probability in transitions:
-        yield Shot(start, first if drop_transitions else middle, probability, float(_duration(frames, first, stop)))
+        shot_stop = first if drop_transitions else middle
+        yield Shot(start, shot_stop, probability, float(_duration(frames, first, stop)))
         start = stop if drop_transitions else middle
     if frames:
         yield Shot(start, len(frames))
@@ -110,46 +117,59 @@ class ShotTracker:
 
     def __init__(self, frames: ScoredFrames, threshold: float, *, drop_transitions: bool) -> None:
         self.start_seconds = self.settled_seconds = Fraction(0)
-        self._frames, self._threshold, self._drop_transitions = frames, threshold, drop_transitions
+        self._frames = frames
+        self._threshold = threshold
+        self._drop_transitions = drop_transitions
         self._first = 0  # of the current shot
         self._calm = 0  # the latest calm frame; the frames before it have been searched
         self._pending: list[Transition] = []  # the latest transition, while it may still merge
 
     def advance(self) -> list[tuple[Fraction, Fraction]]:
         """Return the start and end in seconds of each shot that has become final since the last call."""
-        frames, transitions = self._frames, self._pending
-        calm = next(filter(self._is_calm, range(len(frames) - 1, self._calm, -1)), None)
+        frames = self._frames
+        transitions = self._pending
+        newest_first = range(len(frames) - 1, self._calm, -1)
+        calm = next((index for index in newest_first if self._is_calm(index)), None)
         if calm is None:
             return []
         _add_transitions(transitions, frames, range(self._calm, calm), self._threshold)
         may_merge = transitions and _duration(frames, transitions[-1].stop, calm + 1) <= MAX_BLACK_SECONDS
-        self._calm, self._pending = calm, [transitions.pop()] if may_merge else []
+        self._calm = calm
+        self._pending = [transitions.pop()] if may_merge else []
         *final, current = shots_from_transitions(
             transitions, frames, drop_transitions=self._drop_transitions, start=self._first
         )
-        self._first, self.start_seconds = current.first, frames[current.first].seconds
-        self.settled_seconds = frames[self._pending[0].first - 1 if self._pending else calm].seconds
+        self._first = current.first
+        self.start_seconds = frames[current.first].seconds
+        settled = self._pending[0].first - 1 if self._pending else calm
+        self.settled_seconds = frames[settled].seconds
         return [(frames[shot.first].seconds, frames[shot.stop - 1].end_seconds) for shot in final]
 
     def _is_calm(self, index: int) -> bool:
+        """Return whether a frame is neither a cut nor part of a transition."""
         return self._frames[index].cut <= self._threshold and self._frames[index].within <= TRANSITION_THRESHOLD
 
 
 def merge_short_shots(shots: Iterable[Shot], frames: ScoredFrames, seconds: float) -> list[Shot]:
     """Merge each shot shorter than `seconds` with a neighbor, across the less probable of its two transitions."""
-    merged, index = list(shots), 0
-    while index < len(merged) > 1:
-        if _duration(frames, *merged[index][:2]) >= as_fraction(seconds):
+    merged = list(shots)
+    index = 0
+    while len(merged) > 1 and index < len(merged):
+        if _duration(frames, merged[index].first, merged[index].stop) >= as_fraction(seconds):
             index += 1
             continue
-        index = min(range(max(0, index - 1), min(index + 1, len(merged) - 1)), key=lambda end: merged[end].probability)
+        # Transition k lies between the shots k and k + 1.
+        adjacent = [k for k in (index - 1, index) if 0 <= k < len(merged) - 1]
+        index = min(adjacent, key=lambda k: merged[k].probability)
         merged[index : index + 2] = [merged[index + 1]._replace(first=merged[index].first)]
     return merged
 
 
 def split_long_shot(shot: Shot, frames: ScoredFrames, seconds: float) -> list[Shot]:
     """Split a shot at frame boundaries into the fewest equal parts of at most `seconds`."""
-    start, length, longest = frames[shot.first].seconds, _duration(frames, shot.first, shot.stop), as_fraction(seconds)
+    start = frames[shot.first].seconds
+    length = _duration(frames, shot.first, shot.stop)
+    longest = as_fraction(seconds)
     count = math.ceil(length / longest)
     while True:
         times = (start + length * part / count for part in range(1, count))
@@ -160,7 +180,7 @@ def split_long_shot(shot: Shot, frames: ScoredFrames, seconds: float) -> list[Sh
         all_fit = all(stop - first == 1 or _duration(frames, first, stop) <= longest for first, stop in parts)
         if all_fit or count > 2 * length / longest:
             return [*(Shot(*part) for part in parts[:-1]), shot._replace(first=parts[-1][0])]
-        count += 1 + count // 100  # a part is one frame too long
+        count += 1 + count // 100  # a part is one frame too long; steps of 1 % keep the search short
 
 
 def _duration(frames: ScoredFrames, first: int, stop: int) -> Fraction:

@@ -29,7 +29,8 @@ class Timecode(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> Timecode | None:
         """Parse a timecode, or return None if the text is not one."""
-        if (match := TIMECODE.fullmatch(text)) is None:
+        match = TIMECODE.fullmatch(text)
+        if match is None:
             return None
         hours, minutes, seconds, frames = map(int, match.groups())
         return cls(hours, minutes, seconds, frames, ";" in text or "," in text)
@@ -38,8 +39,9 @@ class Timecode(NamedTuple):
     def from_frames(cls, count: int, base: int, *, is_drop_frame: bool = False) -> Timecode:
         """Return the label of the frame that comes `count` frames after 00:00:00:00."""
         skipped = _skipped_labels(base) if is_drop_frame else 0
-        tens, rest = divmod(count, 600 * base - 9 * skipped)
-        count += skipped * (9 * tens + max(0, rest - skipped) // (60 * base - skipped))
+        ten_minute_blocks, rest = divmod(count, 600 * base - 9 * skipped)
+        skipping_minutes = 9 * ten_minute_blocks + max(0, rest - skipped) // (60 * base - skipped)
+        count += skipped * skipping_minutes
         seconds, frames = divmod(count, base)
         return cls(seconds // 3600, seconds // 60 % 60, seconds % 60, frames, bool(skipped))
 
@@ -55,4 +57,5 @@ class Timecode(NamedTuple):
 
 
 def _skipped_labels(base: int) -> int:
+    """Return how many labels drop-frame timecode skips in a minute: 2 per 30 fps, and none at other rates."""
     return 0 if base % 30 else base // 15

@@ -57,14 +57,16 @@ class Window:
         full = max(0, (items - self.size) // self.step + 1)
         # The items that lie in a full window, or in the gap after one. Any item after them starts a padded window.
         covered = max((full - 1) * self.step + self.size, full * self.step) if full else 0
-        return full + (self.tail == "pad" and items > covered)
+        has_padded_window = self.tail == "pad" and items > covered
+        return full + 1 if has_padded_window else full
 
     def cycled(self, items: int) -> int:
         """Return how many of the last items `tail="cycle"` repeats to fill a last window; 0 for none.
 
         The rule is that of v-iashin/video_features at 662ec51caf59 (`form_iter_list`).
         """
-        if self.tail != "cycle" or (items >= self.size and items % self.size < self.size / 5):
+        is_rest_negligible = items >= self.size and items % self.size < self.size / 5
+        if self.tail != "cycle" or is_rest_negligible:
             return 0
         return max(0, items - self.rows(items) * self.step)
 
@@ -118,7 +120,8 @@ class AudioWindow:
         # The latest start, after rounding, of a full window, or with "all" of any window.
         last_start = samples - (1 if self.tail == "all" else self.size)
         full = math.ceil((last_start + Fraction(1, 2)) / (self.step_seconds * self.rate)) if last_start >= 0 else 0
-        return full + (self.tail != "drop" and self._has_new_frames(full, samples))
+        has_tail_window = self.tail != "drop" and self._has_new_frames(full, samples)
+        return full + 1 if has_tail_window else full
 
     def frames_in_rows(self, samples: int) -> int:
         """Return the number of complete spectrogram frames that the windows over this many samples cover."""
