@@ -110,7 +110,8 @@ class Container:
     @contextmanager
     def reopen(self, hwaccel: Any = None) -> Iterator[Container]:
         """Open the file a second time. A remote file is shared, and its position is restored afterward."""
-        with nullcontext(self._file) if isinstance(self._file, str) else borrow_binary_file(self._file) as file:
+        borrowed = nullcontext(self._file) if isinstance(self._file, str) else _borrow_binary_file(self._file)
+        with borrowed as file:
             reopened = Container(file, self.identity, self.warnings, hwaccel)
             try:
                 yield reopened
@@ -127,7 +128,8 @@ class Container:
         return read_first_bytes(self._file, size)
 
     def open_binary(self) -> AbstractContextManager[IO[bytes]]:
-        return borrow_binary_file(self._file)
+        """Open the file's bytes from the start, without disturbing FFmpeg's position in it."""
+        return _borrow_binary_file(self._file)
 
     def _open(self, hwaccel: Any) -> InputContainer:
         options: Any = {} if isinstance(self._file, str) else NO_EXTERNAL_ACCESS
@@ -168,7 +170,7 @@ def to_binary_file(file: AvInput) -> IO[bytes]:
 
 
 @contextmanager
-def borrow_binary_file(file: AvInput) -> Iterator[IO[bytes]]:
+def _borrow_binary_file(file: AvInput) -> Iterator[IO[bytes]]:
     """Like `to_binary_file`, but afterward close the path or restore the open file's position."""
     position = None if isinstance(file, str) else file.tell()
     binary = to_binary_file(file)
@@ -192,7 +194,7 @@ def close_on_error(file: IO[bytes]) -> Iterator[IO[bytes]]:
 
 
 def read_first_bytes(file: AvInput, size: int) -> bytes:
-    with borrow_binary_file(file) as binary:
+    with _borrow_binary_file(file) as binary:
         return binary.read(size)
 
 

@@ -29,6 +29,7 @@ TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 MAX_MISSING_SECONDS = 1
 # This much may be undecodable at either end of a stream, because recordings are cut mid-packet.
 MAX_LOST_SECONDS = Fraction(1, 4)
+MAX_INDEX_MISMATCH_SAMPLES = 2  # an MP4 index that is this close to the header confirms it
 BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal in these, so that much is tolerated anywhere
 
 
@@ -119,14 +120,15 @@ class FileTrack(Generic[S]):
         ticks = entries[-1].timestamp - entries[0].timestamp + step
         if not stream.frames and ticks + step / 2 < (stream.duration or 0):
             return None  # the index of a fragmented file (DASH) that grows as the fragments are read
-        if len(entries) == stream.frames and abs(ticks - (stream.duration or 0)) <= 2 * step:
+        if len(entries) == stream.frames and abs(ticks - (stream.duration or 0)) <= MAX_INDEX_MISMATCH_SAMPLES * step:
             return None
         visible = [k for k, entry in enumerate(entries) if not entry.is_discard]
         if not visible:
             return None
         ticks = entries[visible[-1]].timestamp - entries[visible[0]].timestamp + step
-        is_edited = len(visible) <= visible[-1] - visible[0] or visible[0] * step * stream.time_base > MAX_LOST_SECONDS
-        return IndexSummary(len(visible), round(ticks), is_edited)
+        hides_middle = len(visible) <= visible[-1] - visible[0]
+        hides_start = visible[0] * step * stream.time_base > MAX_LOST_SECONDS
+        return IndexSummary(len(visible), round(ticks), is_edited=hides_middle or hides_start)
 
     @contextmanager
     def reopen(self) -> Iterator[Self]:
@@ -149,14 +151,16 @@ class FileTrack(Generic[S]):
                 yield from self._to_samples(decoded)
         except FFMPEG_ERRORS as error:
             if self._error is None:
-                self._error, self._failed_pts = error, packet.pts
+                self._error = error
+                self._failed_pts = packet.pts
 
     def _decode_packet(self, packet: Packet[Any]) -> Iterable[Any]:
         yield from self.decoder.decode(packet)
 
     def _raise_if_encrypted(self, packet: Packet[Any]) -> Iterator[S]:
         """If the packet is encrypted, yield the samples before it and raise MediaError."""
-        if (reason := self.encryption_guard.error_message(packet)) is not None:
+        reason = self.encryption_guard.error_message(packet)
+        if reason is not None:
             error = MediaError(reason)
             yield from self.flush_after_error(error)
             yield from self._flush()
@@ -167,7 +171,8 @@ class FileTrack(Generic[S]):
         with suppress(*FFMPEG_ERRORS):
             for decoded in self.decoder.decode(None):
                 yield from self._to_samples(decoded)
-        self._error, self._read_failed = self._error or error, True
+        self._error = self._error or error
+        self._read_failed = True
 
     def cancel(self) -> None:
         """Called instead of `finish` when the caller stops reading early."""
@@ -178,7 +183,9 @@ class FileTrack(Generic[S]):
         `file_end` is the end of the last packet of any stream, in seconds.
         """
         yield from self._flush()
-        location, declared, end = self.container.location, self.declared_end(), self.decoded_until
+        location = self.container.location
+        declared = self.declared_end()
+        end = self.decoded_until
         if self._error is not None:
             # An estimated end may include trailing data that is not audio, so tolerate more.
             tolerance = MAX_MISSING_SECONDS if self.is_end_estimated else MAX_LOST_SECONDS
@@ -188,7 +195,8 @@ class FileTrack(Generic[S]):
         if end is None:
             raise MediaError(f"{location}: no {self.sample_noun} in the {self.kind} stream could be decoded")
         if declared is None:  # use the end of the container, which any of its streams may reach
-            declared, end = self.container.end_seconds, max(end, file_end)
+            declared = self.container.end_seconds
+            end = max(end, file_end)
         if declared is None or self.is_end_estimated or end + MAX_LOST_SECONDS >= declared:
             return
         ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
@@ -237,6 +245,7 @@ class FileTrack(Generic[S]):
 
     @property
     def _packets_end(self) -> Fraction:
+        """The end of the packets that have been read, in seconds, whether or not they could be decoded."""
         return self.container.to_seconds(self.stream, self._last_tick)
 
     def _to_seconds(self, ticks: int) -> Fraction:
@@ -247,9 +256,11 @@ class FileTrack(Generic[S]):
         return Fraction(self.stream.time_base or 0)
 
     def _to_samples(self, decoded: Any) -> Iterator[S]:
+        """Yield the samples that become complete with one of PyAV's decoded frames."""
         raise NotImplementedError
 
     def _flush(self) -> Iterator[S]:
+        """Yield the samples that `_to_samples` has held back."""
         return iter(())
 
 
@@ -264,7 +275,8 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
         for packet in iter_packets(container.handle, ends=ends):
-            if (track := reading.get(packet.stream)) is not None:
+            track = reading.get(packet.stream)
+            if track is not None:
                 try:
                     for sample in track.decode(packet):
                         yield track, sample

@@ -131,6 +131,7 @@ class Fingerprint:
         return self.digests[name]
 
     def _compute_digest(self, compute: Callable[[list[Path]], str | None]) -> str | None:
+        """Apply `compute` to the source's files. Returns None if they are unreadable or have changed."""
         if self.identity.modified_ns is None:  # not a local file
             return None
         path = Path(self.identity.address)
@@ -149,6 +150,7 @@ class Fingerprint:
 
 
 def _hash_samples(files: list[Path]) -> str | None:
+    """Hash a block each from the start, the middle and the end of the files. Returns None for an HLS playlist."""
     digest = hashlib.sha256()
     for share in (0, 0.5, 1):
         with files[round(share * (len(files) - 1))].open("rb", buffering=0) as file:

@@ -98,6 +98,7 @@ def as_source(value: Any) -> Any:
 
 
 def _is_pil_image(value: object) -> bool:
+    """Test the type without importing Pillow: if it is not loaded, no such image exists."""
     return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
@@ -106,6 +107,7 @@ def _is_frame(value: object) -> bool:
 
 
 def _to_array(value: Any) -> npt.NDArray[Any]:
+    """Convert a tensor on any device, or a PIL image, to a NumPy array."""
     if isinstance(value, np.ndarray):
         return value
     if not _is_pil_image(value):
@@ -144,7 +146,8 @@ def identify(source: Source, *, array_name: str = "array") -> Identity:
         absolute = path.resolve()
     except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: a symlink loop, before Python 3.13
         raise MediaError(f"{location}: {describe_stat_error(path, error)}") from None
-    if kind := describe_special_file(status.st_mode):
+    kind = describe_special_file(status.st_mode)
+    if kind:
         raise MediaError(f"{location}: expected a file, found {kind}")
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
@@ -153,14 +156,18 @@ def identify(source: Source, *, array_name: str = "array") -> Identity:
 
 
 def _check_array(rgb: npt.NDArray[Any], name: str) -> None:
-    if rgb.ndim != 4 or rgb.shape[-1] != 3 or rgb.dtype != np.uint8 or len(rgb) == 0:
-        hint = "; put time first: frames.swapaxes(0, 1)" if rgb.ndim == 4 and len(rgb) == 3 else ""
-        if rgb.ndim == 4 and rgb.shape[-1] == 3:
-            hint = "; convert them to values from 0 to 255, without normalization" if len(rgb) else ""
-        raise MediaError(
-            f"{name}: expected frames as uint8 (T, H, W, 3) or (T, 3, H, W) with T ≥ 1, "
-            f"found {rgb.dtype} {rgb.shape}{hint}"
-        )
+    """Raise MediaError, with a hint at the likely mistake, unless the array is uint8 (T, H, W, 3)."""
+    has_frame_shape = rgb.ndim == 4 and rgb.shape[-1] == 3
+    if has_frame_shape and rgb.dtype == np.uint8 and len(rgb) > 0:
+        return
+    hint = ""
+    if has_frame_shape and len(rgb) > 0:
+        hint = "; convert them to values from 0 to 255, without normalization"
+    elif rgb.ndim == 4 and len(rgb) == 3:
+        hint = "; put time first: frames.swapaxes(0, 1)"
+    raise MediaError(
+        f"{name}: expected frames as uint8 (T, H, W, 3) or (T, 3, H, W) with T ≥ 1, found {rgb.dtype} {rgb.shape}{hint}"
+    )
 
 
 def _identify_remote(url: str) -> Identity:
@@ -169,7 +176,8 @@ def _identify_remote(url: str) -> Identity:
     if is_live_stream(url):
         raise MediaError(f"{display_location(url)}: {LIVE_STREAM_MESSAGE}")
     size = None if is_redacted(url) else get_remote_size(url)
-    path, address = PurePosixPath(url), display_location(url)  # in object storage, `?` and `#` are part of the key
+    path = PurePosixPath(url)  # in object storage, `?` and `#` are part of the key
+    address = display_location(url)
     if is_http_url(url):
         parts = urllib.parse.urlsplit(url)
         path = PurePosixPath(urllib.parse.unquote(parts.path))
@@ -191,7 +199,8 @@ def _is_tiff_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
 
 
 def _identify_folder(folder: Path, location: str) -> Identity:
-    images, absolute = list_images(folder, location).paths, folder.resolve()
-    stats = [path.stat() for path in images]
-    size, modified = sum(image.st_size for image in stats), max(image.st_mtime_ns for image in stats)
+    absolute = folder.resolve()
+    stats = [path.stat() for path in list_images(folder, location).paths]
+    size = sum(image.st_size for image in stats)
+    modified = max(image.st_mtime_ns for image in stats)
     return Identity(absolute.name, str(folder), str(absolute), size, modified, is_stills=True)

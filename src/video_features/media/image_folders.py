@@ -74,7 +74,8 @@ def list_images(folder: Path, location: str) -> FolderImages:
 
     images = select(IMAGE_SUFFIXES) or select(PREVIEW_SUFFIXES)
     stems = {path.stem for path in images}
-    if unsupported := [path for path in select(UNSUPPORTED_IMAGE_SUFFIXES) if path.stem not in stems]:
+    unsupported = [path for path in select(UNSUPPORTED_IMAGE_SUFFIXES) if path.stem not in stems]
+    if unsupported:
         more = f" and {pluralize(len(unsupported) - 1, 'other')}" if len(unsupported) > 1 else ""
         raise MediaError(
             f"{location}: Pillow cannot read {unsupported[0].name}{more}; convert them to PNG, in another folder"
@@ -82,16 +83,19 @@ def list_images(folder: Path, location: str) -> FolderImages:
     if not images:
         raise MediaError(f"{location}: a folder with no images in it; {_suggest_inputs(folder)}")
     sizes = [_image_file_size(path) for path in images]
-    count = max((k for k, size in enumerate(sizes, 1) if size), default=0)
+    count = max((k for k, size in enumerate(sizes, 1) if size), default=0)  # up to the last file that is not empty
     if 0 in sizes[:count] or not count:
         raise MediaError(f"{images[sizes.index(0)]}: an empty file in place of an image; copy the image again")
     videos = select(PLAYLIST_SUFFIXES) or select(VIDEO_SUFFIXES)  # next to a playlist, videos may be its segments
-    if not videos and len(gifs := select(PREVIEW_SUFFIXES)) > 1 and gifs != images:  # too many for a preview
+    gifs = select(PREVIEW_SUFFIXES)
+    if not videos and len(gifs) > 1 and gifs != images:  # too many for a preview
         videos = gifs
-    others, noun = (videos, "video") if videos else (select(AUDIO_SUFFIXES), "audio file")
+    others = videos or select(AUDIO_SUFFIXES)
+    noun = "video" if videos else "audio file"
     patterns = " or ".join(sorted({f"'*{path.suffix.lower()}'" for path in others}))
     hint = f"--pattern {patterns} selects the {noun}s"
-    return FolderImages(images[:count], images[count:], pluralize(len(others), noun) if others else "", hint)
+    other_media = pluralize(len(others), noun) if others else ""
+    return FolderImages(images[:count], images[count:], other_media, hint)
 
 
 def _suggest_inputs(folder: Path) -> str:
@@ -111,4 +115,5 @@ def _image_file_size(path: Path) -> int:
 
 
 def _natural_key(path: Path) -> list[tuple[int, str]]:
+    """Return a sort key in which numbers compare by value: 2.jpg comes before 10.jpg."""
     return [(int(part), "") if part.isdecimal() else (-1, part) for part in re.split(r"(\d+)", path.name)]

@@ -56,7 +56,8 @@ class MediaFile:
         return self.sound_track(DEFAULT_READ_OPTIONS)
 
     def frame_track(self, options: ReadOptions) -> VideoFileTrack:
-        selector, conversion = options.video_stream, replace(options, video_stream=None, audio_stream=None)
+        selector = options.video_stream
+        conversion = replace(options, video_stream=None, audio_stream=None)
         if selector not in self._video_streams:
             self._video_streams[selector] = select_video_stream(self.container, selector)
         stream = self._video_streams[selector]
@@ -109,12 +110,14 @@ class MediaFile:
     ) -> Iterator[TrackSamples]:
         """Yield the passes over the file: seeking passes, one shared pass, then one for each remaining track."""
         pending = [track for track in tracks if isinstance(track, FileTrack)]
-        for track in [] if in_step else pending.copy():
-            yield self._read_with_seeking(track, tracks, wants, pending)
+        if not in_step:
+            for track in pending.copy():
+                yield self._read_with_seeking(track, tracks, wants, pending)
         # A stream has one decoder, so further tracks of the same stream (with other options) need their own passes.
         shared: dict[Any, FileTrack[Any]] = {}  # {stream: track}
-        for track in [] if self._has_been_read else pending:
-            shared.setdefault(track.stream, track)
+        if not self._has_been_read:
+            for track in pending:
+                shared.setdefault(track.stream, track)
         if shared:
             self._has_been_read = True
             yield decode_tracks(self.container, tracks, shared.values())
@@ -138,7 +141,9 @@ class MediaFile:
         if not isinstance(track, VideoFileTrack) or track.needs_every_frame:
             return
         damaged = track.options.damaged  # "drop" and "fail" must see every frame
-        readers = [decode_sparsely(track, self.segment, wants)] if wants is not None and damaged == "keep" else []
+        readers = []
+        if wants is not None and damaged == "keep":
+            readers.append(decode_sparsely(track, self.segment, wants))
         if self.segment is not None and self.segment.start:
             readers.append(decode_from(track, self.segment.start))
         for reader in readers:
@@ -156,6 +161,10 @@ class MediaFile:
 
 
 def _while_requested(track: Track, tracks: Collection[Track], samples: Iterator[Any]) -> TrackSamples:
-    while track in tracks and (sample := next(samples, None)) is not None:
+    """Yield (track, sample) until the caller removes the track from `tracks`."""
+    while track in tracks:
+        sample = next(samples, None)
+        if sample is None:
+            return
         yield track, sample
-        del sample
+        del sample  # free a large frame before the next one is decoded

@@ -1,5 +1,4 @@
 """Picks the reader for a file, a URL, an image folder or an array."""
-# MERGED archives: Detects archives, in which FFmpeg would find the frames of all members and join them into one video.
 
 from __future__ import annotations
 
@@ -96,7 +95,7 @@ def _open_file(
     head = b""
     with suppress(OSError):  # FFmpeg reports it
         head = read_first_bytes(file, SNIFF_BYTES)
-    check_not_archive(head, identity.location)
+    _check_not_archive(head, identity.location)
     is_raw = location.lower().endswith(UNSUPPORTED_IMAGE_SUFFIXES)  # camera raw formats have a TIFF header
     if is_tiff(head) and not is_raw:
         from .formats.tiff import TiffStack
@@ -119,7 +118,8 @@ def _open_file(
     return open_with_pillow(media.container, identity, segment)
 
 
-def check_not_archive(head: bytes, location: str) -> None:
+def _check_not_archive(head: bytes, location: str) -> None:
+    """Raise MediaError for an archive, in which FFmpeg would join the frames of all members into one video."""
     for signature, (name, command) in ARCHIVE_SIGNATURES.items():
         if re.match(signature, head, re.DOTALL):
             raise MediaError(

@@ -18,7 +18,7 @@ from typing import IO, TYPE_CHECKING, Any, TypeVar
 
 from ..errors import MediaError, VideoFeaturesError, format_exception
 from ..storage.filesystems import READ_TIMEOUT_SECONDS, describe_url_error, open_filesystem
-from ..storage.http.connection import get_proxy
+from ..storage.http.connection import CERTIFICATE_ADVICE, get_proxy, is_certificate_error
 from ..storage.http.retries import (
     MAX_RETRY_WAIT_SECONDS,
     RetryableError,
@@ -96,6 +96,7 @@ def _open_object(url: str, fs: Any, path: str) -> IO[bytes]:
 
 
 def _open_http(url: str, fs: Any, path: str) -> Any:
+    """Open a file that is read by range requests or, if the server has none, a temporary copy of it."""
     info = _with_retries(url, partial(fs.info, path))
     if info.get("mimetype") == MJPEG_STREAM_TYPE:
         raise _url_error(url, LIVE_STREAM_MESSAGE)
@@ -188,6 +189,7 @@ def _download_to_temp_file(url: str, fs: Any, path: str, size: int | None) -> IO
 
 
 def _copy_response(url: str, fs: Any, path: str, copy: IO[bytes], limit: int) -> None:
+    """Download a file into `copy`, replacing an earlier attempt. Raises MediaError beyond `limit` bytes."""
     copy.seek(0)
     copy.truncate()
     with fs.open(path, "rb", block_size=0, size=1) as stream:  # the size only avoids another request
@@ -240,7 +242,8 @@ def _classify_error(error: BaseException, url: str) -> tuple[bool, str]:
     """Return whether an fsspec or aiohttp error is transient, and its description."""
     import aiohttp
 
-    server, proxy = f"the server {url_host(url)}", _describe_proxy(url)
+    server = f"the server {url_host(url)}"
+    proxy = _describe_proxy(url)
     route = f"{server} through {proxy}" if proxy else server
     if isinstance(error, FileNotFoundError):
         return False, _describe_http_error(404)
@@ -266,15 +269,15 @@ def _classify_error(error: BaseException, url: str) -> tuple[bool, str]:
 def _describe_proxy(url: str) -> str:
     """Return `the proxy HOST:PORT`, or "" for a direct connection."""
     with suppress(ValueError):  # an invalid proxy URL, which is the error being described
-        if (proxy := get_proxy(url)) is not None:
+        proxy = get_proxy(url)
+        if proxy is not None:
             return f"the proxy {url_host(proxy.geturl())}"
     return ""
 
 
 def _describe_connection_error(error: aiohttp.ClientConnectorError, url: str) -> str:
-    from ..storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
-
-    server, cause = url_host(url), error.os_error
+    server = url_host(url)
+    cause = error.os_error
     if is_certificate_error(error):
         return f"the certificate of {server} is not trusted ({format_exception(cause)}); {CERTIFICATE_ADVICE}"
     is_dns_error = isinstance(cause, socket.gaierror) or "DNS" in type(error).__name__

@@ -29,6 +29,7 @@ log = logging.getLogger(__name__)
 
 RGB = npt.NDArray[np.uint8]
 LOW_BIT_DEPTHS = (8, 10, 12, 14)  # depths that cameras store in 16-bit samples
+INT16_FULL_SCALE = 1 << 15
 
 
 class YuvLayout(NamedTuple):
@@ -169,15 +170,15 @@ class AudioChunk:
     def waveform(self) -> npt.NDArray[np.float32]:
         if self._waveform is None:
             assert self._samples is not None
-            self._waveform = (self._samples / np.float32(1 << 15)).astype(np.float32, copy=False)
+            self._waveform = (self._samples / np.float32(INT16_FULL_SCALE)).astype(np.float32, copy=False)
         return self._waveform
 
     @property
     def samples(self) -> npt.NDArray[np.int16]:
         if self._samples is None:
             assert self._waveform is not None
-            levels = np.rint(self._waveform * np.float32(1 << 15))  # as FFmpeg rounds
-            self._samples = levels.clip(-(1 << 15), (1 << 15) - 1).astype(np.int16)
+            levels = np.rint(self._waveform * np.float32(INT16_FULL_SCALE))  # as FFmpeg rounds
+            self._samples = levels.clip(-INT16_FULL_SCALE, INT16_FULL_SCALE - 1).astype(np.int16)
         return self._samples
 
 

@@ -28,11 +28,20 @@ def probe_range(location: str) -> MediaRange:
         handle = source.container.handle
         # QuickTime has the tag on a stream, MXF and DV on the container, and Matroska writes it in capitals.
         owners: list[Any] = [*handle.streams.video, handle, *handle.streams]
-        tags = (tag for owner in owners for tag in owner.metadata.items())
-        timecodes = (Timecode.parse(value) for name, value in tags if name.lower() == "timecode")
-        timecode = next(filter(None, timecodes), None)
+        timecode = _find_timecode(owners)
         try:
             track = source.frame_track(PLAYBACK_READ_OPTIONS)
         except MediaError:  # an audio file
             return MediaRange(timecode)
-        return MediaRange(timecode, None if track.end_seconds is None else float(track.end_seconds), float(track.fps))
+        seconds = None if track.end_seconds is None else float(track.end_seconds)
+        return MediaRange(timecode, seconds, float(track.fps))
+
+
+def _find_timecode(owners: list[Any]) -> Timecode | None:
+    """Return the first valid timecode in the tags of these streams or containers."""
+    for owner in owners:
+        for name, value in owner.metadata.items():
+            timecode = Timecode.parse(value) if name.lower() == "timecode" else None
+            if timecode is not None:
+                return timecode
+    return None

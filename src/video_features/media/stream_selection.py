@@ -33,7 +33,10 @@ def select_video_stream(container: Container, selector: str | None) -> Any:
     matches = _match_streams(container, "video", streams, candidates, selector)
     defaults = {stream.index for stream in matches if _is_default(stream)}
     preferred = defaults if len(defaults) == 1 else set()  # some muxers flag every stream
-    early, stills = _probe_streams(container, matches, preferred) if len(matches) > 1 else (set(), set())
+    early: set[int] = set()
+    stills: set[int] = set()
+    if len(matches) > 1:
+        early, stills = _probe_streams(container, matches, preferred)
 
     def rank(stream: Any) -> tuple[bool, bool, bool, int]:
         weight = _pixel_count(stream) + (DEFAULT_STREAM_BONUS_PIXELS if _is_default(stream) else 0)
@@ -49,13 +52,14 @@ def select_audio_stream(container: Container, selector: str | None) -> Any:
         return stream.codec_context is not None, _is_default(stream), _channel_count(stream)
 
     streams = list(container.handle.streams.audio)
-    return _select_best(container, "audio", _match_streams(container, "audio", streams, streams, selector), rank)
+    matches = _match_streams(container, "audio", streams, streams, selector)
+    return _select_best(container, "audio", matches, rank)
 
 
 def needs_pillow(container: Container) -> bool:
     """Return True for images that FFmpeg cannot decode completely: animated WebP, and tiled AVIF or HEIC."""
     if container.format == "webp_pipe":
-        head = container.read_first_bytes(21)
+        head = container.read_first_bytes(21)  # up to the flags of the first chunk
         return head[12:16] == b"VP8X" and len(head) == 21 and bool(head[20] & WEBP_ANIMATION_FLAG)
     streams = container.handle.streams.video
     return container.is_heif and any(stream.disposition & Disposition.dependent for stream in streams)
@@ -68,9 +72,8 @@ def _match_streams(
     if selector is None:
         if not candidates:
             available = ", ".join(_describe_codec(stream) for stream in container.handle.streams)
-            raise NotApplicableError(
-                f"{container.location}: no {kind} stream in it, {f'only {available}' if available else 'nor any other'}"
-            )
+            others = f"only {available}" if available else "nor any other"
+            raise NotApplicableError(f"{container.location}: no {kind} stream in it, {others}")
         return candidates
     if selector.isdecimal():
         matches = [stream for stream in streams if stream.index == int(selector)]
@@ -124,16 +127,22 @@ def _probe_streams(container: Container, streams: Sequence[Any], preferred: set[
     counts = {stream.index: stream.frames for stream in streams}
     unknown = {index for index, frames in counts.items() if not frames}
     awaited = unknown if container.is_local else unknown & preferred
-    start, size, is_early = None, 0, True
+    start = None
+    size = 0
+    is_early = True
     with container.probe() as handle:
         for packet in iter_packets(handle, *(handle.streams[index] for index in counts)):
             if not packet.size:
                 continue
-            seconds, size = (packet.dts or 0) * (packet.time_base or 0), size + packet.size
-            start = seconds if start is None else start
+            seconds = (packet.dts or 0) * (packet.time_base or 0)
+            size += packet.size
+            if start is None:
+                start = seconds
             is_early = is_early and seconds - start <= PROBED_SECONDS and size <= PROBED_BYTES
-            early |= {packet.stream_index} if is_early else set()
-            counts[packet.stream_index] += packet.stream_index in unknown
+            if is_early:
+                early.add(packet.stream_index)
+            if packet.stream_index in unknown:
+                counts[packet.stream_index] += 1
             if not is_early and all(counts[index] > 1 for index in awaited):
                 break
     return early, {index for index, count in counts.items() if count <= 1}
@@ -146,8 +155,10 @@ def _describe_stream(stream: Any, stills: Collection[int] = ()) -> str:
         facts.append(f"{stream.codec_context.width}×{stream.codec_context.height}")
     if stream.codec_context is not None and stream.type == "audio":
         facts.append(pluralize(_channel_count(stream), "channel"))
-    facts += ["a single image"] if stream.index in stills else []
-    return f"{stream.index} ({', '.join([*facts, *_languages(stream)])})"
+    if stream.index in stills:
+        facts.append("a single image")
+    facts += _languages(stream)
+    return f"{stream.index} ({', '.join(facts)})"
 
 
 def _describe_codec(stream: Any) -> str:

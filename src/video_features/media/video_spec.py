@@ -45,7 +45,8 @@ class Video:
         except SettingsError as error:
             raise SettingsError(f"{self.shown}: {error}") from None
         for name in ("start_seconds", "end_seconds"):
-            if not isinstance(seconds := getattr(self, name), (int, float, type(None))):
+            seconds = getattr(self, name)
+            if seconds is not None and not isinstance(seconds, (int, float)):
                 object.__setattr__(self, name, float(seconds))  # JSON cannot hold fractions or NumPy scalars
         if self.id is not None and (not self.id or self.id in (".", "..") or set(self.id) & set("/\\\0")):
             raise SettingsError(f"{self.location}: the id is part of file names and cannot be {self.id!r}")
@@ -76,7 +77,9 @@ class Video:
 
     @property
     def _interval(self) -> str:
-        return f"{self.start_seconds or 0:.10g}-{'' if self.end_seconds is None else f'{self.end_seconds:.10g}'}"
+        """The time range as `12-14.5`, or `12-` if it has no end."""
+        end = "" if self.end_seconds is None else f"{self.end_seconds:.10g}"
+        return f"{self.start_seconds or 0:.10g}-{end}"
 
     def named(self, stem: str) -> str:
         """Return the output name, given the file's stem."""

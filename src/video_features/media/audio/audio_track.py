@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Iterable, Iterator
 from fractions import Fraction
 from functools import cached_property
@@ -78,6 +77,7 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
     @property
     def is_length_stated(self) -> bool:
+        """True if the header declares a length that neither an edit list nor the file's size contradicts."""
         is_edited = self.index_summary is not None and self.index_summary.is_edited
         max_bytes = MAX_DECLARED_SIZE_RATIO * (self.container.identity.size_bytes or 0)
         is_too_long = not self._has_timestamps and self._declared_bytes > max_bytes
@@ -118,7 +118,8 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         return self._to_seconds(self.stream.duration - pre_skip)
 
     def duration(self) -> Fraction:
-        if (end := self.end_seconds) is not None:
+        end = self.end_seconds
+        if end is not None:
             return self._measure_duration(end) or end - self.start_seconds
         length = Fraction(0)
         with self.reopen() as reopened:
@@ -143,7 +144,9 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
             first = next(frames(), None)
             handle.seek(int((end - 1) / self._time_base) + self._start_ticks, stream=stream)
-            last = next(iter(deque(frames(), maxlen=1)), None)
+            last = None
+            for last in frames():  # noqa: B007  # only the final frame is needed
+                pass
             if first is not None and last is not None and first.pts is not None and last.pts is not None:
                 return (last.pts - first.pts) * self._time_base + Fraction(last.samples, last.sample_rate)
         return None
@@ -170,8 +173,9 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         yield from super().decode(packet)
 
     def _decode_packet(self, packet: Packet[Any]) -> Iterable[Any]:
+        """Decode a packet, or return silence for a pause in AMR speech, whose type is in bits 3–6 of its first byte."""
         pauses = AMR_SILENCE_FRAME_TYPES.get(self.stream.codec_context.name, ())
-        if pauses and packet.size and memoryview(packet)[0] >> 3 & 15 in pauses:
+        if pauses and packet.size and ((memoryview(packet)[0] >> 3) & 15) in pauses:
             silence = np.zeros((1, self.rate // AMR_FRAMES_PER_SECOND), np.float32)
             frame = AudioFrame.from_ndarray(silence, format="fltp", layout="mono")
             frame.sample_rate, frame.pts, frame.time_base = self.rate, packet.pts, packet.time_base
@@ -193,13 +197,15 @@ class AudioFileTrack(FileTrack[AudioChunk]):
 
     def _warn_about_peak(self) -> None:
         codec = self.stream.codec_context.codec
-        if self._values_over_full_scale > (0 if codec.lossless else MAX_OVERSHOOT * self._values_seen):
+        tolerated = 0 if codec.lossless else MAX_OVERSHOOT * self._values_seen
+        if self._values_over_full_scale > tolerated:
             self.container.warnings.add(
                 f"the audio peaks at {20 * math.log10(self._peak):.1f} dB above full scale; it is clipped only for "
                 "features with 16-bit input"
             )
 
     def _to_samples(self, decoded: AudioFrame) -> Iterator[AudioChunk]:
+        """Append a decoded frame at the time of its timestamp, and yield the chunks that become complete."""
         rate, layout = decoded.sample_rate, decoded.layout.name
         if self._custom_layout is not None and decoded.layout.nb_channels == self.channels:
             layout = self._custom_layout
@@ -232,11 +238,13 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         return self._aligner.is_aligned and pts == self._next_pts and self._time_base * rate == 1
 
     def _shift(self, pts: int, length: Fraction) -> Fraction:
+        """Return the seconds of silence to insert before a frame or, if negative, to cut from its start."""
         assert self.decoded_until is not None
         step = None if self._last_pts is None else (pts - self._last_pts) * self._time_base
         return self._aligner.shift(self._to_seconds(pts), step, self.decoded_until, length)
 
     def _to_packed(self, decoded: AudioFrame) -> list[AudioFrame]:
+        """Convert a frame to interleaved int16, int32 or float32 samples."""
         input_format = (decoded.format.name, decoded.layout.name, decoded.sample_rate)
         if self._resampler is None or self._resampler[0] != input_format:  # broadcasts can change it mid-stream
             packed_format = PACKED_SAMPLE_FORMATS.get(decoded.format.name, "flt")
@@ -244,27 +252,39 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         return self._resampler[1].resample(decoded)
 
     def _flush(self) -> Iterator[AudioChunk]:
-        if self._pending:
-            assert self.decoded_until is not None
-            samples, (rate, layout), self._pending = np.concatenate(self._pending), self._pending_format, []
-            start, end = self.decoded_until - Fraction(len(samples), rate), self.decoded_until
-            if samples.dtype.kind == "f":
-                samples = self._replace_non_finite(samples)
-                peak = max(float(samples.max()), -float(samples.min()))
-                self._peak, self._values_seen = max(self._peak, peak), self._values_seen + samples.size
-                self._values_over_full_scale += np.count_nonzero(np.abs(samples) > 1) if peak > 1 else 0
-            # AudioChunk derives whichever of the two is missing. Like FFmpeg, truncate 32-bit integers to 16 bits.
-            pcm16, waveform = (samples, None) if samples.dtype == np.int16 else (None, samples)
-            if samples.dtype == np.int32:
-                pcm16, waveform = (samples >> 16).astype(np.int16), samples.astype(np.float32) / np.float32(1 << 31)
-            warnings = self.container.warnings
-            yield AudioChunk(start, end, rate, pcm16, waveform=waveform, layout=layout, warnings=warnings)
+        """Yield the pending samples as one chunk."""
+        if not self._pending:
+            return
+        assert self.decoded_until is not None
+        samples = np.concatenate(self._pending)
+        self._pending = []
+        rate, layout = self._pending_format
+        end = self.decoded_until
+        start = end - Fraction(len(samples), rate)
+        pcm16 = waveform = None  # AudioChunk derives whichever of the two is missing
+        if samples.dtype == np.int16:
+            pcm16 = samples
+        elif samples.dtype == np.int32:
+            pcm16 = (samples >> 16).astype(np.int16)  # truncated, as in FFmpeg
+            waveform = samples.astype(np.float32) / np.float32(1 << 31)
+        else:
+            waveform = self._replace_non_finite(samples)
+            self._measure_peak(waveform)
+        yield AudioChunk(start, end, rate, pcm16, waveform=waveform, layout=layout, warnings=self.container.warnings)
+
+    def _measure_peak(self, waveform: npt.NDArray[Any]) -> None:
+        """Update the statistics for the warning about samples above full scale."""
+        peak = max(float(waveform.max()), -float(waveform.min()))
+        self._peak = max(self._peak, peak)
+        self._values_seen += waveform.size
+        if peak > 1:
+            self._values_over_full_scale += int(np.count_nonzero(np.abs(waveform) > 1))
 
     def _replace_non_finite(self, samples: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        if np.isfinite(samples.sum()) or (is_finite := np.isfinite(samples)).all():
+        if np.isfinite(samples.sum()) or np.isfinite(samples).all():  # the sum is faster, but may overflow
             return samples
         self.container.warnings.add("the audio has NaN or infinite samples, which are replaced with silence")
-        return np.where(is_finite, samples, np.zeros(1, samples.dtype))
+        return np.where(np.isfinite(samples), samples, np.zeros(1, samples.dtype))
 
     def _append_silence(
         self, seconds: Fraction, rate: int, layout: str, like: npt.NDArray[Any]

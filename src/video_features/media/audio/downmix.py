@@ -1,5 +1,4 @@
-"""Downmixes audio to mono, and detects channels that cancel each other out."""
-# MERGED channel_layouts: FFmpeg's channel layouts: the position of each channel, and its weight in a downmix to mono.
+"""Downmixes audio to mono by FFmpeg's channel layouts, and detects channels that cancel each other out."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ from av.container import InputContainer
 from av.error import FFmpegError
 from av.filter import Graph
 
-from ..source import AudioChunk, AudioTrack
+from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack
 
 MonoSamples = npt.NDArray[np.float32]
 
@@ -24,8 +23,8 @@ AUDIBLE_POWER = 1e-6  # −60 dB of full scale
 MIN_MIX_POWER_RATIO = 0.25
 POWER_STRIDE = 7  # a subsample is enough to estimate the power
 MIN_CANCELLATION_SECONDS = Fraction(1, 2)  # shorter cancellation also occurs in normal music
-
 PROBE_SAMPLE_RATE = 48_000  # Hz; the weights do not depend on it
+PROBE_LEVEL = 1 << 30  # of the int32 impulses that measure the weights; half of full scale
 
 
 class Downmixer:
@@ -37,12 +36,12 @@ class Downmixer:
     def __init__(self, track: AudioTrack | None = None, channels: str = "mean", *, in_16_bits: bool = False) -> None:
         self.settings = channels, in_16_bits
         self._track = track
-        self._cancellation = PhaseCancellationDetector()
+        self._cancellation = _PhaseCancellationDetector()
 
     def mix(self, chunk: AudioChunk) -> MonoSamples:
         """(n, channels) → (n,)."""
         channels, in_16_bits = self.settings
-        waveform = chunk.samples / np.float32(1 << 15) if in_16_bits else chunk.waveform
+        waveform = chunk.samples / np.float32(INT16_FULL_SCALE) if in_16_bits else chunk.waveform
         count = waveform.shape[1]
         if count == 1:
             return waveform[:, 0]
@@ -61,22 +60,26 @@ class Downmixer:
         self._cancellation.finish()
 
     def _weights(self, chunk: AudioChunk, count: int) -> MonoSamples:
+        """Return the weight of each channel: ones for "mean", which `mix` divides later, else FFmpeg's weights."""
+        channels, _ = self.settings
         ones = np.ones(count, np.float32)
-        if self.settings[0] == "mean":
+        if channels == "mean":
             return ones
-
         layout = chunk.layout or f"{count} channels"
-        weights = downmix_weights(layout, count)
+        weights = _downmix_weights(layout, count)
         if weights is None and chunk.warnings is not None:
             chunk.warnings.add(f"FFmpeg cannot mix {layout} to mono; using the mean of the channels")
         return ones / np.float32(count) if weights is None else weights
 
     def _select_channel(self, chunk: AudioChunk, count: int) -> int:
-        from .audio_track import AudioFileTrack  # lazy: imports FFmpeg
+        """Return the index of the left, the right or the loudest of `count` channels."""
+        from .audio_track import AudioFileTrack  # not at the top: it imports this module
 
-        if self.settings[0] != "loudest":
-            name, default = {"left": ("FL", 0), "right": ("FR", 1)}[self.settings[0]]
-            return get_channel_index(chunk.layout, name, default=default) if chunk.layout else default
+        channels, _ = self.settings
+        if channels != "loudest":
+            name, default = {"left": ("FL", 0), "right": ("FR", 1)}[channels]
+            names = [channel.name for channel in AudioLayout(chunk.layout).channels] if chunk.layout else []
+            return names.index(name) if name in names else default
         powers = self._track.channel_powers.get(count) if isinstance(self._track, AudioFileTrack) else None
         return int(np.argmax(chunk.waveform.var(axis=0) if powers is None else powers))
 
@@ -86,7 +89,7 @@ def create_downmixer(track: AudioTrack, settings: object) -> Downmixer:
     return Downmixer(track, getattr(settings, "channels", "mean"), in_16_bits=in_16_bits)
 
 
-class PhaseCancellationDetector:
+class _PhaseCancellationDetector:
     """Warns about the first half second of audio in which the channels cancel each other out."""
 
     def __init__(self) -> None:
@@ -99,10 +102,15 @@ class PhaseCancellationDetector:
         self, chunk: AudioChunk, waveform: MonoSamples, mixed: MonoSamples, weights: npt.NDArray[np.floating]
     ) -> None:
         """Add a chunk with its waveform (n, channels), its mix (n,) and the mixing weights (channels,)."""
-        if self._has_warned or (powers := waveform[::POWER_STRIDE].var(axis=0)).max() < AUDIBLE_POWER:
+        if self._has_warned:
+            return
+        powers = waveform[::POWER_STRIDE].var(axis=0)
+        if powers.max() < AUDIBLE_POWER:
             return
         if mixed[::POWER_STRIDE].var() > MIN_MIX_POWER_RATIO * (powers * np.square(weights)).sum():
-            self._first, self._duration, self._has_normal_audio = None, Fraction(0), True
+            self._first = None
+            self._duration = Fraction(0)
+            self._has_normal_audio = True
             return
         self._first = self._first or chunk
         self._duration += chunk.end_seconds - chunk.seconds
@@ -140,24 +148,19 @@ def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
             continue
         layout = stream.codec_context.layout  # in PyAV 17, the only owner of the map after the assignment below
         if is_custom(layout.name):
-            stream.codec_context.layout = count = f"{layout.nb_channels} channels"
+            count = f"{layout.nb_channels} channels"
+            stream.codec_context.layout = count
             names[stream.index] = layout.name if layout.name.endswith(")") else count  # PyAV truncates long names
     return names
 
 
-def get_channel_index(layout: str, name: str, *, default: int) -> int:
-    """Return the index of a named channel, such as FL, or `default` if the layout lacks it."""
-    names = [channel.name for channel in AudioLayout(layout).channels]
-    return names.index(name) if name in names else default
-
-
 @cache
-def downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float32] | None:
+def _downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float32] | None:
     """Return the weights (channels,) of FFmpeg's 16-bit `-ac 1` downmix, or None if FFmpeg cannot mix the layout.
 
     They are measured by sending an impulse through each channel.
     """
-    impulses = np.diag(np.full(channels, 1 << 30, np.int32)).reshape(1, -1)
+    impulses = np.diag(np.full(channels, PROBE_LEVEL, np.int32)).reshape(1, -1)
     unnamed = f"{channels} channels" if is_custom(layout) else layout  # see `detach_custom_layouts`
     try:
         frame = AudioFrame.from_ndarray(impulses, format="s32", layout=unnamed)
@@ -173,4 +176,4 @@ def downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float32] | Non
         mixed = cast(AudioFrame, graph.pull())
     except (FFmpegError, ValueError):
         return None
-    return (mixed.to_ndarray()[0] / (1 << 30)).astype(np.float32)
+    return (mixed.to_ndarray()[0] / PROBE_LEVEL).astype(np.float32)

@@ -26,21 +26,24 @@ class MonoResampler:
     def push(self, chunk: AudioChunk) -> MonoSamples:
         """Add a chunk and return the samples that become available, float32 (n,) with full scale at ±1."""
         if chunk is not self._last:
-            self._last, self._samples = chunk, self._resample(chunk)
+            self._samples = self._resample(chunk)
+            self._last = chunk
         return self._samples
 
     def finish(self) -> MonoSamples:
         """Return the samples that remain after the last chunk."""
         if not self._is_finished:
             self.mixer.finish()
-            self._is_finished, self._samples = True, self._flush()
+            self._samples = self._flush()
+            self._is_finished = True
         return self._samples
 
     def _resample(self, chunk: AudioChunk) -> MonoSamples:
         mono = self.mixer.mix(chunk)
         tail = np.empty(0, np.float32)
         if chunk.rate != self._source_rate:  # broadcasts can change the rate mid-stream
-            tail, self._source_rate = self._flush(), chunk.rate
+            tail = self._flush()
+            self._source_rate = chunk.rate
             is_same_rate = chunk.rate == self.rate
             self._stream = None if is_same_rate else soxr.ResampleStream(chunk.rate, self.rate, 1, dtype="float32")
         samples = mono if self._stream is None else self._stream.resample_chunk(mono)

@@ -1,1 +1,1 @@
-"""Detection of problems that FFmpeg does not report: archives, encryption, truncation, damage and missing frames."""
+"""Detection of problems that FFmpeg does not report: encryption, truncation and damage."""

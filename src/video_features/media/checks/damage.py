@@ -46,10 +46,12 @@ class DamagedFrameHandler:
         if self._fallback is None:
             yield from self._apply_policy(sample)
         else:  # keep pace with the other tracks, unless both passes would share one remote file
-            for replacement in islice(self._fallback, 1 if self._track.container.is_local else None):
+            limit = 1 if self._track.container.is_local else None
+            for replacement in islice(self._fallback, limit):
                 yield from self._apply_policy(replacement)
 
     def finish(self) -> Iterator[Frame | MediaError]:
+        """Yield the frames that remain after the last `push`."""
         for sample in self._fallback or ():
             yield from self._apply_policy(sample)
         yield from self._release_held()
@@ -67,6 +69,7 @@ class DamagedFrameHandler:
             )
 
     def _apply_policy(self, sample: Frame | MediaError) -> Iterator[Frame | MediaError]:
+        """Count a damaged frame, and yield what `damaged` makes of it: the frame, an error, or nothing yet."""
         if self._has_ended:
             return
         if isinstance(sample, MediaError):
@@ -76,7 +79,8 @@ class DamagedFrameHandler:
         if sample.is_damaged:
             start, end = self._segment.overlap(sample.seconds, sample.end_seconds)
             if start < end:
-                self._first_seconds = self._first_seconds if self._count else sample.seconds
+                if not self._count:
+                    self._first_seconds = sample.seconds
                 self._count += 1
         if self._has_damage and self._policy == "fail":
             self._has_ended = True
@@ -103,6 +107,7 @@ class DamagedFrameHandler:
         return self._count > 1 or (self._count == 1 and not self._is_near_end(self._first_seconds))
 
     def _is_near_end(self, seconds: Fraction) -> bool:
+        """Return whether a frame at this time may be the partial last frame of a truncated recording."""
         end = self._track.end_seconds
         return end is not None and seconds + max(Fraction(1), MAX_REORDERED_FRAMES / self._track.fps) >= end
 

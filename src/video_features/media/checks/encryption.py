@@ -51,7 +51,11 @@ class EncryptionGuard:
         self._container = container
         self._stream = stream
         encryption = detect_encryption(container, stream) if container.is_local else None
-        self._scheme, self.spans = ("", ()) if encryption is None else (encryption.scheme, encryption.spans or ())
+        self._scheme = ""
+        self.spans: Sequence[tuple[int, float]] = ()  # the encrypted DTS ranges of a partly encrypted stream
+        if encryption is not None:
+            self._scheme = encryption.scheme
+            self.spans = encryption.spans or ()
 
     def error_message(self, packet: Packet[Any]) -> str | None:
         """Return why a packet cannot be decoded, or None if it is not encrypted."""
@@ -72,9 +76,11 @@ class EncryptionGuard:
 
 def encryption_message(container: Container, stream: Any, scheme: str, start: Fraction = Fraction(0)) -> str:
     """Return the error message for a stream that is encrypted from `start` seconds on."""
-    where, remedy = "", "decrypt the file first"
+    where = ""
+    remedy = "decrypt the file first"
     if start:
-        where, remedy = f" from {float(start):.2f} s on", f"{remedy}, or read only the part before"
+        where = f" from {float(start):.2f} s on"
+        remedy += ", or read only the part before"
     return f"{container.location}: the {stream.type} is encrypted{where} ({scheme}); {remedy}"
 
 
@@ -98,15 +104,17 @@ def detect_encryption(container: Container, stream: Any) -> Encryption | None:
 
 
 def _detect_in_mp4(container: Container, stream: Any) -> Encryption | None:
+    """Check a track's sample descriptions. If only some are encrypted, find the time ranges that use them."""
     with container.open_binary() as file:
         track = find_mp4_track(file, stream.id)
         if track is None:
             return None
-        descriptions, chunks = (_read_box(file, track, b"mdia", b"minf", b"stbl", name) for name in (b"stsd", b"stsc"))
+        descriptions = _read_box(file, track, b"mdia", b"minf", b"stbl", b"stsd")
+        chunks = _read_box(file, track, b"mdia", b"minf", b"stbl", b"stsc")
     schemes = list(_parse_schemes(descriptions))
     if not any(schemes):
         return None
-    scheme = next(filter(None, schemes))
+    scheme = next(scheme for scheme in schemes if scheme)
     if all(schemes):
         return Encryption(scheme)
     spans = _find_encrypted_spans(chunks, schemes, [entry.timestamp for entry in stream.index_entries])
@@ -146,8 +154,10 @@ def _find_encrypted_spans(chunks: bytes, schemes: list[str | None], ticks: list[
     spans = []
     for start, stop, (_, _, description) in zip(starts, [*starts[1:], len(ticks)], entries, strict=False):
         if 0 < description <= len(schemes) and schemes[description - 1] and ticks:
-            begin = ticks[start] if start < len(ticks) else 2 * ticks[-1] - ticks[max(0, len(ticks) - 2)]
-            spans.append((begin, ticks[stop] if stop < len(ticks) else float("inf")))
+            past_the_end = 2 * ticks[-1] - ticks[max(0, len(ticks) - 2)]  # one step after the last indexed sample
+            begin = ticks[start] if start < len(ticks) else past_the_end
+            end = ticks[stop] if stop < len(ticks) else float("inf")
+            spans.append((begin, end))
     return spans
 
 
@@ -166,7 +176,8 @@ def _detect_in_transport_stream(container: Container, stream: Any) -> str | None
     is_scrambled: Counter[bool] = Counter()
     with container.open_binary() as file:
         last = max(0, file.seek(0, io.SEEK_END) - SCRAMBLING_PROBE_BYTES)
-        for start in {k * last // (TS_PROBE_COUNT - 1) for k in range(TS_PROBE_COUNT if container.is_local else 1)}:
+        probes = TS_PROBE_COUNT if container.is_local else 1
+        for start in {k * last // (TS_PROBE_COUNT - 1) for k in range(probes)}:
             file.seek(start)
             is_scrambled.update(_read_scrambling_flags(file.read(SCRAMBLING_PROBE_BYTES), stream.id))
     if is_scrambled[True] and is_scrambled[False]:
@@ -181,10 +192,17 @@ def _read_scrambling_flags(data: bytes, pid: int) -> list[bool]:
             if data[start : start + 4 * size : size] == b"GGGG":  # each packet begins with 0x47
                 headers = [data[at : at + 4] for at in range(start, len(data) - 3, size)]
                 stream_flags = [flags for _, high, low, flags in headers if (high & 0x1F) << 8 | low == pid]
-                return [flags & 0xC0 > 0 for flags in stream_flags if flags & 0x10]
+                # In these flags, 0xC0 is the scrambling control, and 0x10 means that there is a payload.
+                return [bool(flags & 0xC0) for flags in stream_flags if flags & 0x10]
     return []
 
 
 def _is_program_stream_scrambled(data: bytes, stream_id: int) -> bool:
-    packets = re.finditer(re.escape(bytes([0, 0, 1, stream_id])) + b"..(.)", data, re.DOTALL)
-    return any(packet[1][0] & 0xC0 == 0x80 and packet[1][0] & 0x30 for packet in packets)
+    """Return whether any MPEG-2 PES packet of a stream has its scrambling bits set."""
+    header = re.escape(bytes([0, 0, 1, stream_id])) + b"..(.)"  # the start code, the length and the flags
+    for match in re.finditer(header, data, re.DOTALL):
+        flags = match[1][0]
+        is_mpeg2 = (flags & 0xC0) == 0x80
+        if is_mpeg2 and flags & 0x30:
+            return True
+    return False

@@ -26,6 +26,7 @@ ELEMENT_PARSERS: dict[str, container_elements.ElementParser] = {
     "flv": container_elements.parse_flv_tag,
 }
 ID3_TAG_BYTES = 128  # an ID3v1 tag at the end of a file
+FLAC_CRC_POLYNOMIAL = 0x8005
 # kbit/s by an MP3 frame's bit rate index, for MPEG-2 and for MPEG-1.
 MP3_BIT_RATES = (
     (0, 8, 16, 24, 32, 40, 48, 56, 64, 80, 96, 112, 128, 144, 160, 0),
@@ -61,18 +62,24 @@ def _last_indexed_byte(container: Container) -> int:
 
 
 def _is_complete_mp3_frame(packet: Packet[Any]) -> bool:
+    """Return whether a frame has as many bytes as its bit rate and duration imply."""
     header = int.from_bytes(bytes(packet)[:4], "big")
-    bits = 1000 * MP3_BIT_RATES[header >> 19 & 1][header >> 12 & 15] * (packet.duration or 0) * (packet.time_base or 0)
+    is_mpeg1 = (header >> 19) & 1
+    rate_index = (header >> 12) & 15
+    bits = 1000 * MP3_BIT_RATES[is_mpeg1][rate_index] * (packet.duration or 0) * (packet.time_base or 0)
     return packet.size >= max(4, int(bits / 8))
 
 
 def _is_complete_flac_frame(packet: Packet[Any]) -> bool:
     """Verify the CRC-16 in the last two bytes of a frame."""
-    frame, checksum = bytes(packet), 0
-    for byte in frame[:-ID3_TAG_BYTES] if frame[-ID3_TAG_BYTES:].startswith(b"TAG") else frame:
+    frame = bytes(packet)
+    if frame[-ID3_TAG_BYTES:].startswith(b"TAG"):
+        frame = frame[:-ID3_TAG_BYTES]
+    checksum = 0
+    for byte in frame:
         checksum ^= byte << 8
         for _ in range(8):
-            checksum = (checksum << 1 ^ (0x8005 if checksum & 0x8000 else 0)) & 0xFFFF
+            checksum = (checksum << 1 ^ (FLAC_CRC_POLYNOMIAL if checksum & 0x8000 else 0)) & 0xFFFF
     return checksum == 0
 
 

@@ -61,10 +61,10 @@ class AudioEncoder:
         self._codec = codec
         channels = av.AudioLayout(layout).nb_channels
         self._layout = _choose_layout(layout, channels, codec)
-        rates = av.Codec(codec, "w").audio_rates
-        self._stream: Any = container.add_stream(
-            codec, rate=rate if not rates or rate in rates else FALLBACK_SAMPLE_RATE, layout=self._layout
-        )
+        supported_rates = av.Codec(codec, "w").audio_rates
+        if supported_rates and rate not in supported_rates:
+            rate = FALLBACK_SAMPLE_RATE
+        self._stream: Any = container.add_stream(codec, rate=rate, layout=self._layout)
         if codec == "aac":
             self._stream.bit_rate = AAC_BITS_PER_CHANNEL * channels
         elif codec == "flac":

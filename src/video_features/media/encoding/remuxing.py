@@ -1,15 +1,16 @@
-"""Copies a time range into another file without decoding it. The range is widened to what can be decoded alone:
+"""Copies a time range without decoding it, into a container that holds its codecs and what the source declares.
+
+The range is widened to what can be decoded alone:
 
 displayed    K b b P b b P b b K b b P        K: keyframe, b: needs the next P or K
 requested            [-----)
 copied       [-------------------)            back to a keyframe, and on until no frame is missing
 """
-# MERGED copy_containers: Chooses the container for a stream copy, and carries over what the source's container declares about the streams.
 
 from __future__ import annotations
 
 import struct
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
@@ -38,8 +39,7 @@ from ..timeline.segments import Segment
 from ..video.video_track import VideoFileTrack
 from .video_encoder import DISK_ERRNOS, open_output
 
-CHECKED_FRAMES = 32
-
+CHECKED_FRAMES = 32  # decoded to verify the order of the timestamps
 REENCODE_HINT = "remove copy (--copy) to re-encode it"
 MP4_CODECS = {"h264", "hevc", "av1", "vp9", "mpeg4", "aac", "mp3", "opus", "flac", "ac3", "eac3", "alac"}
 # By FFmpeg's demuxer name, for codecs that neither Matroska nor MOV holds.
@@ -57,9 +57,11 @@ MAX_SEARCHED_PACKETS = 2000
 TAG_DEPENDENT_CODECS = {"hap", "magicyuv", "prores", "rawvideo", "speedhq", "utvideo"}
 KEPT_TAGS = {"alpha_mode", "language", "stereo_mode"}
 # Matroska's element IDs.
-TRACK_NAME, DISPLAY_WIDTH, DISPLAY_HEIGHT, DISPLAY_UNIT, VOID = map(
-    bytes.fromhex, ("536E", "54B0", "54BA", "54B2", "EC")
-)
+TRACK_NAME = bytes.fromhex("536E")
+DISPLAY_WIDTH = bytes.fromhex("54B0")
+DISPLAY_HEIGHT = bytes.fromhex("54BA")
+DISPLAY_UNIT = bytes.fromhex("54B2")
+VOID = bytes.fromhex("EC")
 ASPECT_RATIO_UNIT = b"\3"
 MAX_ASPECT_DENOMINATOR = 1 << 16
 HEADER_PLACEHOLDER = " " * 256  # room for the display size, and for longer size fields in the other elements
@@ -96,7 +98,7 @@ class CopyPlanner:
         self._track = track
         self._index = index
         self._times = index.frame_times(track)
-        self._rank = {packet: rank for rank, packet in enumerate(index.display_order)}
+        self._rank = {packet: rank for rank, packet in enumerate(index.display_order)}  # {packet: display index}
 
     def plan(self, segment: Segment) -> CopyRange | None:
         """Return the packets for a segment, or None if it has no frame that follows a keyframe.
@@ -104,7 +106,9 @@ class CopyPlanner:
         Raises:
             MediaError: The segment reaches the missing part of a truncated file, or has faulty timestamps.
         """
-        index, times, container = self._index, self._times, self._track.container
+        index = self._index
+        times = self._times
+        container = self._track.container
         is_truncated = index.file_end + MAX_MISSING_SECONDS < (self._track.declared_end() or 0)
         if is_truncated and (segment.end is None or segment.end > times.end):
             raise MediaError(f"{container.location}: truncated: it ends at {float(times.end):.2f} s")
@@ -112,17 +116,23 @@ class CopyPlanner:
         if not wanted:
             return None
         first_pts = index.pts[index.display_order[wanted[0]]]
-        keyframe = index.keyframes[max(0, bisect_right(index.keyframes, first_pts, key=index.pts.__getitem__) - 1)]
-        first = bisect_right(index.display_order, index.pts[keyframe] - 1, key=index.pts.__getitem__)
+        # The last keyframe that is displayed no later than the first wanted frame, and its display index.
+        earlier_keyframes = bisect_right(index.keyframes, first_pts, key=index.pts.__getitem__)
+        keyframe = index.keyframes[max(0, earlier_keyframes - 1)]
+        first = bisect_left(index.display_order, index.pts[keyframe], key=index.pts.__getitem__)
         if first >= wanted.stop:
             return None
-        pts, count, stop = [], 0, wanted.stop
+        # Take packets until their frames fill the display indices [first, stop) without a hole.
+        pts = []
+        count = 0
+        stop = wanted.stop
         for packet in range(keyframe, len(index.pts)):
             if index.pts[packet] < index.pts[keyframe]:  # a leading frame of an open GOP needs the previous GOP
                 continue
             pts.append(index.pts[packet])
             if packet in self._rank:
-                count, stop = count + 1, max(stop, self._rank[packet] + 1)
+                count += 1
+                stop = max(stop, self._rank[packet] + 1)
             if count == stop - first:
                 break
         else:
@@ -131,25 +141,6 @@ class CopyPlanner:
         widened = max(Fraction(0), times.starts[wanted[0]] - start), end - times.start_of(wanted.stop)
         packets = dict(zip(pts, _derive_dts(pts), strict=True))
         return CopyRange(packets, index.pts[index.display_order[first]], count, start, end, widened)
-
-
-def _timestamp_error(track: VideoFileTrack) -> MediaError:
-    return MediaError(f"{track.container.location}: copying needs reliable timestamps, which it lacks; {REENCODE_HINT}")
-
-
-def _decodes_in_order(track: VideoFileTrack) -> bool:
-    """Return whether the first frames have ascending times. If so, packets in display order are no fault."""
-    with track.reopen() as reopened:
-        for _ in islice(decode_track(reopened), CHECKED_FRAMES):
-            pass
-        return not reopened.clock.is_unreliable
-
-
-def _derive_dts(pts: list[int]) -> list[int]:
-    """Return ascending decoding times, none after its presentation time. Matroska does not store any."""
-    ascending = sorted(pts)
-    delay = max(earliest - own for earliest, own in zip(ascending, pts, strict=True))
-    return [ticks - delay for ticks in ascending]
 
 
 class Remuxer:
@@ -161,21 +152,23 @@ class Remuxer:
         self._path = path
         self._span = span
         self._source = video.container
-        self._pixel_aspect = get_pixel_aspect(video) if needs_display_size(video, suffix) else None
+        self._pixel_aspect = get_pixel_aspect(video) if _needs_display_size(video, suffix) else None
         self._container = open_output(path, suffix)
-        self._streams = add_streams(self._container, suffix, video, audio)
+        self._streams = _add_streams(self._container, suffix, video, audio)
         self._last_pts = max(span.packets)
         self.missing_packets = len(span.packets)
         self.has_audio = False
 
     def add_video(self, packet: Packet[Any]) -> None:
         """Write a packet if it belongs to the range."""
-        if packet.pts is None or (dts := self._span.packets.get(packet.pts)) is None:
+        if packet.pts is None or packet.pts not in self._span.packets:
             return
-        pts, duration = packet.pts - self._span.first_pts, packet.duration
+        pts = packet.pts - self._span.first_pts
+        dts = self._span.packets[packet.pts] - self._span.first_pts
+        duration = packet.duration or 0
         if packet.pts == self._last_pts:
             duration = round((self._span.end_seconds - self._span.start_seconds) / packet.time_base) - pts
-        self._write("video", packet, pts, dts - self._span.first_pts, duration if duration and duration > 0 else 1)
+        self._write("video", packet, pts, dts, max(1, duration))
         self.missing_packets -= 1
 
     def add_audio(self, packet: Packet[Any]) -> None:
@@ -193,7 +186,7 @@ class Remuxer:
         """Complete the file after the last packet."""
         self.close()
         if self._pixel_aspect is not None:
-            write_display_size(self._path, self._pixel_aspect)
+            _write_display_size(self._path, self._pixel_aspect)
 
     def close(self) -> None:
         self._container.close()
@@ -245,6 +238,25 @@ def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: 
     raise MediaError(f"{source.location}: no container holds a copy of {' with '.join(codecs)}; {REENCODE_HINT}")
 
 
+def _timestamp_error(track: VideoFileTrack) -> MediaError:
+    return MediaError(f"{track.container.location}: copying needs reliable timestamps, which it lacks; {REENCODE_HINT}")
+
+
+def _decodes_in_order(track: VideoFileTrack) -> bool:
+    """Return whether the first frames have ascending times. If so, packets in display order are no fault."""
+    with track.reopen() as reopened:
+        for _ in islice(decode_track(reopened), CHECKED_FRAMES):
+            pass
+        return not reopened.clock.is_unreliable
+
+
+def _derive_dts(pts: list[int]) -> list[int]:
+    """Return ascending decoding times, none after its presentation time. Matroska does not store any."""
+    ascending = sorted(pts)
+    delay = max(earliest - own for earliest, own in zip(ascending, pts, strict=True))
+    return [ticks - delay for ticks in ascending]
+
+
 def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: str, scratch: Path) -> bool:
     """Return whether the first packets decode from a copy as from the source. Muxers accept more than they can hold."""
     with video.container.reopen() as source:
@@ -253,7 +265,7 @@ def _survives_copy(video: VideoFileTrack, audio: AudioFileTrack | None, suffix: 
         expected = {stream.type: _describe_decoding(stream, packets[stream.type]) for stream in streams}
         try:
             with open_output(scratch, suffix) as output:
-                copies = add_streams(output, suffix, video, audio)
+                copies = _add_streams(output, suffix, video, audio)
                 for kind, stream in copies.items():
                     ticks = 0
                     for packet in packets[kind]:
@@ -297,18 +309,19 @@ def _describe_decoding(stream: Any, packets: list[Packet[Any]]) -> object:
     return None
 
 
-def add_streams(
+def _add_streams(
     container: OutputContainer, suffix: str, video: VideoFileTrack, audio: AudioFileTrack | None
 ) -> dict[str, Any]:
     """Return {kind: stream}. The template supplies rotation, crop, color and HDR metadata, but not what is set here."""
     streams: dict[str, Any] = {}
     tracks: list[FileTrack[Any]] = [video] if audio is None else [video, audio]
     for track in tracks:
-        stream = streams[track.kind] = container.add_stream_from_template(track.stream, opaque=True)
+        stream = container.add_stream_from_template(track.stream, opaque=True)
+        streams[track.kind] = stream
         stream.metadata.update({key: value for key, value in track.stream.metadata.items() if key.lower() in KEPT_TAGS})
     if video.stream.sample_aspect_ratio:
         streams["video"].codec_context.sample_aspect_ratio = video.stream.sample_aspect_ratio
-    if needs_display_size(video, suffix):
+    if _needs_display_size(video, suffix):
         streams["video"].metadata["title"] = HEADER_PLACEHOLDER
     # Apple's players reject FFmpeg's default tag for HEVC.
     is_hvc1 = video.codec == "hevc" and suffix in (".mp4", ".mov") and video.stream.codec_tag == "hvc1"
@@ -317,12 +330,12 @@ def add_streams(
     return streams
 
 
-def needs_display_size(video: VideoFileTrack, suffix: str) -> bool:
+def _needs_display_size(video: VideoFileTrack, suffix: str) -> bool:
     """Matroska's muxer takes the pixel aspect ratio from a field that PyAV cannot set."""
     return suffix == ".mkv" and (get_pixel_aspect(video) != 1 or has_container_aspect(video))
 
 
-def write_display_size(path: Path, pixel_aspect: Fraction) -> None:
+def _write_display_size(path: Path, pixel_aspect: Fraction) -> None:
     """Declare a pixel aspect ratio in a Matroska file. The track's placeholder title makes room, so nothing moves:
 
     before    [title ..........] [other] [Video: size]
@@ -337,20 +350,19 @@ def write_display_size(path: Path, pixel_aspect: Fraction) -> None:
 
         entry = find_matroska_track(file, 0)
         assert entry is not None
-        track, video = read_children(entry), read_children(find_matroska_track(file, 0, MATROSKA_VIDEO))
+        track = read_children(entry)
+        video = read_children(find_matroska_track(file, 0, MATROSKA_VIDEO))
         width, height, left, top, right, bottom = (
             int.from_bytes(video.get(name, b""), "big") for name in MATROSKA_FIELDS
         )
         shape = Fraction(width - left - right, height - top - bottom) * pixel_aspect
         shape = shape.limit_denominator(MAX_ASPECT_DENOMINATOR)
-        video[DISPLAY_WIDTH], video[DISPLAY_HEIGHT] = (
-            struct.pack(">Q", shape.numerator),
-            struct.pack(">Q", shape.denominator),
-        )
+        video[DISPLAY_WIDTH] = struct.pack(">Q", shape.numerator)
+        video[DISPLAY_HEIGHT] = struct.pack(">Q", shape.denominator)
         video[DISPLAY_UNIT] = ASPECT_RATIO_UNIT
         track[MATROSKA_VIDEO] = _encode_elements(video)
         del track[TRACK_NAME]
-        track[VOID] = b""
+        track[VOID] = b""  # so that the next line counts its header
         track[VOID] = bytes(entry.end - entry.start - len(_encode_elements(track)))
         file.seek(entry.start)
         file.write(_encode_elements(track))

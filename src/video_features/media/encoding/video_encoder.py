@@ -1,5 +1,7 @@
-"""Encodes frames at their presentation times, which need not be evenly spaced."""
-# MERGED frame_formatter: Prepares frames for an encoder: upright, of one even size, and in YUV 4:2:0 with the source's colors.
+"""Encodes frames at their presentation times, which need not be evenly spaced.
+
+`FrameFormatter` first makes them upright, of one even size, and YUV 4:2:0 with the source's colors.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +48,8 @@ INTERLACED_HEIGHT_STEP = 4  # each field of a 4:2:0 frame needs an even height
 
 def open_output(path: Path, suffix: str = ".mp4") -> OutputContainer:
     """Create a file in the format of a suffix. Add all streams before the first packet, which writes the header."""
-    format, options = MUXERS.get(suffix, suffix.removeprefix(".")), dict(MUXER_OPTIONS.get(suffix, {}))
+    format = MUXERS.get(suffix, suffix.removeprefix("."))
+    options = dict(MUXER_OPTIONS.get(suffix, {}))
     return av.open(f"file:{path}", "w", format=format, container_options=options)
 
 
@@ -76,7 +79,8 @@ class VideoEncoder:
         self._stream: Any = container.add_stream(codec, rate=rate, options=dict(options or {}))
         context: Any = self._stream.codec_context
         context.width, context.height, context.pix_fmt = like.width, like.height, like.format.name
-        context.time_base, context.sample_aspect_ratio = self._time_base, pixel_aspect
+        context.time_base = self._time_base
+        context.sample_aspect_ratio = pixel_aspect
         context.thread_type = "AUTO"  # PyAV's default splits each frame into slices, which is slower and larger
         if like.interlaced_frame:
             context.flags |= Flags.interlaced_dct | Flags.interlaced_me
@@ -102,21 +106,6 @@ class VideoEncoder:
         for packet in packets:
             packet.duration = self._durations.pop(packet.pts)  # the last frame has no successor to imply it
             self._container.mux(packet)
-
-
-def _is_bottom_field_first(frame: VideoFrame) -> bool:
-    """PyAV does not expose this flag, but FFmpeg's `select` filter tests it."""
-    graph = Graph()
-    graph.threads = 1
-    source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1))
-    select = graph.add("select", expr="eq(interlace_type,BOTTOMFIRST)")
-    graph.link_nodes(source, select, graph.add("buffersink")).configure()
-    graph.push(frame)
-    try:
-        graph.pull()
-    except BlockingIOError:  # the frame was not selected
-        return False
-    return True
 
 
 class FrameFormatter:
@@ -173,9 +162,11 @@ class FrameFormatter:
     def convert(self, frame: Frame) -> VideoFrame:
         decoded = self._get_decoded(frame)
         pixels = decoded.pixels
-        key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, *decoded[1:]
+        orientation = decoded.is_transposed, decoded.mirrored
+        key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, orientation
         if self._graph is None or key != self._input:
-            self._graph, self._input = self._build_graph(decoded), key
+            self._graph = self._build_graph(decoded)
+            self._input = key
         self._graph.push(pixels)
         return cast(VideoFrame, self._graph.pull())
 
@@ -184,9 +175,12 @@ class FrameFormatter:
         return decoded or DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
 
     def _build_graph(self, decoded: DecodedFrame) -> Graph:
-        pixels, (width, height) = decoded.pixels, self.size
+        """Build the filters that rotate, crop, resize and convert frames like this one."""
+        pixels = decoded.pixels
+        width, height = self.size
         filters = [("transpose", "cclock_flip")] if decoded.is_transposed else []
-        filters += [(("vflip", "hflip")[axis], "") for axis in decoded.mirrored]
+        for axis in decoded.mirrored:
+            filters.append(("vflip" if axis == 0 else "hflip", ""))
         filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
         if not self.keeps_fields:
             filters.append(("setfield", "prog"))
@@ -200,7 +194,8 @@ class FrameFormatter:
             f"video_size={pixels.width}x{pixels.height}:pix_fmt={pixels.format.name}:time_base=1/1000:pixel_aspect=1/1"
             f":colorspace={pixels.colorspace:d}:range={pixels.color_range:d}",
         )
-        graph.link_nodes(source, *(graph.add(*filter) for filter in filters), graph.add("buffersink")).configure()
+        nodes = [graph.add(name, options) for name, options in filters]
+        graph.link_nodes(source, *nodes, graph.add("buffersink")).configure()
         return graph
 
     def _choose_crop(self, width: int, height: int) -> str:
@@ -209,6 +204,21 @@ class FrameFormatter:
             return f"{min(width, self.size[0])}:{min(height, self.size[1])}:0:0:exact=1"
         shape = Fraction(*self.size) * self.pixel_aspect / self._source_aspect  # in the source's pixels
         return f"{min(width, _round_to_even(height * shape))}:{min(height, _round_to_even(width / shape))}"
+
+
+def _is_bottom_field_first(frame: VideoFrame) -> bool:
+    """PyAV does not expose this flag, but FFmpeg's `select` filter tests it."""
+    graph = Graph()
+    graph.threads = 1
+    source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1))
+    select = graph.add("select", expr="eq(interlace_type,BOTTOMFIRST)")
+    graph.link_nodes(source, select, graph.add("buffersink")).configure()
+    graph.push(frame)
+    try:
+        graph.pull()
+    except BlockingIOError:  # the frame was not selected
+        return False
+    return True
 
 
 def _upright_size(decoded: DecodedFrame) -> Size:
@@ -221,7 +231,10 @@ def _choose_colors(pixels: VideoFrame) -> str:
     matrix, color_range = pixels.colorspace, pixels.color_range
     if pixels.format.is_rgb or pixels.format.has_palette or pixels.format.name.startswith(("gray", "ya", "mono")):
         matrix, color_range = BT601, ColorRange.MPEG  # what extraction assumes by default
-    return f"out_range={color_range:d}" + (f":out_color_matrix={matrix:d}" if matrix in SCALER_MATRICES else "")
+    options = f"out_range={color_range:d}"
+    if matrix in SCALER_MATRICES:
+        options += f":out_color_matrix={matrix:d}"
+    return options
 
 
 def _round_to_even(side: Fraction) -> int:

@@ -12,7 +12,7 @@ import numpy as np
 import PIL.features
 import PIL.Image
 
-from ...errors import MediaError, one_line_message
+from ...errors import MediaError, missing_extra_message, one_line_message
 from ..container import Container, close_on_error
 from ..identity import Identity
 from ..parsers.container_elements import iter_elements, parse_riff_chunk
@@ -31,39 +31,41 @@ def open_with_pillow(container: Container, identity: Identity, segment: Segment 
     open_image = PIL.Image.open if is_webp else _get_tiled_image_opener(container, identity)
     with close_on_error(container.detach_file()) as file:
         # A tiled image lasts one second, like an untiled one in FFmpeg.
-        durations = read_webp_durations(file, identity.location) if is_webp else [Fraction(1)]
+        durations = _read_webp_durations(file, identity.location) if is_webp else [Fraction(1)]
         return Animation(file, open_image, durations, identity, segment)
 
 
 def _get_tiled_image_opener(container: Container, identity: Identity) -> Callable[[IO[bytes]], PIL.Image.Image]:
+    """Return the function that opens a tiled AVIF or HEIC image. Raises MediaError if its library is missing."""
     brands = container.handle.metadata.get("major_brand", "") + container.handle.metadata.get("compatible_brands", "")
+    alternative = "or convert the image to PNG or JPEG"
     if "avif" in brands:
         if PIL.features.check("avif"):
             return PIL.Image.open
-        name, package = "AVIF", "pillow>=11.3"
-    else:
-        try:
-            import pillow_heif
-
-            return cast("Callable[[IO[bytes]], PIL.Image.Image]", pillow_heif.HeifImageFile)
-        except ImportError:
-            name, package = "HEIC", "video_features[heif]"
-    raise MediaError(
-        f"{identity.location}: a tiled {name} image, which FFmpeg cannot assemble: "
-        f'pip install "{package}", or convert the image to PNG or JPEG'
-    )
+        raise MediaError(
+            f"{identity.location}: a tiled AVIF image, which FFmpeg cannot assemble: "
+            f'pip install "pillow>=11.3", {alternative}'
+        )
+    try:
+        import pillow_heif
+    except ImportError:
+        subject = f"{identity.location}: a tiled HEIC image, which FFmpeg cannot assemble,"
+        raise MediaError(f"{missing_extra_message(subject, 'heif')}, {alternative}") from None
+    return cast("Callable[[IO[bytes]], PIL.Image.Image]", pillow_heif.HeifImageFile)
 
 
-def read_webp_durations(file: IO[bytes], location: str) -> list[Fraction]:
+def _read_webp_durations(file: IO[bytes], location: str) -> list[Fraction]:
     """Return each frame's duration in seconds. Raises MediaError if the file is truncated or has no frames."""
     file_bytes = file.seek(0, 2)
     (riff,) = islice(iter_elements(file, parse_riff_chunk), 1)
-    durations, expected = list[Fraction](), riff.end
+    durations = []
+    expected = riff.end
     for name, start, end in iter_elements(file, parse_riff_chunk, 12, riff.end):
         expected = max(expected, end)
         if name == b"ANMF":
             file.seek(start + 12)  # skip the frame's position and size
-            durations.append(Fraction(int.from_bytes(file.read(3), "little"), 1000) or DEFAULT_WEBP_FRAME_SECONDS)
+            milliseconds = int.from_bytes(file.read(3), "little")
+            durations.append(Fraction(milliseconds, 1000) or DEFAULT_WEBP_FRAME_SECONDS)
     if expected > file_bytes + 1:
         raise MediaError(f"{location}: truncated: an animated WebP of {expected} bytes, found {file_bytes}")
     if not durations:
@@ -117,6 +119,8 @@ class Animation(Stills):
                     break
 
     def _frames(self, renderer: Renderer) -> Iterator[Frame | MediaError]:
+        """Yield every page, then a MediaError if decoding fails. 16-bit color is read from two copies of the image."""
+
         @cache
         def open_copy(_: int) -> PIL.Image.Image:
             self._file.seek(0)

@@ -1,11 +1,11 @@
-"""Detects playlists. HLS is read; other kinds are rejected with advice."""
-# MERGED hls: Reads a local or remote HLS playlist (RFC 8216) as one video.
-#
-# FFmpeg joins the segments but never opens a file or URL itself: the playlist that it receives contains only
-# placeholders, and `HlsPlaylist` opens their targets.
-#
-#     #EXTINF:2,                                  #EXTINF:2,
-#     ../day1/part7.ts?key=…              →       http://part/7.ts
+"""Reads a local or remote HLS playlist (RFC 8216) as one video. Other kinds of playlist are rejected with advice.
+
+FFmpeg joins the segments but never opens a file or URL itself: the playlist that it receives contains only
+placeholders, and `HlsPlaylist` opens their targets.
+
+    #EXTINF:2,                                  #EXTINF:2,
+    ../day1/part7.ts?key=…              →       http://part/7.ts
+"""
 
 from __future__ import annotations
 
@@ -36,6 +36,20 @@ from ..remote_files import read_remote, resolve_redirects
 from ..source import SourceWarnings
 
 SAVE_AS_FILE_HINT = "save it as a file first: ffmpeg -i URL -c copy a.mp4"
+PASS_FILES_HINT = "not a video; pass the files that it lists"
+M3U = rb"#extm3u"
+# {pattern for the lowercased start of a file: error message}
+PLAYLIST_MESSAGES = {
+    M3U: f"a playlist (M3U), {PASS_FILES_HINT}",
+    rb"\[playlist\]": f"a playlist (PLS), {PASS_FILES_HINT}",
+    # It can list itself, and FFmpeg would then open files until the process runs out of file handles.
+    rb"ffconcat": "a list of files for FFmpeg, not a video; pass the files themselves",
+    rb"<[^>]*>?\s*(<!--.*-->\s*)?<?mpd\b": f"a playlist (DASH); {SAVE_AS_FILE_HINT}",
+    rb"<[^>]*>?\s*<?smoothstreamingmedia\b": f"a playlist (Smooth Streaming); {SAVE_AS_FILE_HINT}",
+    rb"<[^>]*>?\s*<?playlist\b": f"a playlist (XSPF), {PASS_FILES_HINT}",
+    rb"<asx\b": f"a playlist (ASX), {PASS_FILES_HINT}",
+}
+SNIFF_BYTES = 1024  # read from the start of a file to recognize its kind
 MAX_PLAYLIST_BYTES = 32 << 20  # ten times the size of a day of two-second segments
 MAX_AUDIO_RENDITIONS = 100
 # FFmpeg rejects unusual extensions to avoid opening arbitrary files. Here it opens no files at all.
@@ -47,6 +61,20 @@ HLS_DEMUXER_OPTIONS = {
 }
 VARIANT_TAG, RENDITION_TAG, KEY_TAG, MAP_TAG = "#EXT-X-STREAM-INF:", "#EXT-X-MEDIA:", "#EXT-X-KEY:", "#EXT-X-MAP:"
 ATTRIBUTE = re.compile(r'([A-Z0-9-]+)=("[^"]*"|[^,]*)')
+
+
+def resolve_playlist(file: AvInput, head: bytes, url: str, identity: Identity, warnings: SourceWarnings) -> AvInput:
+    """Return an `HlsPlaylist` for HLS, and a file that is not a playlist unchanged. Raises MediaError otherwise."""
+    head = head.removeprefix(b"\xef\xbb\xbf").lstrip().lower()
+    message = next((text for start, text in PLAYLIST_MESSAGES.items() if re.match(start, head, re.DOTALL)), None)
+    if url.partition("?")[0].lower().endswith(".m3u"):  # may be a bare list of file names
+        message = message or PLAYLIST_MESSAGES[M3U]
+    if message is None:
+        return file
+    text = _decode_playlist(read_first_bytes(file, MAX_PLAYLIST_BYTES + 1), identity.location)
+    if not head.startswith(b"#extm3u") or "#EXT-X-" not in text:
+        raise MediaError(f"{identity.location}: {message}")
+    return HlsPlaylist(text, url, identity.location, warnings)
 
 
 class HlsPlaylist(io.BytesIO):
@@ -83,7 +111,8 @@ class HlsPlaylist(io.BytesIO):
         target = self._targets.get(placeholder.removeprefix("crypto+"))
         if target is None:  # FFmpeg also accepts unquoted URIs, which have no placeholder
             raise MediaError(f"{self._location}: a playlist (HLS) with an invalid URI; is it damaged?")
-        start, end = (int(options[name]) if name in options else None for name in ("offset", "end_offset"))
+        start = int(options["offset"]) if "offset" in options else None
+        end = int(options["end_offset"]) if "end_offset" in options else None
         if isinstance(target, bytes):
             file: IO[bytes] = io.BytesIO(target)
         elif is_remote(target):
@@ -93,31 +122,31 @@ class HlsPlaylist(io.BytesIO):
             file.seek(start or 0)
         if not placeholder.startswith("crypto"):
             return file
+        size = -1 if end is None else end - (start or 0)
         with file:
-            return io.BytesIO(_decrypt(file.read(-1 if end is None else end - (start or 0)), options))
+            return io.BytesIO(_decrypt(file.read(size), options))
 
     def _rewrite_multivariant(self, text: str, base: str) -> bytes:
         """Reduce a multivariant playlist at the URL `base` to its best variant and that variant's audio renditions."""
         lines = _split_lines(text)
-        variants = [
-            (line, next((uri for uri in lines[k + 1 :] if not uri.startswith("#")), ""))
-            for k, line in enumerate(lines)
-            if line.startswith(VARIANT_TAG)
-        ]
+        variants = []  # (tag, URI)
+        for index, line in enumerate(lines):
+            if line.startswith(VARIANT_TAG):
+                uris = (later for later in lines[index + 1 :] if not later.startswith("#"))
+                variants.append((line, next(uris, "")))
         best, best_uri = max(variants, key=lambda variant: _rank_variant(variant[0]))
         attributes = _parse_attributes(best)
         if len(variants) > 1:
             size = attributes.get("RESOLUTION", "the one with the highest bit rate").replace("x", "×")
             self._warnings.add(f"reading one of {len(variants)} variants, {size}; to read another, pass its playlist")
-        group = {"TYPE": "AUDIO", "GROUP-ID": attributes.get("AUDIO")}.items()
-        audio = [line for line in lines if line.startswith(RENDITION_TAG) and group <= _parse_attributes(line).items()]
+        audio = [line for line in lines if _is_audio_rendition(line, attributes.get("AUDIO"))]
         if len(audio) > MAX_AUDIO_RENDITIONS:
             raise MediaError(f"{self._location}: a playlist (HLS) with {len(audio)} audio tracks; {SAVE_AS_FILE_HINT}")
 
         def inline(uri: str) -> str:
             url = self._resolve(uri, base)
             content = read_remote(url, 0, MAX_PLAYLIST_BYTES + 1) if is_remote(url) else Path(url).read_bytes()
-            text = decode_playlist(content, self._location)
+            text = _decode_playlist(content, self._location)
             if VARIANT_TAG in text:
                 raise MediaError(f"{self._location}: a playlist (HLS) that is nested too deeply; {SAVE_AS_FILE_HINT}")
             return self._add_placeholder(self._rewrite_media_playlist(text, _follow_redirects(url)), ".m3u8")
@@ -178,7 +207,8 @@ class HlsPlaylist(io.BytesIO):
             )
         folder = to_local_path(base).parent
         path = folder / to_local_path(uri)
-        path = path if path.exists() else folder / urllib.parse.unquote(uri)
+        if not path.exists():
+            path = folder / urllib.parse.unquote(uri)
         identify(path)  # raises if the file is missing or unreadable
         return str(path)
 
@@ -207,7 +237,7 @@ class _SegmentOpener:
         return segment
 
 
-def decode_playlist(content: bytes, location: str) -> str:
+def _decode_playlist(content: bytes, location: str) -> str:
     if len(content) > MAX_PLAYLIST_BYTES:
         raise MediaError(f"{location}: a playlist of more than {MAX_PLAYLIST_BYTES >> 20} MB; {SAVE_AS_FILE_HINT}")
     return content.decode("utf-8-sig", errors="surrogateescape")
@@ -220,6 +250,14 @@ def _split_lines(text: str) -> list[str]:
 def _parse_attributes(line: str) -> dict[str, str]:
     """Return the attributes of a line such as `#EXT-X-KEY:METHOD=AES-128,URI="key"`."""
     return {name: value.strip('"') for name, value in ATTRIBUTE.findall(line.partition(":")[2])}
+
+
+def _is_audio_rendition(line: str, group: str | None) -> bool:
+    """Return whether a playlist's line declares an audio track of this group."""
+    if group is None or not line.startswith(RENDITION_TAG):
+        return False
+    attributes = _parse_attributes(line)
+    return attributes.get("TYPE") == "AUDIO" and attributes.get("GROUP-ID") == group
 
 
 def _replace_uris(line: str, replace: Callable[[str], str]) -> str:
@@ -235,7 +273,10 @@ def _rank_variant(line: str) -> tuple[int, int]:
     """Rank by resolution or, if the playlist declares none, by bit rate."""
     fields = _parse_attributes(line)
     size = re.fullmatch(r"(\d+)x(\d+)", fields.get("RESOLUTION", ""))
-    return (int(size[1]) * int(size[2]), 0) if size else (0, int(re.sub(r"\D", "", fields.get("BANDWIDTH", "")) or 0))
+    if size:
+        return int(size[1]) * int(size[2]), 0
+    digits = re.sub(r"\D", "", fields.get("BANDWIDTH", ""))
+    return 0, int(digits or 0)
 
 
 def _follow_redirects(url: str) -> str:
@@ -271,33 +312,3 @@ def _decrypt(content: bytes, options: Mapping[str, str]) -> bytes:
         key = {name: options[name] for name in ("key", "iv")}
         with av.open(f"crypto:{path}", format="data", container_options=key) as decrypted:
             return b"".join(bytes(packet) for packet in decrypted.demux())
-
-
-SNIFF_BYTES = 1024
-PASS_FILES_HINT = "not a video; pass the files that it lists"
-M3U = rb"#extm3u"
-# {pattern for the lowercased start of a file: error message}
-PLAYLIST_MESSAGES = {
-    M3U: f"a playlist (M3U), {PASS_FILES_HINT}",
-    rb"\[playlist\]": f"a playlist (PLS), {PASS_FILES_HINT}",
-    # It can list itself, and FFmpeg would then open files until the process runs out of file handles.
-    rb"ffconcat": "a list of files for FFmpeg, not a video; pass the files themselves",
-    rb"<[^>]*>?\s*(<!--.*-->\s*)?<?mpd\b": f"a playlist (DASH); {SAVE_AS_FILE_HINT}",
-    rb"<[^>]*>?\s*<?smoothstreamingmedia\b": f"a playlist (Smooth Streaming); {SAVE_AS_FILE_HINT}",
-    rb"<[^>]*>?\s*<?playlist\b": f"a playlist (XSPF), {PASS_FILES_HINT}",
-    rb"<asx\b": f"a playlist (ASX), {PASS_FILES_HINT}",
-}
-
-
-def resolve_playlist(file: AvInput, head: bytes, url: str, identity: Identity, warnings: SourceWarnings) -> AvInput:
-    """Return an `HlsPlaylist` for HLS, and a file that is not a playlist unchanged. Raises MediaError otherwise."""
-    head = head.removeprefix(b"\xef\xbb\xbf").lstrip().lower()
-    message = next((text for start, text in PLAYLIST_MESSAGES.items() if re.match(start, head, re.DOTALL)), None)
-    if url.partition("?")[0].lower().endswith(".m3u"):  # may be a bare list of file names
-        message = message or PLAYLIST_MESSAGES[M3U]
-    if message is None:
-        return file
-    text = decode_playlist(read_first_bytes(file, MAX_PLAYLIST_BYTES + 1), identity.location)
-    if not head.startswith(b"#extm3u") or "#EXT-X-" not in text:
-        raise MediaError(f"{identity.location}: {message}")
-    return HlsPlaylist(text, url, identity.location, warnings)

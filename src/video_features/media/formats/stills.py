@@ -1,5 +1,4 @@
-"""Reads image folders and arrays. These have no timestamps: frame k is displayed at k / fps."""
-# MERGED pillow_images: Converts Pillow images to RGB frames.
+"""Reads image folders and arrays, where frame k is displayed at k / fps, and converts Pillow images to RGB frames."""
 
 from __future__ import annotations
 
@@ -16,7 +15,6 @@ from typing import IO, Any, cast
 
 import numpy as np
 import numpy.typing as npt
-import PIL.Image
 from PIL import Image, ImageOps
 
 from ...errors import MediaError, NotApplicableError, missing_extra_message, one_line_message, pluralize
@@ -102,8 +100,10 @@ class Stills:
             raise MediaError(f"{self.location}: {self.kind} cannot be deinterlaced: remove deinterlace")
         options = ReadOptions(tone_map=options.tone_map, bit_depth=options.bit_depth, background=options.background)
         if options != DEFAULT_READ_OPTIONS and options not in self._other_tracks:
-            track = self._other_tracks[options] = copy.copy(self)
-            track._renderer, track._other_tracks = Renderer(options, self.warnings), {}
+            track = copy.copy(self)
+            track._renderer = Renderer(options, self.warnings)
+            track._other_tracks = {}
+            self._other_tracks[options] = track
         return self._other_tracks.get(options, self)
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
@@ -126,13 +126,15 @@ class Stills:
         self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
     ) -> Iterator[tuple[Track, Frame | MediaError]]:
         for k in range(self._count):
-            if not (active := self._active(tracks)):
+            active = self._active(tracks)
+            if not active:
                 return
             size = self._size(k)
             for track in active:
                 yield track, Frame(k / self.fps, (k + 1) / self.fps, partial(track._picture, k), size)
 
     def _active(self, tracks: Collection[Track]) -> list[Stills]:
+        """Return this source's tracks that the caller still wants to read."""
         return [track for track in (self, *self._other_tracks.values()) if track in tracks]
 
     def _picture(self, k: int) -> RGB:
@@ -172,7 +174,7 @@ class ImageFolder(Stills):
             if path.suffix.lower() in TAGGED_SUFFIXES:
                 with path.open("rb") as file:
                     tags = read_color_tags(file)
-            open_image = partial(get_image_opener(path), path)
+            open_image = partial(_get_image_opener(path), path)
             with open_image() as image, ExitStack() as copies:
                 if _has_multiple_frames(image, path):
                     raise MediaError(f"{path}: a multi-frame image in a folder of frames; pass the file itself")
@@ -184,7 +186,7 @@ class ImageFolder(Stills):
 
     def _size(self, k: int) -> tuple[int, int] | None:
         try:
-            with get_image_opener(self._images[k])(self._images[k]) as image:  # reads only the header
+            with _get_image_opener(self._images[k])(self._images[k]) as image:  # reads only the header
                 return image.height, image.width
         except Exception:  # `_picture` reports it
             return None
@@ -214,24 +216,6 @@ def require_fps(fps: float | None, location: str, kind: str) -> Fraction:
     return as_fraction(fps)
 
 
-def get_image_opener(path: Path) -> Callable[[Path], PIL.Image.Image]:
-    if path.suffix.lower() not in (".heic", ".heif"):
-        return PIL.Image.open
-    try:
-        import pillow_heif
-    except ImportError:
-        raise MediaError(missing_extra_message(f"{path}: a HEIC image", "heif")) from None
-    return cast("Callable[[Path], PIL.Image.Image]", pillow_heif.HeifImageFile)
-
-
-def _has_multiple_frames(image: PIL.Image.Image, path: Path) -> bool:
-    if image.format == "TIFF":
-        with path.open("rb") as file:
-            return is_multipage_tiff(file)
-    # The extra frames in a phone's JPEG (MPO) are copies of the first.
-    return image.format != "MPO" and getattr(image, "is_animated", False)
-
-
 def read_color_tags(file: IO[bytes]) -> ColorTags:
     """Read the color tags of a PNG, AVIF or HEIC file, which Pillow does not expose."""
     file.seek(0)
@@ -239,7 +223,8 @@ def read_color_tags(file: IO[bytes]) -> ColorTags:
     match = COLOR_TAGS.search(header)
     if match is None or b"tmap" in header:  # an SDR image with a gain map; the HDR tags describe their combination
         return ColorTags()
-    return ColorTags(*b"".join(match.groups(b"")))
+    primaries, transfer = b"".join(match.groups(b""))  # only one of the pattern's two alternatives has matched
+    return ColorTags(primaries, transfer)
 
 
 def render_image(
@@ -275,6 +260,24 @@ def render_image(
     return renderer.render(pixels, tags)
 
 
+def _get_image_opener(path: Path) -> Callable[[Path], Image.Image]:
+    if path.suffix.lower() not in (".heic", ".heif"):
+        return Image.open
+    try:
+        import pillow_heif
+    except ImportError:
+        raise MediaError(missing_extra_message(f"{path}: a HEIC image", "heif")) from None
+    return cast("Callable[[Path], Image.Image]", pillow_heif.HeifImageFile)
+
+
+def _has_multiple_frames(image: Image.Image, path: Path) -> bool:
+    if image.format == "TIFF":
+        with path.open("rb") as file:
+            return is_multipage_tiff(file)
+    # The extra frames in a phone's JPEG (MPO) are copies of the first.
+    return image.format != "MPO" and getattr(image, "is_animated", False)
+
+
 def _pixels(image: Image.Image) -> npt.NDArray[Any]:
     """Return uint8 (H, W, 3), or (H, W, 4) for an image that can be transparent."""
     image = ImageOps.exif_transpose(image)
@@ -297,6 +300,7 @@ def _with_raw_mode(image: Any, raw_mode: str) -> Any:
         decoder, box, offset, arguments = tile
         if decoder == "ppm":
             decoder, arguments = "raw", raw_mode
-        changed = decoder, box, offset, raw_mode if isinstance(arguments, str) else (raw_mode, *arguments[1:])
+        arguments = raw_mode if isinstance(arguments, str) else (raw_mode, *arguments[1:])
+        changed = decoder, box, offset, arguments
         image.tile[index] = getattr(tile, "_make", tuple)(changed)  # a named tuple since Pillow 11
     return image

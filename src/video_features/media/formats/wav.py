@@ -7,18 +7,25 @@ FFmpeg trusts the header. So it misses audio that a recorder wrote after its las
 from __future__ import annotations
 
 import io
+import math
 import re
 import struct
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from typing import IO, Any, cast
+from typing import IO, Any, NamedTuple, cast
 
 import numpy as np
 import numpy.typing as npt
 
 from ..container import AvInput, to_binary_file
 from ..identity import Identity
-from ..parsers.container_elements import iter_elements, parse_aiff_chunk, parse_riff_chunk, parse_w64_chunk
+from ..parsers.container_elements import (
+    ElementParser,
+    iter_elements,
+    parse_aiff_chunk,
+    parse_riff_chunk,
+    parse_w64_chunk,
+)
 from ..source import SourceWarnings
 
 # A writer that does not know the data size in advance stores 0, or at least this value.
@@ -39,6 +46,13 @@ TRAILING_CHUNK = re.compile(
 SEARCHED_BYTES = 4 << 20
 CHECKED_BYTES = 1 << 12  # at each sampled place in the audio
 CHECKED_PLACES = 32
+
+
+class _FormatExtension(NamedTuple):
+    size: int
+    valid_bits: int
+    channel_mask: int
+    subformat: int
 
 
 @dataclass(frozen=True)
@@ -63,16 +77,18 @@ class WavFormat:
     @property
     def encoding(self) -> int:
         """The format tag, or the subformat of an extensible format."""
-        return self.tag if self._extension is None else self._extension[3]
+        return self.tag if self._extension is None else self._extension.subformat
 
     @property
     def valid_bits(self) -> int:
-        return self.bits if self._extension is None else self._extension[1]
+        return self.bits if self._extension is None else self._extension.valid_bits
 
     @property
-    def _extension(self) -> tuple[int, ...] | None:
-        """(size, valid bits, channel mask, subformat) of an extensible format."""
-        return struct.unpack_from("<HHIH", self.extra) if self.tag == EXTENSIBLE and len(self.extra) >= 10 else None
+    def _extension(self) -> _FormatExtension | None:
+        """The further fields of an extensible format."""
+        if self.tag != EXTENSIBLE or len(self.extra) < 10:
+            return None
+        return _FormatExtension(*struct.unpack_from("<HHIH", self.extra))
 
     @property
     def actual_bytes_per_second(self) -> int:
@@ -104,17 +120,25 @@ class WavHeader:
         """Return None if the file is not WAV or has no data chunk."""
         file.seek(0)
         head = file.read(len(W64_GUID))
-        magic, is_w64 = head[:4], head == W64_GUID
+        magic = head[:4]
+        is_w64 = head == W64_GUID
         if not is_w64 and (magic not in (b"RIFF", b"RIFX", b"RF64", b"BW64") or head[8:12] != b"WAVE"):
             return None
-        fmt, ds64_size = None, 0
-        parser = parse_w64_chunk if is_w64 else parse_aiff_chunk if magic == b"RIFX" else parse_riff_chunk
-        for name, start, end in iter_elements(file, parser, 40 if is_w64 else 12):
+        is_big_endian = magic == b"RIFX"
+        parser: ElementParser = parse_aiff_chunk if is_big_endian else parse_riff_chunk
+        first_chunk = 12
+        if is_w64:
+            parser = parse_w64_chunk
+            first_chunk = 40
+        fmt = None
+        ds64_size = 0
+        for name, start, end in iter_elements(file, parser, first_chunk):
             file.seek(start)
             if name == b"ds64":
                 ds64_size = int.from_bytes(file.read(16)[8:], "little")
             elif name == b"fmt ":
-                fmt = WavFormat.parse(file.read(min(end - start, MAX_FMT_BYTES)), ">" if magic == b"RIFX" else "<")
+                order = ">" if is_big_endian else "<"
+                fmt = WavFormat.parse(file.read(min(end - start, MAX_FMT_BYTES)), order)
             elif name == b"data" and fmt is not None:
                 is_large = end - start == UNKNOWN_SIZE and magic in (b"RF64", b"BW64")
                 return cls(magic, fmt, start, ds64_size if is_large else end - start)
@@ -158,8 +182,10 @@ def repair_wav(file: AvInput, identity: Identity, warnings: SourceWarnings) -> A
 
 def _build_rf64_header(fmt: WavFormat, size: int) -> bytes:
     """Return an RF64 header (WAV with 64-bit sizes) for `size` bytes of audio."""
-    unknown, chunk = struct.pack("<I", UNKNOWN_SIZE), fmt.to_chunk()
-    sizes = struct.pack("<4sIQQQI", b"ds64", 28, 4 + 36 + len(chunk) + 8 + size, size, 0, 0)
+    unknown = struct.pack("<I", UNKNOWN_SIZE)
+    chunk = fmt.to_chunk()
+    riff_size = 4 + 36 + len(chunk) + 8 + size  # "WAVE", the ds64 chunk, the fmt chunk, and the data chunk
+    sizes = struct.pack("<4sIQQQI", b"ds64", 28, riff_size, size, 0, 0)
     return b"RF64" + unknown + b"WAVE" + sizes + chunk + b"data" + unknown
 
 
@@ -168,7 +194,8 @@ def _build_aifc_header(fmt: WavFormat, size: int) -> bytes:
     bits = min(64, 8 * fmt.block_align // max(1, fmt.channels))
     exponent = max(0, fmt.rate.bit_length() - 1)
     rate = struct.pack(">HQ", 16383 + exponent, fmt.rate << 63 - exponent)  # an 80-bit float
-    codec = b"fl%d" % bits if fmt.encoding == IEEE_FLOAT else b"raw " if bits == 8 else b"NONE"
+    integer_codec = b"raw " if bits == 8 else b"NONE"  # 8-bit samples are unsigned
+    codec = b"fl%d" % bits if fmt.encoding == IEEE_FLOAT else integer_codec
     common = struct.pack(">HIH", fmt.channels, size // max(1, fmt.block_align), bits) + rate + codec + bytes(2)
     chunks = b"COMM" + struct.pack(">I", len(common)) + common + b"SSND" + struct.pack(">III", 8 + size, 0, 0)
     return b"FORM" + struct.pack(">I", 4 + len(chunks) + size) + b"AIFC" + chunks
@@ -183,7 +210,7 @@ def _detect_format(file: IO[bytes], header: WavHeader, file_bytes: int, warnings
     if fmt.encoding not in (PCM, IEEE_FLOAT) or not fmt.channels or not fmt.rate:
         return fmt
     declared, uneven = divmod(fmt.block_align, fmt.channels)  # bytes per sample
-    size = -(-fmt.bits // 8) or declared
+    size = math.ceil(fmt.bits / 8) or declared
     if fmt.bits and not uneven and size < declared <= 4:  # either the block size or the bits are wrong
         blocks = _sample_blocks(file, header.start, file_bytes, fmt.block_align)
         if _are_cool_edit_floats(fmt, declared, blocks):
@@ -192,7 +219,7 @@ def _detect_format(file: IO[bytes], header: WavHeader, file_bytes: int, warnings
             size = declared
     if not 0 < size <= 8 or fmt.channels * size > MAX_BLOCK_ALIGN:
         return fmt
-    if (fmt.block_align, -(-fmt.valid_bits // 8)) == (fmt.channels * size, size):
+    if fmt.block_align == fmt.channels * size and math.ceil(fmt.valid_bits / 8) == size:
         return fmt
     if fmt.block_align != fmt.channels * size:
         warnings.add(f"the header declares {fmt.block_align} bytes per sample, but there are {fmt.channels * size}")
@@ -205,7 +232,8 @@ def _are_cool_edit_floats(fmt: WavFormat, declared: int, blocks: npt.NDArray[np.
         return False
     levels = np.abs(blocks.view("<f4"))
     levels = levels[levels != 0]
-    return bool(len(levels)) and float(np.mean((levels > 2**-4) & (levels <= 2**24))) > 0.9
+    is_plausible = (levels > 2**-4) & (levels <= 2**24)  # integers that are read as floats are rarely in this range
+    return len(levels) > 0 and float(np.mean(is_plausible)) > 0.9
 
 
 def _sample_blocks(file: IO[bytes], start: int, end: int, block: int) -> npt.NDArray[np.uint8]:
@@ -225,7 +253,9 @@ def _detect_data_size(file: IO[bytes], header: WavHeader, file_bytes: int, warni
 
     A truncated file keeps its declared size, so that the truncation is reported.
     """
-    start, declared, available = header.start, header.size, file_bytes - header.start
+    start = header.start
+    declared = header.size
+    available = file_bytes - start
     if declared > available:
         is_unknown = declared >= MIN_UNKNOWN_SIZE
         return _find_data_end(file, start, file_bytes) - start if is_unknown else declared
@@ -250,6 +280,7 @@ def _is_data_end(file: IO[bytes], position: int, file_bytes: int) -> bool:
     after = file.read(32)
     if TRAILING_CHUNK.match(after) or TRAILING_CHUNK.match(after, 1):  # even if that chunk is truncated
         return True
+    # A W64 chunk is aligned to 8 bytes. Its size follows a 16-byte GUID, and includes that 24-byte header.
     (size,) = struct.unpack_from("<Q", after.ljust(32, b"\0"), -position % 8 + 16)
     is_w64_chunk = 24 <= size <= file_bytes - position
     return is_w64_chunk or any(_chunks_reach_end(file, at, file_bytes) for at in (position, position + 1))
@@ -266,6 +297,7 @@ def _find_data_end(file: IO[bytes], start: int, file_bytes: int) -> int:
 
 
 def _chunks_reach_end(file: IO[bytes], position: int, file_bytes: int) -> bool:
+    """Return whether valid RIFF chunks fill the file from this offset to its end."""
     for _, start, end in iter_elements(file, parse_riff_chunk, position):
         if end > file_bytes:
             return False

@@ -47,9 +47,15 @@ def find_boxes(file: IO[bytes], *names: bytes, within: Element | None = None) ->
 
 
 def _find(file: IO[bytes], parser: ElementParser, path: tuple[bytes, ...], within: Element | None) -> Iterator[Element]:
-    for element in iter_elements(file, parser, *(within[1:] if within else ())):
-        if element.name == path[0]:
-            yield from _find(file, parser, path[1:], element) if path[1:] else [element]
+    """Yield the elements at a path of names, below `within` or from the top level of the file."""
+    start, stop = (0, None) if within is None else (within.start, within.end)
+    for element in iter_elements(file, parser, start, stop):
+        if element.name != path[0]:
+            continue
+        if len(path) == 1:
+            yield element
+        else:
+            yield from _find(file, parser, path[1:], element)
 
 
 def find_mp4_track(file: IO[bytes], track_id: int) -> Element | None:
@@ -58,15 +64,20 @@ def find_mp4_track(file: IO[bytes], track_id: int) -> Element | None:
         for header in find_boxes(file, b"tkhd", within=track):
             file.seek(header.start)
             fields = file.read(24)
-            if int.from_bytes(fields[20:24] if fields[:1] == b"\1" else fields[12:16], "big") == track_id:
+            has_64_bit_times = fields[:1] == b"\1"  # version 1; two times precede the ID
+            id_bytes = fields[20:24] if has_64_bit_times else fields[12:16]
+            if int.from_bytes(id_bytes, "big") == track_id:
                 return track
     return None
 
 
 def find_matroska_track(file: IO[bytes], index: int, *path: bytes) -> Element | None:
     """Return the first element at a path of IDs in the `TrackEntry` of the stream with this index, or that entry."""
-    track = next(islice(_find(file, parse_ebml_element, MATROSKA_TRACKS, None), index, None), None)
-    return track if track is None or not path else next(_find(file, parse_ebml_element, path, track), None)
+    tracks = _find(file, parse_ebml_element, MATROSKA_TRACKS, None)
+    track = next(islice(tracks, index, None), None)
+    if track is None or not path:
+        return track
+    return next(_find(file, parse_ebml_element, path, track), None)
 
 
 def unpack_at(file: IO[bytes], position: int, layout: str) -> tuple[Any, ...]:
@@ -78,10 +89,10 @@ def unpack_at(file: IO[bytes], position: int, layout: str) -> tuple[Any, ...]:
 def parse_mp4_box(file: IO[bytes], at: int) -> tuple[Element, int]:
     size, name = unpack_at(file, at, ">I4s")
     start = at + 8
-    if size == 1:
+    if size == 1:  # a 64-bit size follows
         (size,) = unpack_at(file, start, ">Q")
         start += 8
-    end = at + size if size else file.seek(0, io.SEEK_END)
+    end = at + size if size else file.seek(0, io.SEEK_END)  # 0 means up to the end of the file
     return Element(name, start, end), end
 
 
@@ -90,7 +101,8 @@ def parse_ebml_element(file: IO[bytes], at: int) -> tuple[Element, int]:
     name = _read_vint(file, at)
     digits = _read_vint(file, at + len(name))
     unknown = (1 << 7 * len(digits)) - 1  # all value bits; the highest set bit is the length marker
-    size, start = int.from_bytes(digits, "big") & unknown, at + len(name) + len(digits)
+    size = int.from_bytes(digits, "big") & unknown
+    start = at + len(name) + len(digits)
     if size == unknown:
         return Element(name, start, file.seek(0, io.SEEK_END)), start
     return Element(name, start, start + size), start + size
@@ -109,7 +121,7 @@ def parse_riff_chunk(file: IO[bytes], at: int, order: str = "<") -> tuple[Elemen
     if not (name.isascii() and name.decode().isprintable()):
         raise struct.error("not the name of a chunk")
     end = at + 8 + size
-    return Element(name, at + 8, end), end + size % 2
+    return Element(name, at + 8, end), end + size % 2  # chunks are aligned to 2 bytes
 
 
 def parse_aiff_chunk(file: IO[bytes], at: int) -> tuple[Element, int]:
@@ -117,20 +129,20 @@ def parse_aiff_chunk(file: IO[bytes], at: int) -> tuple[Element, int]:
 
 
 def parse_w64_chunk(file: IO[bytes], at: int) -> tuple[Element, int]:
-    name, size = unpack_at(file, at, "<4s12xQ")
+    name, size = unpack_at(file, at, "<4s12xQ")  # a GUID that begins with the name; the size includes these 24 bytes
     end = at + max(24, size)
-    return Element(name, at + 24, end), end + -end % 8
+    return Element(name, at + 24, end), end + -end % 8  # chunks are aligned to 8 bytes
 
 
 def parse_asf_object(file: IO[bytes], at: int) -> tuple[Element, int]:
-    name, size = unpack_at(file, at, "<16sQ")
+    name, size = unpack_at(file, at, "<16sQ")  # the size includes these 24 bytes
     return Element(name, at + 24, at + size), at + size
 
 
 def parse_flv_tag(file: IO[bytes], at: int) -> tuple[Element, int]:
-    if not at:
+    if at == 0:  # the file header
         return Element(b"FLV", 0, 13), 13
-    name, high, low = unpack_at(file, at, ">cBH7x")
+    name, high, low = unpack_at(file, at, ">cBH7x")  # 11 bytes: the type, a 24-bit size, the time and the stream
     if name not in (b"\x08", b"\x09", b"\x12"):  # audio, video, script data
         raise struct.error("not a tag")
     end = at + 11 + (high << 16) + low

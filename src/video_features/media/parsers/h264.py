@@ -1,17 +1,19 @@
-"""Parses the NAL units in H.264 and HEVC packets."""
-# MERGED h264_fields: Detects field-coded H.264, in which each field of a frame is a separate packet, as in camcorder and TV footage.
-#
-#     packets    T0 B0  T1 B1  F2  T3 B3      T, B: top and bottom field; F: a full frame
-#     frames     0      1      2   3
-#
-# FFmpeg's decoder outputs frames, but the packets, rates and durations that it reports refer to fields.
+"""Parses the NAL units in H.264 and HEVC packets, to find parameter sets and field coding.
+
+In field-coded H.264, as in camcorder and TV footage, each field of a frame is a separate packet:
+
+    packets    T0 B0  T1 B1  F2  T3 B3      T, B: top and bottom field; F: a full frame
+    frames     0      1      2   3
+
+FFmpeg's decoder outputs frames, but the packets, rates and durations that it reports refer to fields.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fractions import Fraction
-from itertools import islice, pairwise, takewhile
+from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Any
 
 from ..container import Container, iter_packets
@@ -23,7 +25,10 @@ if TYPE_CHECKING:
 START_CODE = b"\0\0\1"  # precedes each unit in Annex B streams
 
 SPS_NAL_TYPE = 7
-SLICE_NAL_TYPES = (1, 2, 5)
+SLICE_NAL_TYPES = (1, 2, 5)  # in H.264, those with a slice header
+# All types of slices, and the types of parameter sets.
+H264_SLICE_TYPES, H264_PARAMETER_TYPES = range(1, 6), (7, 8)
+HEVC_SLICE_TYPES, HEVC_PARAMETER_TYPES = range(32), (32, 33, 34)
 CHROMA_PROFILES = (100, 110, 122, 244, 44, 83, 86, 118, 128, 138, 139, 134, 135)  # their SPS has a chroma format
 SLICE_HEADER_BYTES = 32  # enough to reach the field flags
 FIELD_PROBE_PACKETS = 100
@@ -40,21 +45,27 @@ class NalParser:
     @classmethod
     def from_stream(cls, stream: Any) -> NalParser | None:
         """Return None for other codecs, and for streams without extradata."""
-        codec, header = stream.codec_context.codec.canonical_name, stream.codec_context.extradata
+        codec = stream.codec_context.codec.canonical_name
+        header = stream.codec_context.extradata
         if codec not in ("h264", "hevc") or not header:
             return None
-        at = 21 if codec == "hevc" else 4
-        return cls(codec == "hevc", (header[at] & 3) + 1 if header[0] == 1 and len(header) > at else 0)
+        at = 21 if codec == "hevc" else 4  # the offset of lengthSizeMinusOne in an hvcC or avcC record
+        is_record = header[0] == 1 and len(header) > at  # else Annex B
+        length_bytes = (header[at] & 3) + 1 if is_record else 0
+        return cls(codec == "hevc", length_bytes)
 
     def split(self, data: bytes) -> Iterator[tuple[int, bytes]]:
         """Yield the type and the bytes of each unit."""
         if not self.length_bytes:
-            yield from ((self._type(unit[0]), unit.rstrip(b"\0")) for unit in data.split(START_CODE)[1:] if unit)
+            for unit in data.split(START_CODE)[1:]:
+                if unit:
+                    yield self._unit_type(unit[0]), unit.rstrip(b"\0")
             return
         end = 0
-        while (start := end + self.length_bytes) < len(data):
+        while end + self.length_bytes < len(data):
+            start = end + self.length_bytes
             end = start + int.from_bytes(data[end:start], "big")
-            yield self._type(data[start]), data[start:end]
+            yield self._unit_type(data[start]), data[start:end]
 
     def find_first(self, data: bytes, *types: int) -> bytes:
         """Return the first unit of one of these types; empty if there is none."""
@@ -62,38 +73,23 @@ class NalParser:
 
     def parameter_sets(self, packet: Packet[Any]) -> tuple[bytes, ...]:
         """Return the parameter sets (VPS, SPS, PPS) that precede the first slice of a packet."""
-        slices, parameters = (range(32), (32, 33, 34)) if self.is_hevc else (range(1, 6), (7, 8))
-        before = takewhile(lambda unit: unit[0] not in slices, self.split(bytes(packet)))
-        return tuple(unit for unit_type, unit in before if unit_type in parameters)
+        slice_types = HEVC_SLICE_TYPES if self.is_hevc else H264_SLICE_TYPES
+        parameter_types = HEVC_PARAMETER_TYPES if self.is_hevc else H264_PARAMETER_TYPES
+        units = []
+        for unit_type, unit in self.split(bytes(packet)):
+            if unit_type in slice_types:
+                break
+            if unit_type in parameter_types:
+                units.append(unit)
+        return tuple(units)
 
     def is_base_layer(self, packet: Packet[Any]) -> bool:
         """Return whether an HEVC packet belongs to the lowest temporal layer, judging by its first unit."""
         _, unit = next(self.split(bytes(packet)), (0, b""))
-        return len(unit) > 1 and unit[1] & 7 == 1
+        return len(unit) > 1 and (unit[1] & 7) == 1  # nuh_temporal_id_plus1
 
-    def _type(self, first: int) -> int:
-        return first >> 1 & 63 if self.is_hevc else first & 31
-
-
-class BitReader:
-    """Reads the bits of a NAL unit. Raises ValueError at its end."""
-
-    def __init__(self, unit: bytes) -> None:
-        data = unit.replace(b"\0\0\3", b"\0\0")  # remove emulation prevention bytes
-        self._text = "".join(f"{byte:08b}" for byte in data)
-        self._at = 0
-
-    def read_bits(self, count: int) -> int:
-        self._at += count
-        if self._at > len(self._text):
-            raise ValueError("the unit is too short")
-        return int(self._text[self._at - count : self._at] or "0", 2)
-
-    def read_golomb(self) -> int:
-        """Read an unsigned Exp-Golomb code."""
-        zeros = self._text.index("1", self._at) - self._at  # raises ValueError if no 1 is left
-        self._at += zeros
-        return self.read_bits(zeros + 1) - 1
+    def _unit_type(self, first_byte: int) -> int:
+        return (first_byte >> 1) & 0x3F if self.is_hevc else first_byte & 0x1F
 
 
 @dataclass(frozen=True)
@@ -129,7 +125,33 @@ class FieldCoding:
                 f"{float(rate):.6g} frames per second"
             )
         fps = Fraction(rate or (1 / step if step else DEFAULT_FPS))
-        return cls(Fraction(len(packets), len(frames)), fps, Fraction(1, 2 if is_slowed else 1))
+        time_scale = Fraction(1, 2) if is_slowed else Fraction(1)
+        return cls(Fraction(len(packets), len(frames)), fps, time_scale)
+
+
+class _BitReader:
+    """Reads the bits of a NAL unit. Raises ValueError at its end."""
+
+    def __init__(self, unit: bytes) -> None:
+        data = unit.replace(b"\0\0\3", b"\0\0")  # remove emulation prevention bytes
+        self._text = "".join(f"{byte:08b}" for byte in data)
+        self._at = 0
+
+    def read_bits(self, count: int) -> int:
+        self._at += count
+        if self._at > len(self._text):
+            raise ValueError("the unit is too short")
+        return int(self._text[self._at - count : self._at] or "0", 2)
+
+    def read_golomb(self) -> int:
+        """Read an unsigned Exp-Golomb code."""
+        zeros = self._text.index("1", self._at) - self._at  # raises ValueError if no 1 is left
+        self._at += zeros
+        return self.read_bits(zeros + 1) - 1
+
+    def skip_golombs(self, count: int) -> None:
+        for _ in range(count):
+            self.read_golomb()
 
 
 @dataclass(frozen=True)
@@ -143,39 +165,50 @@ class _SliceHeaderParser:
     @classmethod
     def from_stream(cls, stream: Any) -> _SliceHeaderParser | None:
         """Return None if the stream cannot contain field packets."""
-        nal_units, header = NalParser.from_stream(stream), stream.codec_context.extradata or b""
+        nal_units = NalParser.from_stream(stream)
         if nal_units is None or nal_units.is_hevc:
             return None
+        header = stream.codec_context.extradata
+        # In an avcC record, the first SPS begins at byte 8.
         parameters = header[8:] if nal_units.length_bytes else nal_units.find_first(header, SPS_NAL_TYPE)
         try:
-            return cls._from_sps(nal_units, BitReader(parameters[1:]))
+            return cls._from_sps(nal_units, _BitReader(parameters[1:]))
         except ValueError:  # the SPS is truncated, which decoding reports
             return None
 
     @classmethod
-    def _from_sps(cls, nal_units: NalParser, bits: BitReader) -> _SliceHeaderParser | None:
-        profile, plane_bits = bits.read_bits(24) >> 16, 0
+    def _from_sps(cls, nal_units: NalParser, bits: _BitReader) -> _SliceHeaderParser | None:
+        """Read a sequence parameter set up to frame_mbs_only_flag (ITU-T H.264, 7.3.2.1.1). None if that is set."""
+        profile = bits.read_bits(8)
+        bits.read_bits(16)  # constraint flags, level
         bits.read_golomb()  # SPS ID
+        plane_bits = 0
         if profile in CHROMA_PROFILES:
-            chroma = bits.read_golomb()
-            plane_bits = 2 * bits.read_bits(1) if chroma == 3 else 0
-            bits.read_golomb(), bits.read_golomb(), bits.read_bits(1)  # luma and chroma depth, transform bypass
-            if bits.read_bits(1):
-                for size in [16] * 6 + [64] * (6 if chroma == 3 else 2):
+            is_444 = bits.read_golomb() == 3
+            if is_444 and bits.read_bits(1):  # the color planes are coded separately
+                plane_bits = 2
+            bits.skip_golombs(2)  # luma and chroma depth
+            bits.read_bits(1)  # transform bypass
+            if bits.read_bits(1):  # scaling lists follow, for 4×4 and then for 8×8 blocks
+                for size in [16] * 6 + [64] * (6 if is_444 else 2):
                     _skip_scaling_list(bits, size)
         frame_num_bits = bits.read_golomb() + 4
         order_count_type = bits.read_golomb()
         if order_count_type == 0:
             bits.read_golomb()
         elif order_count_type == 1:
-            bits.read_bits(1), bits.read_golomb(), bits.read_golomb()
-            for _ in range(bits.read_golomb()):
-                bits.read_golomb()
-        bits.read_golomb(), bits.read_bits(1), bits.read_golomb(), bits.read_golomb()  # references, gaps, width, height
+            bits.read_bits(1)
+            bits.skip_golombs(2)
+            cycle_length = bits.read_golomb()
+            bits.skip_golombs(cycle_length)
+        bits.read_golomb()  # number of reference frames
+        bits.read_bits(1)  # gaps in frame_num
+        bits.skip_golombs(2)  # width, height
         has_frames_only = bits.read_bits(1)
         return None if has_frames_only else cls(nal_units, plane_bits, frame_num_bits)
 
     def drop_second_fields(self, packets: list[Packet[Any]]) -> list[Packet[Any]]:
+        """Return one packet per frame: of two fields with the same frame_num and opposite parity, the first."""
         kept = []
         first: tuple[int, int] | None = None  # a field whose partner has not arrived yet
         for packet in packets:
@@ -190,20 +223,24 @@ class _SliceHeaderParser:
     def _parse_field(self, packet: Packet[Any]) -> tuple[int, int] | None:
         """Return (frame_num, bottom_field_flag), or None if the packet is a full frame."""
         try:
-            bits = BitReader(self.nal_units.find_first(bytes(packet), *SLICE_NAL_TYPES)[1:SLICE_HEADER_BYTES])
-            bits.read_golomb(), bits.read_golomb(), bits.read_golomb(), bits.read_bits(self.color_plane_bits)
+            bits = _BitReader(self.nal_units.find_first(bytes(packet), *SLICE_NAL_TYPES)[1:SLICE_HEADER_BYTES])
+            bits.skip_golombs(3)  # first macroblock, slice type, PPS ID
+            bits.read_bits(self.color_plane_bits)
             frame_num = bits.read_bits(self.frame_num_bits)
-            return (frame_num, bits.read_bits(1)) if bits.read_bits(1) else None
+            is_field = bits.read_bits(1)
+            return (frame_num, bits.read_bits(1)) if is_field else None
         except ValueError:  # damaged
             return None
 
 
-def _skip_scaling_list(bits: BitReader, size: int) -> None:
+def _skip_scaling_list(bits: _BitReader, size: int) -> None:
+    """Read past an optional scaling list of `size` coefficients (ITU-T H.264, 7.3.2.1.1.1)."""
     if not bits.read_bits(1):
         return
     last = following = 8
     for _ in range(size):
         if following:
             code = bits.read_golomb()
-            following = (last + (code + 1 >> 1 if code & 1 else -(code >> 1))) % 256
+            delta = (code + 1) // 2 if code % 2 else -(code // 2)  # a signed Exp-Golomb code
+            following = (last + delta) % 256
         last = following or last

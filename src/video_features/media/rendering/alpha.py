@@ -57,7 +57,8 @@ def decode_first_frame(container: Container, stream: Any) -> VideoFrame:
     """Decode the first frame of a stream in a separate pass. Raises MediaError if there is none."""
     try:
         with container.reopen() as reopened:
-            frame: VideoFrame = next(reopened.handle.decode(video=list(container.handle.streams.video).index(stream)))
+            video_index = list(container.handle.streams.video).index(stream)
+            frame: VideoFrame = next(reopened.handle.decode(video=video_index))
             return frame
     except (*FFMPEG_ERRORS, StopIteration) as error:
         raise decoding_error(container.location, None, error) from error

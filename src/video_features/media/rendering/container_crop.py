@@ -71,6 +71,7 @@ def choose_crop(container: Container, stream: Any, *, apply: bool) -> Margins | 
 
 
 def _read_matroska(file: IO[bytes], stream: Any) -> _Rectangle | None:
+    """Return the area of the frames that a Matroska track keeps, or None if it declares no crop."""
     video = find_matroska_track(file, stream.index, MATROSKA_VIDEO)
     if video is None:
         return None
@@ -85,6 +86,7 @@ def _read_matroska(file: IO[bytes], stream: Any) -> _Rectangle | None:
 
 
 def _read_mp4(file: IO[bytes], stream: Any) -> _Rectangle | None:
+    """Return the area of the frames that an MP4 track or a HEIF item keeps."""
     track = find_mp4_track(file, stream.id)
     children = _item_properties(file, stream.id) if track is None else _sample_entry_boxes(file, track)
     boxes = {box.name: box.start for box in children}
@@ -100,6 +102,7 @@ def _read_mp4(file: IO[bytes], stream: Any) -> _Rectangle | None:
 
 
 def _sample_entry_boxes(file: IO[bytes], track: Element) -> Iterator[Element]:
+    """Yield the boxes inside a track's first sample description."""
     for table in islice(find_boxes(file, b"mdia", b"minf", b"stbl", b"stsd", within=track), 1):
         for entry in islice(iter_boxes(file, table.start + 8, table.end), 1):
             yield from iter_boxes(file, entry.start + SAMPLE_ENTRY_BYTES, entry.end)

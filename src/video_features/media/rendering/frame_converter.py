@@ -30,7 +30,7 @@ CUDA_FORMAT = "cuda"  # FFmpeg's pixel format for frames in GPU memory
 YUV420_FORMATS = ("yuv420p", "yuvj420p")
 Orientation = tuple[bool, tuple[int, ...]]  # whether to transpose a frame, and which axes to flip afterward
 SIDE_DATA_TYPES = 64  # an upper bound: FFmpeg 8 has 32 types
-PAIRWISE_FORMATS = ("yuv420p", "yuvj420p", "yuva420p", "yuv422p", "yuvj422p")
+PAIRWISE_FORMATS = ("yuv420p", "yuvj420p", "yuva420p", "yuv422p", "yuvj422p")  # see `_fill_odd_column`
 
 
 class FrameConverter:
@@ -53,6 +53,7 @@ class FrameConverter:
         self._prepare_separate_alpha(container, stream)
 
     def _prepare_separate_alpha(self, container: Container, stream: Any) -> None:
+        """Arrange to read an alpha channel that is stored beside the video (WebM, AVIF, HEIC), or warn about it."""
         alpha_stream = find_heif_alpha(container, stream)
         if alpha_stream is None and not has_webm_alpha(container, stream):
             return
@@ -77,7 +78,8 @@ class FrameConverter:
         if self._display is None or self._display[0] != decoded.rotation:
             self._display = (decoded.rotation, _read_orientation(decoded))
         orientation = self._display[1]
-        decoded, tags = self._crop(decoded), self._tags(decoded)
+        tags = self._tags(decoded)
+        decoded = self._crop(decoded)
         is_hdr = self._renderer.needs_tone_mapping(tags)
         needs_cpu = is_hdr or self._alpha_frame is not None
         return LazyFrame(
@@ -96,6 +98,7 @@ class FrameConverter:
         return self._stream_tags if tags.transfer == ColorTags().transfer else tags
 
     def _render(self, decoded: VideoFrame, tags: ColorTags, orientation: Orientation) -> RGB:
+        """Return a frame as it is displayed: with bit depth, tone mapping, background and rotation applied."""
         is_transposed = orientation[0]
         if _has_16_bits(decoded):
             if self._renderer.options.bit_depth is not None:
@@ -114,6 +117,7 @@ class FrameConverter:
         return np.ascontiguousarray(_orient(rgb, orientation))
 
     def _convert(self, decoded: VideoFrame, format: str, *, is_transposed: bool) -> npt.NDArray[Any]:
+        """Convert a frame to a packed RGB format, through the scaler if the options need one."""
         if self._scaler is not None:
             scaled = self._scaler.to_rgb(decoded, is_transposed=is_transposed, format=format)
             return _fill_odd_column(scaled, decoded).to_ndarray()
@@ -135,7 +139,8 @@ def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:
     views = []
     planes: Any = decoded.planes
     for index, plane in enumerate(planes):
-        rows = np.frombuffer(plane, ">u2" if decoded.format.is_big_endian else "<u2").reshape(plane.height, -1)
+        dtype = ">u2" if decoded.format.is_big_endian else "<u2"
+        rows = np.frombuffer(plane, dtype).reshape(plane.height, -1)
         interleaved = [component for component in decoded.format.components if component.plane == index]
         step = len(interleaved)
         views += [rows[:, k : step * plane.width : step] for k in range(step) if not interleaved[k].is_alpha]

@@ -47,7 +47,9 @@ class Deinterlacer:
         yield from self._pull(self._graph)
 
     def flush(self) -> Iterator[VideoFrame]:
-        graph, self._graph, self._input = self._graph, None, None
+        """Yield the frames that are still inside the filter."""
+        graph = self._graph
+        self._graph = self._input = None
         if graph is not None:
             graph.push(None)
             yield from self._pull(graph)
@@ -115,10 +117,12 @@ class Scaler:
         self, decoded: VideoFrame, *, is_transposed: bool, format: str = "rgb24", is_hdr: bool = False
     ) -> VideoFrame:
         """Return a resized RGB frame. With `is_hdr`, convert accurately, using the tagged matrix or else BT.2020."""
-        width, height = square_pixel_size(decoded.width, decoded.height, self._aspect, is_transposed=is_transposed)
+        width, height = _square_pixel_size(decoded.width, decoded.height, self._aspect, is_transposed=is_transposed)
         setting = "colours=tagged" if self._aspect == 1 else "square_pixels"
-        if (side := self._shorter_side) is not None:
-            width, height = size_with_shorter_side(width, height, side, round_to_nearest=self._through_jpeg)
+        if self._shorter_side is not None:
+            width, height = _size_with_shorter_side(
+                width, height, self._shorter_side, round_to_nearest=self._through_jpeg
+            )
             setting = "preprocessing"
         matrix = COLOR_MATRICES.get(int(decoded.colorspace), "bt2020") if is_hdr else self.get_color_matrix(decoded)
         key = decoded.format.name, decoded.width, decoded.height, width, height, matrix, format
@@ -152,14 +156,14 @@ def create_scaler(stream: Any, options: ReadOptions, location: str) -> Scaler | 
     return Scaler(ratio, options.shorter_side, location, through_jpeg=options.through_jpeg, is_tagged=is_tagged)
 
 
-def square_pixel_size(width: int, height: int, aspect: Fraction, *, is_transposed: bool) -> tuple[int, int]:
+def _square_pixel_size(width: int, height: int, aspect: Fraction, *, is_transposed: bool) -> tuple[int, int]:
     """Return the size with square pixels, like `scale=iw*sar:ih`. That scales the displayed width, after rotation."""
     if is_transposed:
         return width, int(height * (aspect.denominator / aspect.numerator)) or height
     return int(width * (aspect.numerator / aspect.denominator)) or width, height
 
 
-def size_with_shorter_side(width: int, height: int, side: int, *, round_to_nearest: bool = False) -> tuple[int, int]:
+def _size_with_shorter_side(width: int, height: int, side: int, *, round_to_nearest: bool) -> tuple[int, int]:
     """Scale to a shorter side. The longer one is rounded down, or to the nearest pixel like `scale=-1:side`."""
     shorter, longer = sorted((width, height))
     longer = (side * longer + (shorter // 2 if round_to_nearest else 0)) // shorter

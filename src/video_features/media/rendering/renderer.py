@@ -1,9 +1,10 @@
-"""Applies `tone_map`, `bit_depth` and `background` to decoded pixels, or warns when a source needs one of them."""
-# MERGED tone_mapping: Tone-maps HDR (PQ and HLG, ITU-R BT.2100) to SDR (BT.709).
-#
-# PyAV is built without zscale, so NumPy computes the equivalent of this FFmpeg filter chain:
-#
-#     zscale=t=linear:npl=WHITE,format=gbrpf32le,zscale=p=bt709,tonemap=CURVE:desat=0:peak=1000/WHITE,zscale=t=bt709
+"""Applies `tone_map`, `bit_depth` and `background` to decoded pixels, or warns when a source needs one of them.
+
+Tone mapping converts HDR (PQ and HLG, ITU-R BT.2100) to SDR (BT.709). PyAV is built without zscale, so NumPy computes
+the equivalent of this FFmpeg filter chain:
+
+    zscale=t=linear:npl=WHITE,format=gbrpf32le,zscale=p=bt709,tonemap=CURVE:desat=0:peak=1000/WHITE,zscale=t=bt709
+"""
 
 from __future__ import annotations
 
@@ -39,6 +40,13 @@ TO_BT709 = {
 }
 
 
+class ColorTags(NamedTuple):
+    """Color primaries and transfer characteristics as numbered in ITU-T H.273, where 2 is unspecified."""
+
+    primaries: int = 2
+    transfer: int = 2
+
+
 class Renderer:
     """Reduces pixels to 8-bit RGB, by the same rules for FFmpeg's frames and Pillow's images. Thread-safe."""
 
@@ -59,7 +67,8 @@ class Renderer:
 
     def apply_bit_depth(self, planes: Sequence[npt.NDArray[np.uint16]]) -> None:
         """Scale a frame's 16-bit color samples to the full range, in place. Without `bit_depth`, only check them."""
-        peak, bits = max(int(plane.max()) for plane in planes), self.options.bit_depth
+        peak = max(int(plane.max()) for plane in planes)
+        bits = self.options.bit_depth
         if bits is None:
             self._warnings.note_16_bit_peak(peak)
             return
@@ -93,17 +102,6 @@ class Renderer:
         return ((rgb * weight + background * (255 - weight) + 127) // 255).astype(np.uint8)
 
 
-def _upper_byte(samples: npt.NDArray[Any]) -> npt.NDArray[np.uint8]:
-    return samples if samples.itemsize == 1 else (samples >> 8).astype(np.uint8)
-
-
-class ColorTags(NamedTuple):
-    """Color primaries and transfer characteristics as numbered in ITU-T H.273, where 2 is unspecified."""
-
-    primaries: int = 2
-    transfer: int = 2
-
-
 def tone_map(pixels: npt.NDArray[Any], tags: ColorTags, curve: str) -> RGB:
     """Tone-map full-range HDR RGB, uint8 or uint16 (H, W, 3). Unknown primaries count as BT.2020."""
     white = WHITE_NITS[curve]
@@ -120,9 +118,13 @@ def tone_map(pixels: npt.NDArray[Any], tags: ColorTags, curve: str) -> RGB:
     return rgb
 
 
+def _upper_byte(samples: npt.NDArray[Any]) -> npt.NDArray[np.uint8]:
+    return samples if samples.itemsize == 1 else (samples >> 8).astype(np.uint8)
+
+
 @cache
 def _nits(transfer: int, max_value: int) -> Floats:
-    """Return the displayed luminance of each code value, in cd/m²."""
+    """Return the displayed luminance of each code value, in cd/m². Formulas and constants are from ITU-R BT.2100."""
     signal = np.linspace(0, 1, max_value + 1)
     if transfer == PQ:
         root = signal ** (32 / 2523)
