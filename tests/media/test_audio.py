@@ -107,12 +107,12 @@ def test_sample_rate_and_channels_can_change_mid_stream(tmp_path: Path, small_vg
 @pytest.mark.parametrize("rate", [8000, 11_025, 16_000, 44_100, 48_000, 192_000])
 def test_resampling_loses_no_samples(tmp_path: Path, small_vggish: Load, rate: int) -> None:
     least = -(-975 * rate // 1000)
-    for samples, rows in ((least, 1), (least - 1 - rate // 16_000, 0)):
+    for samples, num_embeddings in ((least, 1), (least - 1 - rate // 16_000, 0)):
         path = write_audio(tmp_path / f"{samples}.wav", tones(1, rate)[:samples], rate=rate)
         (planned,) = plan(path, "vggish")
-        assert ("vggish" in planned.shapes) == (rows > 0)
-        if rows:
-            assert len(small_vggish().extract(path)) == rows
+        assert ("vggish" in planned.shapes) == (num_embeddings > 0)
+        if num_embeddings:
+            assert len(small_vggish().extract(path)) == num_embeddings
         else:
             with pytest.raises(MediaError, match="too short for vggish"):
                 small_vggish().extract(path)
@@ -497,8 +497,8 @@ def test_embeddings_are_computed_while_audio_is_read(
     features = small_vggish(batch_size=1).extract(path)
     assert len(features) == 62
     pool = get_thread_pools()
-    rows_ahead = pool.num_inference_threads + 1 + (pool.num_preprocessing_threads + 2) * 4  # in a chunk
-    assert (np.array(read_when_computed) - features.end_seconds).max() < rows_ahead + 1 < 60
+    windows_ahead = pool.num_inference_threads + 1 + (pool.num_preprocessing_threads + 2) * 4  # in a chunk
+    assert (np.array(read_when_computed) - features.end_seconds).max() < windows_ahead + 1 < 60
 
 
 def test_default_track_is_preferred_then_most_channels(tmp_path: Path) -> None:

@@ -133,25 +133,27 @@ def test_image_with_damaged_exif_is_reported(tmp_path: Path) -> None:
 
 def check_features(outcome: dict[str, Any], item: Item) -> None:
     """Check that the features match the item, are complete and finite, and are in the files."""
-    where, rows, seconds = outcome["location"], np.array(outcome["rows"]), np.array(outcome["seconds"])
-    assert len(rows) and np.isfinite(rows).all(), where
+    where, embeddings, seconds = outcome["location"], np.array(outcome["rows"]), np.array(outcome["seconds"])
+    assert len(embeddings) and np.isfinite(embeddings).all(), where
     assert (np.diff(seconds) >= 0).all() and (np.array(outcome["end_seconds"]) >= seconds).all(), where
     files = {path.name.removeprefix(f"{path_stem(where)}_"): path for path in map(Path, outcome["files"])}
     feature = outcome["feature"]
     record = json.loads(files[f"{feature}.json"].read_text(encoding="utf-8"))
     assert set(files) == {f"{key}.npy" for key in record["arrays"]} | {f"{feature}.json"}, where
-    assert np.array_equal(np.load(files[f"{feature}.npy"]), rows) and record["shapes"] == {feature: list(rows.shape)}
+    assert np.array_equal(np.load(files[f"{feature}.npy"]), embeddings) and record["shapes"] == {
+        feature: list(embeddings.shape)
+    }
     assert np.allclose(np.load(files["timestamps_ms.npy"]), seconds * 1000), where
     if feature == "loudness":
         assert item.no_audio is None or item.audio_steps is not None, f"{where}: unexpected sound"
-        assert item.audio_steps in (None, len(rows)), f"{where}: {len(rows)}"
+        assert item.audio_steps in (None, len(embeddings)), f"{where}: {len(embeddings)}"
         return
     assert item.reason is None, f"{where}: features instead of {item.reason!r}"
-    assert item.frames in (None, len(rows)), f"{where}: {len(rows)}"
+    assert item.frames in (None, len(embeddings)), f"{where}: {len(embeddings)}"
     if item.pictures is not None:
-        assert np.round((rows[:, :3].mean(axis=1) - 16) / 6).tolist() == item.pictures, where
+        assert np.round((embeddings[:, :3].mean(axis=1) - 16) / 6).tolist() == item.pictures, where
     if item.size is not None:
-        assert (rows[0, 3:].tolist(), rows[-1, 3:].tolist()) == tuple(map(list, item.size)), where
+        assert (embeddings[0, 3:].tolist(), embeddings[-1, 3:].tolist()) == tuple(map(list, item.size)), where
     if item.seconds is not None:
         assert seconds.tolist() == pytest.approx(item.seconds, abs=2e-3), where
 

@@ -102,12 +102,12 @@ def test_low_rates_and_segments_match_a_full_decode(tmp_path: Path, damaged: str
     path = lossy(tmp_path / "a", every=150, suffix=".mkv")
     whole, _ = read(path, damaged=damaged)
     slow = load("colour", device="cpu", damaged=damaged, extraction_fps=4)
-    for start, rows in ((None, slow.extract(path)), (2, slow.extract(path, start_seconds=2, end_seconds=3))):
-        assert len(rows) == (16 if start is None else 4)
-        for seconds, row in zip(rows.start_seconds, rows.values["colour"], strict=True):
+    for start, features in ((None, slow.extract(path)), (2, slow.extract(path, start_seconds=2, end_seconds=3))):
+        assert len(features) == (16 if start is None else 4)
+        for seconds, embedding in zip(features.start_seconds, features.values["colour"], strict=True):
             # FFmpeg's fps filter rounds times to the nearest tick of the rate
             displayed = [frame for frame in whole if round(frame.seconds * 4 + Fraction(1, 10**6)) <= seconds * 4][-1]
-            assert np.allclose(row[:3], displayed.rgb.mean((0, 1)), atol=0.01), seconds
+            assert np.allclose(embedding[:3], displayed.rgb.mean((0, 1)), atol=0.01), seconds
 
 
 def test_segment_starting_on_a_damaged_frame_uses_the_previous_frame(tmp_path: Path) -> None:

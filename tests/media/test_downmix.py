@@ -69,7 +69,7 @@ def test_downmix_matches_ffmpeg(tmp_path: Path, layout: str) -> None:
 @pytest.mark.parametrize(("channels", "expected"), [("left", 0), ("right", 1), ("loudest", 2)])
 def test_single_channel_is_selected(channels: str, expected: int) -> None:
     samples = tones(1, RATE, 3) // np.array([3, 2, 1])
-    mix = Downmixer(None, channels).mix(sound(samples))
+    mix = Downmixer(None, channels).mix(audio_chunk(samples))
     np.testing.assert_array_equal(mix, samples[:, expected] / np.float32(32768))
 
 
@@ -83,7 +83,7 @@ def test_loudest_channel_is_measured_over_the_entire_file(tmp_path: Path) -> Non
     np.testing.assert_array_equal(mixed(path, "loudest"), right / np.float32(32768))
 
 
-def sound(samples: npt.NDArray[Any], second: int = 0, warnings: SourceWarnings | None = None) -> AudioChunk:
+def audio_chunk(samples: npt.NDArray[Any], second: int = 0, warnings: SourceWarnings | None = None) -> AudioChunk:
     start = Fraction(second)
     return AudioChunk(start, start + Fraction(len(samples), RATE), RATE, samples.astype(np.int16), warnings=warnings)
 
@@ -113,7 +113,7 @@ def test_phase_cancellation_is_reported(right: npt.NDArray[Any], start: int | No
     for channels in ("mean", "left"):
         resampler = MonoResampler(RATE, Downmixer(None, channels))
         for second in range(4):
-            resampler.push(sound(both[second * RATE :][:RATE], second, warnings))
+            resampler.push(audio_chunk(both[second * RATE :][:RATE], second, warnings))
         resampler.finish()
         if channels == "mean" and start is not None:
             (text,) = warnings.texts()

@@ -59,7 +59,7 @@ def extracted(video: Any, **settings: Any) -> Outcome:
 def frame_indices(outcome: Outcome) -> list[int]:
     """Return the index into `gray_frames` of each embedding's frame."""
     assert outcome.features is not None, outcome.reason
-    return [round((row[:3].mean() - 16) / 6) for row in outcome.features.values["colour"]]
+    return [round((embedding[:3].mean() - 16) / 6) for embedding in outcome.features.values["colour"]]
 
 
 def by_ffmpeg(path: Path, fps: float) -> list[int]:

@@ -21,11 +21,11 @@ from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.media.media_file import MediaFile
 from video_features.media.timeline.segments import Segment
 
-Picture = npt.NDArray[np.uint8]
+Pixels = npt.NDArray[np.uint8]
 FPS = 25
 
 
-def fields(count: int, height: int, width: int) -> Iterator[Picture]:
+def fields(count: int, height: int, width: int) -> Iterator[Pixels]:
     """Frames of colored stripes that move from field to field: even lines show an earlier time than odd lines."""
     y, x = np.mgrid[:height, :width]
     for k in range(count):
@@ -60,13 +60,13 @@ def write(
     return path
 
 
-def read(path: Path, **options: Any) -> list[tuple[Fraction, Fraction, Picture]]:
+def read(path: Path, **options: Any) -> list[tuple[Fraction, Fraction, Pixels]]:
     with open_source(path) as source:
         frames = iter_samples(source, source.frame_track(ReadOptions(**options)))
         return [(frame.seconds, frame.end_seconds, frame.rgb) for frame in frames]
 
 
-def filtered(path: Path, *filters: tuple[str, str]) -> list[Picture]:
+def filtered(path: Path, *filters: tuple[str, str]) -> list[Pixels]:
     """Return libavfilter's output, converted to RGB by PyAV."""
     graph, found = Graph(), []
     with av.open(str(path)) as container:

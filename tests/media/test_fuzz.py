@@ -80,24 +80,24 @@ def test_packets_bound_the_number_of_embeddings(tmp_path: Path) -> None:
     assert packets_of(Path(av.__file__)) == Packets()
 
 
-@pytest.mark.parametrize(("picture", "codec"), [(1, "mpeg4"), (7, "libvpx-vp9"), (18, "ffv1")])
+@pytest.mark.parametrize(("frame_index", "codec"), [(1, "mpeg4"), (7, "libvpx-vp9"), (18, "ffv1")])
 def test_frame_with_a_far_too_late_timestamp_is_treated_as_a_clock_reset(
-    tmp_path: Path, picture: int, codec: str, installed_families: None
+    tmp_path: Path, frame_index: int, codec: str, installed_families: None
 ) -> None:
     video = write_video(tmp_path / "a.mkv", gray_frames(20), codec=codec)
     data, cluster = bytearray(video.read_bytes()), boxes(video.read_bytes(), ".mkv")
     blocks = [box for box in cluster if box.name == "a3"]
-    at = blocks[picture].body + 1  # after the number of the track: the time in milliseconds
-    assert int.from_bytes(data[at : at + 2], "big") == 40 * picture
+    at = blocks[frame_index].body + 1  # after the number of the track: the time in milliseconds
+    assert int.from_bytes(data[at : at + 2], "big") == 40 * frame_index
     data[at : at + 2] = (2000).to_bytes(2, "big")
     video.write_bytes(data)
     # FFmpeg's filter holds the previous frame until 2 s and ends there. We continue with the remaining frames.
-    frames = [*range(picture), *[picture - 1] * (50 - picture), *range(picture, 20)]
+    frames = [*range(frame_index), *[frame_index - 1] * (50 - frame_index), *range(frame_index, 20)]
     packets = packets_of(video)
     assert packets.seconds == pytest.approx(len(frames) / 25)
     (outcome,) = extract(str(video), "colour", device="cpu", extraction_fps=25)
     assert outcome.features is not None, outcome.reason
-    assert [round((row[:3].mean() - 16) / 6) for row in outcome.features.values["colour"]] == frames
+    assert [round((embedding[:3].mean() - 16) / 6) for embedding in outcome.features.values["colour"]] == frames
     assert len(frames) <= packets.most_rows(25) <= len(frames) + 1
     if shutil.which("ffmpeg") is not None:
         command = ["ffmpeg", "-v", "error", "-i", video, "-vf", "fps=25", "-pix_fmt", "rgb24", "-f", "rawvideo", "-"]

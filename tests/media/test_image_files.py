@@ -147,8 +147,8 @@ def test_animation_supports_rates_and_segments(tmp_path: Path, installed_familie
     (done,) = extract(path, "colour", extraction_fps=5, device="cpu")
     assert done.features is not None and planned.seconds == 1.773
     # Frames start at 0, 0.2, 0.24, 1.24, 1.573 and 1.653 s, which is at ticks 0, 1, 1, 6, 8, 8 and, at the end, 9.
-    picture_of_tick = [0, 2, 2, 2, 2, 2, 3, 3, 5]
-    expected = [np.asarray(drawings()[k]).mean(axis=(0, 1)) for k in picture_of_tick]
+    frame_of_tick = [0, 2, 2, 2, 2, 2, 3, 3, 5]
+    expected = [np.asarray(drawings()[k]).mean(axis=(0, 1)) for k in frame_of_tick]
     np.testing.assert_allclose(done.features.values["colour"][:, :3], expected, atol=1e-3)
     assert planned.shapes["colour"]["colour"] == (9, 5)
     part = load("colour", device="cpu").extract(path, start_seconds=1.24)

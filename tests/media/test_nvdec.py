@@ -173,11 +173,11 @@ def test_missing_decoder_library_is_explained(
 
 
 def test_missing_gpu_is_logged_once(bikes: Path, caplog: pytest.LogCaptureFixture, installed_families: None) -> None:
-    rows = [
+    embeddings = [
         load("colour", device="cpu", decoder=decoder).extract(bikes, end_seconds=1).values["colour"]
         for decoder in ("cpu", "nvdec", "nvdec")
     ]
-    assert len(rows[0]) and all(np.array_equal(rows[0], others) for others in rows)
+    assert len(embeddings[0]) and all(np.array_equal(embeddings[0], others) for others in embeddings)
     assert [record.getMessage() for record in caplog.records if "nvdec" in record.getMessage()] == [
         "decoder=nvdec: the CPU decodes all videos, as no model runs on an NVIDIA GPU"
     ]

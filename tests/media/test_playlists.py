@@ -186,9 +186,9 @@ def test_hls_supports_resuming_dry_runs_and_segments(parts: Path, tmp_path: Path
             assert outcome.status == expected
         colour = load("colour", device="cpu", **rate)
         np.testing.assert_array_equal(np.load(*tmp_path.rglob("a_colour.npy")), colour.extract(local).values["colour"])
-        rows = [colour.extract(path, **part) for path in (remote, local)]
-        np.testing.assert_array_equal(rows[0].values["colour"], rows[1].values["colour"])
-        assert 0 < len(rows[0].start_seconds) < 5
+        results = [colour.extract(path, **part) for path in (remote, local)]
+        np.testing.assert_array_equal(results[0].values["colour"], results[1].values["colour"])
+        assert 0 < len(results[0].start_seconds) < 5
 
 
 def test_playlist_in_object_storage_is_read(parts: Path) -> None:

@@ -80,13 +80,13 @@ WRITE: dict[str, Callable[[Path, Collection[int]], Path]] = {
 }
 
 
-def rows_of(video: Path, fps: float | None = None) -> list[int]:
+def extracted_frame_numbers(video: Path, fps: float | None = None) -> list[int]:
     (outcome,) = extract(video, "colour", device="cpu", extraction_fps=fps)
     assert outcome.features is not None, outcome.reason
     assert outcome.warnings == ()
     (planned,) = plan(video, "colour", extraction_fps=fps)
     assert planned.is_estimate or planned.frames["colour"] == len(outcome.features)
-    return [round((row[:3].mean() - 16) / 6) for row in outcome.features.values["colour"]]
+    return [round((embedding[:3].mean() - 16) / 6) for embedding in outcome.features.values["colour"]]
 
 
 @pytest.mark.parametrize("where", AGAIN)
@@ -97,10 +97,10 @@ def test_empty_packet_repeats_the_previous_frame(tmp_path: Path, name: str, wher
     coded = [k for k in range(COUNT) if k not in again]
     number = {k: n for n, k in enumerate(coded)} if name.endswith("avi") else {k: k for k in coded}
     displayed = [number[max(one for one in coded if one <= k)] for k in range(COUNT)]
-    assert rows_of(video) == [number[k] for k in coded]
+    assert extracted_frame_numbers(video) == [number[k] for k in coded]
     if name.endswith("avi"):
         displayed = displayed[: coded[-1] + 1]  # only the header counts those after the last frame, and it may be wrong
-    assert rows_of(video, fps=25) == displayed
+    assert extracted_frame_numbers(video, fps=25) == displayed
 
 
 @needs_ffmpeg
@@ -117,8 +117,8 @@ def test_theora_with_empty_packets(tmp_path: Path) -> None:
     repeated = [page(frames[9], number + k, granules=k + 1, data=b"") for k in range(10)]
     rest = [page(one, number + 10 + k, granules=10) for k, one in enumerate(frames[10:])]
     path.write_bytes(b"".join(b"OggS" + one for one in [*headers, *frames[:10], *repeated, *rest]))
-    assert rows_of(path) == list(range(20))
-    assert rows_of(path, fps=25) == [*range(10), *[9] * 10, *range(10, 20)]
+    assert extracted_frame_numbers(path) == list(range(20))
+    assert extracted_frame_numbers(path, fps=25) == [*range(10), *[9] * 10, *range(10, 20)]
 
 
 def page(like: bytes, number: int, granules: int, data: bytes | None = None) -> bytes:

@@ -311,10 +311,10 @@ def test_resampled_frames_match_a_full_decode(
             assert np.array_equal(found.values["given"], pixels[-1:])
             continue
         assert found.start_seconds.tolist() == whole.start_seconds[held].tolist()
-        inside = {row.tobytes() for row in pixels}
-        for row, of_whole in zip(found.values["given"], whole.values["given"][held], strict=True):
+        inside = {embedding.tobytes() for embedding in pixels}
+        for embedding, of_whole in zip(found.values["given"], whole.values["given"][held], strict=True):
             allowed = [of_whole] if of_whole.tobytes() in inside else [pixels[0], pixels[-1]]
-            assert any(np.array_equal(row, frame) for frame in allowed)
+            assert any(np.array_equal(embedding, frame) for frame in allowed)
         total += len(found)
     assert total > 2 * fps
 
@@ -324,7 +324,7 @@ def test_tick_selects_the_frame_displayed_before_the_segment(video: Callable[[st
     (whole,) = extracted(path, None, frames(folder))
     (found,) = extracted(path, Segment(Fraction("1.21"), Fraction("1.24")), frames(folder, extraction_fps=100))
     assert found.start_seconds.tolist() == [1.21, 1.22, 1.23]  # frame 30 starts at 1.2 s, frame 31 at 1.24 s
-    assert all(np.array_equal(row, whole.values["given"][30]) for row in found.values["given"])
+    assert all(np.array_equal(embedding, whole.values["given"][30]) for embedding in found.values["given"])
 
 
 def test_fixture_videos_have_the_intended_properties(video: Callable[[str], Path]) -> None:
@@ -374,8 +374,8 @@ def test_clips_start_with_the_segment(video: Callable[[str], Path], folder: Path
     first = [34, 38]  # frame 34 starts at 1.36 s; the next clip starts four frames later
     assert found.start_seconds == pytest.approx([1.36, 1.52, 1.68], abs=1e-9)
     assert found.end_seconds == pytest.approx([1.68, 1.84, 2.0], abs=1e-9)
-    for row, k in zip(found.values["given"], first, strict=False):
-        assert np.array_equal(row, whole.values["given"][k : k + 8].reshape(-1))
+    for embedding, k in zip(found.values["given"], first, strict=False):
+        assert np.array_equal(embedding, whole.values["given"][k : k + 8].reshape(-1))
 
 
 def test_extraction_total_is_spread_over_the_segment(tmp_path: Path, folder: Path) -> None:

@@ -106,9 +106,9 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[Fraction]:
     displayed: list[Fraction] = []
     original = VideoFileTrack.build_frame
 
-    def frame(self: VideoFileTrack, picture: Any, start: Fraction, end: Fraction) -> Any:
+    def frame(self: VideoFileTrack, pixels: Any, start: Fraction, end: Fraction) -> Any:
         displayed.append(start)
-        return original(self, picture, start, end)
+        return original(self, pixels, start, end)
 
     monkeypatch.setattr(VideoFileTrack, "build_frame", frame)
     return displayed

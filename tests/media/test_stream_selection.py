@@ -157,10 +157,14 @@ def test_default_stream_with_few_frames_is_read(tmp_path: Path, after: int, is_r
 
 
 def test_late_stream_does_not_change_the_selection(tmp_path: Path) -> None:
-    def pictures(count: int) -> list[Written]:
+    def video_streams(count: int) -> list[Written]:
         return [Written(200, count, codec="mpeg2video"), Written(80, count, (128, 96), "mpeg2video")]
 
-    parts = {"begin": pictures(200), "with sound": [*pictures(3), Written(channels=1)], "end": pictures(3)}
+    parts = {
+        "begin": video_streams(200),
+        "with sound": [*video_streams(3), Written(channels=1)],
+        "end": video_streams(3),
+    }
     begin, middle, end = (write(tmp_path / f"{name}.ts", *streams).read_bytes() for name, streams in parts.items())
     null_packets = (b"\x47\x1f\xff\x10" + b"\xff" * 184) * 1500  # FFmpeg looks at the last 250 kB for the length
     video = tmp_path / "late.ts"

@@ -16,11 +16,11 @@ SECONDS = 4
 RATE = 48_000
 
 
-def sound(name: str, codec: str) -> Callable[[Path], Path]:
+def audio_writer(name: str, codec: str) -> Callable[[Path], Path]:
     return lambda folder: write_audio(folder / name, tones(SECONDS, RATE), rate=RATE, codec=codec)
 
 
-def pictures(name: str, codec: str = "libx264") -> Callable[[Path], Path]:
+def video_writer(name: str, codec: str = "libx264") -> Callable[[Path], Path]:
     return lambda folder: write_video(folder / name, [*gray_frames(25)] * SECONDS, codec=codec)
 
 
@@ -47,16 +47,16 @@ def flac(data: bytearray) -> None:
 
 # Files, and how to make their headers declare twice the length.
 CASES: dict[str, tuple[Callable[[Path], Path], Callable[[bytearray], None]]] = {
-    "a.flac": (sound("a.flac", "flac"), flac),
-    "a.mp3": (sound("a.mp3", "libmp3lame"), doubled(">I", (b"Info", 4), (b"Info", 8))),
-    "a.mka": (sound("a.mka", "flac"), matroska),
-    "a.webm": (sound("a.webm", "libopus"), matroska),
-    "a.avi": (sound("a.avi", "libmp3lame"), doubled("<I", (b"strh", 36), (b"avih", 20))),
-    "a.flv": (sound("a.flv", "aac"), doubled(">d", (b"duration", 1))),
-    "a.m4a": (sound("a.m4a", "aac"), doubled(">I", (b"mdhd", 16), (b"mvhd", 16), (b"tkhd", 20))),
-    "v.mkv": (pictures("v.mkv"), matroska),
-    "v.avi": (pictures("v.avi", "mpeg4"), doubled("<I", (b"strh", 36), (b"avih", 20))),
-    "v.mp4": (pictures("v.mp4"), doubled(">I", (b"mdhd", 16), (b"mvhd", 16), (b"tkhd", 20))),
+    "a.flac": (audio_writer("a.flac", "flac"), flac),
+    "a.mp3": (audio_writer("a.mp3", "libmp3lame"), doubled(">I", (b"Info", 4), (b"Info", 8))),
+    "a.mka": (audio_writer("a.mka", "flac"), matroska),
+    "a.webm": (audio_writer("a.webm", "libopus"), matroska),
+    "a.avi": (audio_writer("a.avi", "libmp3lame"), doubled("<I", (b"strh", 36), (b"avih", 20))),
+    "a.flv": (audio_writer("a.flv", "aac"), doubled(">d", (b"duration", 1))),
+    "a.m4a": (audio_writer("a.m4a", "aac"), doubled(">I", (b"mdhd", 16), (b"mvhd", 16), (b"tkhd", 20))),
+    "v.mkv": (video_writer("v.mkv"), matroska),
+    "v.avi": (video_writer("v.avi", "mpeg4"), doubled("<I", (b"strh", 36), (b"avih", 20))),
+    "v.mp4": (video_writer("v.mp4"), doubled(">I", (b"mdhd", 16), (b"mvhd", 16), (b"tkhd", 20))),
 }
 
 
@@ -92,7 +92,7 @@ def test_truncated_file_fails(tmp_path: Path, name: str, share: float) -> None:
 
 
 def test_segment_past_the_declared_end_is_read(tmp_path: Path, small_vggish: Callable[..., Extractor]) -> None:
-    path = sound("a.flac", "flac")(tmp_path)
+    path = audio_writer("a.flac", "flac")(tmp_path)
     content = bytearray(path.read_bytes())
     (samples,) = struct.unpack_from(">I", content, 22)
     struct.pack_into(">I", content, 22, samples // 2)

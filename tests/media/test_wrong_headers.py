@@ -27,7 +27,7 @@ FRAME_COUNT = 40
 
 def frame_indices(features: Features) -> list[int]:
     """Return the index into `gray_frames` of each embedding's frame."""
-    return [round((row[:3].mean() - 16) / 6) for row in features.values["colour"]]
+    return [round((embedding[:3].mean() - 16) / 6) for embedding in features.values["colour"]]
 
 
 def extracted(video: Path, **settings: Any) -> Outcome:
@@ -176,8 +176,8 @@ def test_fps_is_the_real_average_in_extraction_and_dry_run(misleading: tuple[Pat
     (planned,) = plan(video, "colour")
     assert planned.is_estimate or planned.frames["colour"] == FRAME_COUNT - first
     (planned,) = plan(video, "colour", extraction_fps=10)
-    rows = len(extracted(video, extraction_fps=10).features or ())
-    assert planned.is_estimate or planned.frames["colour"] == rows
+    num_embeddings = len(extracted(video, extraction_fps=10).features or ())
+    assert planned.is_estimate or planned.frames["colour"] == num_embeddings
     (planned,) = plan(video, "colour", extraction_total=2)
     assert planned.frames["colour"] == 2
 
@@ -207,11 +207,11 @@ def test_correct_header_gives_no_warning(bikes: Path, caplog: pytest.LogCaptureF
     assert not caplog.messages
 
 
-@pytest.mark.parametrize(("rate", "pictures"), [(Fraction(1, 30), 4), (Fraction(1, 9), 6)])
-def test_a_slow_video_has_no_gaps(tmp_path: Path, rate: Fraction, pictures: int) -> None:
-    video = write_video(tmp_path / "slides.mp4", gray_frames(pictures), fps=rate)
+@pytest.mark.parametrize(("rate", "num_frames"), [(Fraction(1, 30), 4), (Fraction(1, 9), 6)])
+def test_a_slow_video_has_no_gaps(tmp_path: Path, rate: Fraction, num_frames: int) -> None:
+    video = write_video(tmp_path / "slides.mp4", gray_frames(num_frames), fps=rate)
     outcome = extracted(video, extraction_fps=1)
-    assert outcome.features is not None and len(outcome.features) == pictures / rate and outcome.warnings == ()
+    assert outcome.features is not None and len(outcome.features) == num_frames / rate and outcome.warnings == ()
 
 
 @pytest.mark.parametrize("name", ["a.mkv", "a.mp4", "a.mov"])

@@ -129,9 +129,9 @@ def test_audio_jump_beyond_the_end_or_over_an_hour_fails() -> None:
             AudioAligner("a.ts", end).shift(Fraction(start), None, SECOND, SECOND)
 
 
-def complete_frames(window: AudioWindow, row: int, samples: int) -> set[int]:
+def complete_frames(window: AudioWindow, index: int, samples: int) -> set[int]:
     """Return the ends of a window's spectrogram frames that lie entirely within this many samples."""
-    start = round_half_away(row * window.step_seconds * window.rate)
+    start = round_half_away(index * window.step_seconds * window.rate)
     ends = {start + k * window.frame.step + window.frame.size for k in range(window.frames)}
     return {end for end in ends if end <= samples}
 
@@ -143,10 +143,10 @@ def test_audio_window_count_follows_its_spectrogram_frames(step: str, tail: str)
     window = AudioWindow(rate=10, frame=Window(3, 2), frames=4, step_seconds=Fraction(step), tail=tail)
     assert (window.size, window.seconds) == (9, Fraction(8, 10))
     for samples in range(60):
-        row, seen = 0, 0
-        while len(frames := complete_frames(window, row, samples)) == 4:
-            seen, row = max(frames), row + 1
+        index, seen = 0, 0
+        while len(frames := complete_frames(window, index, samples)) == 4:
+            seen, index = max(frames), index + 1
         has_tail = tail == "pad" and any(end > seen for end in frames)
-        assert window.rows(samples) == row + has_tail
+        assert window.rows(samples) == index + has_tail
         assert all((samples >= window.min_samples(rows)) == (window.rows(samples) >= rows) for rows in range(1, 4))
-        assert window.padding(row, samples) == 4 - len(frames)
+        assert window.padding(index, samples) == 4 - len(frames)
