@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
-from typing import ClassVar, NoReturn
+from typing import TYPE_CHECKING, ClassVar, NoReturn
 
 from ...errors import NotApplicableError, SettingsError, missing_extra_message
 from ...extraction import Extractor, ModelCard, Paper
@@ -28,7 +28,9 @@ from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
 from ...weights import Weights
 from ..base import ModelFamily
-from .quality_chain import STEPS_PER_SECOND, QualitySampler
+
+if TYPE_CHECKING:
+    from .quality_chain import QualitySampler
 
 PAPER = Paper(
     key="kroeger2016fast",
@@ -45,6 +47,7 @@ CARD = ModelCard(
 )
 # Saved with the outputs. Increment it when a measure changes, so that old and new values are never mixed.
 MEASURES_VERSION = "1"
+STEPS_PER_SECOND = 5
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,6 +85,8 @@ class QualityExtractor(Extractor):
         *,
         has_own_grid: bool,
     ) -> QualitySampler:
+        from .quality_chain import QualitySampler  # imports OpenCV, which is an extra
+
         assert isinstance(self.settings, Settings)
         options = self._read_options
         video = source.frame_track(options)

@@ -1,5 +1,4 @@
-"""Reduces frames to small grayscale images, and finds the area within their black bars."""
-# MERGED appearance: The measures of a single frame: sharpness, brightness, contrast and borders.
+"""Reduces frames to small grayscale images, removes their black bars, and measures their appearance."""
 
 from __future__ import annotations
 
@@ -17,7 +16,8 @@ MIN_SIDE = 360  # pixels; enough for the measures, even if bars take a quarter o
 SHORTER_SIDE = 250  # of the measured image; every video of at least 360p has this much detail
 MAX_BLACK_LEVEL = 10  # of 255; lossy codecs do not keep bars at 0
 MIN_LIT_SHARE = 0.25  # of the pixels of a line, for it to be part of the image; subtitles and logos cover less
-MAX_BAR_LIT_SHARE = 0.05
+MAX_BAR_LIT_SHARE = 0.05  # of the pixels of a line within a bar
+MAX_ASPECT_RATIO = 8  # a longer side is squeezed, to bound the work
 EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
 
 REBLUR_SIGMA = 1.25  # pixels: 0.5% of the shorter side
@@ -52,16 +52,18 @@ class ActiveArea(NamedTuple):
         return gray[_to_slice(self.top, self.bottom, height, margin), _to_slice(self.left, self.right, width, margin)]
 
 
-def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
-    first = min(round(start * length) + margin * (start > 0), length - 1)
-    return slice(first, max(first + 1, round(stop * length) - margin * (stop < 1)))
-
-
 class ActiveImage(NamedTuple):
     """A frame without its bars, resized to `SHORTER_SIDE`."""
 
     pixels: Gray
     area: ActiveArea
+
+
+class Appearance(NamedTuple):
+    sharpness: float
+    brightness: float
+    contrast: float
+    borders: float
 
 
 def to_active_image(gray: Gray) -> ActiveImage:
@@ -79,29 +81,48 @@ def to_small_gray(rgb: RGB) -> Gray:
     return gray
 
 
+def measure_appearance(frame: ActiveImage) -> Appearance:
+    image = frame.pixels.astype(np.float32)
+    mean, deviation = (statistic.item() / 255 for statistic in cv2.meanStdDev(image))
+    return Appearance(_measure_sharpness(image), mean, deviation, 1 - frame.area.share)
+
+
 def get_scaled_size(gray: Gray, shorter_side: int) -> tuple[int, int]:
-    """Return (width, height) for this shorter side. An extremely long side is squeezed, to bound the work."""
-    height, width = (round(min(side / min(gray.shape), 8) * shorter_side) for side in gray.shape)
+    """Return (width, height) for this shorter side, at an aspect ratio of at most `MAX_ASPECT_RATIO`."""
+    height, width = (round(min(side / min(gray.shape), MAX_ASPECT_RATIO) * shorter_side) for side in gray.shape)
     return width, height
 
 
 def resize(gray: Gray, size: tuple[int, int]) -> Gray:
     """Resize to (width, height), without aliasing."""
-    return cv2.resize(gray, size, interpolation=cv2.INTER_AREA if size[1] <= len(gray) else cv2.INTER_CUBIC)
+    interpolation = cv2.INTER_AREA if size[1] <= gray.shape[0] else cv2.INTER_CUBIC
+    return cv2.resize(gray, size, interpolation=interpolation)
+
+
+def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
+    """Convert fractions of a side to a slice of at least one line, less `margin` lines at each end that has a bar."""
+    first, end = round(start * length), round(stop * length)
+    if start > 0:
+        first += margin
+    if stop < 1:
+        end -= margin
+    first = min(first, length - 1)
+    return slice(first, max(first + 1, end))
 
 
 def _find_active_area(gray: Gray) -> ActiveArea:
     """Detect black bars on all four sides. A black frame has none."""
     is_lit = gray > MAX_BLACK_LEVEL
     height, width = gray.shape
-    left, right = _find_bars(is_lit[::4].mean(axis=0))
+    left, right = _find_bars(is_lit[::4].mean(axis=0))  # every fourth pixel of a line is enough
     top, bottom = _find_bars(is_lit[:, left : width - right : 4].mean(axis=1))
     return ActiveArea(top / height, 1 - bottom / height, left / width, 1 - right / width)
 
 
 def _find_bars(lit_shares: npt.NDArray[np.float64]) -> tuple[int, int]:
     """Return the number of lines in the bars at both ends, given the share of each line that is not black."""
-    (first, is_first_bar), (last, is_last_bar) = _measure_dark_end(lit_shares), _measure_dark_end(lit_shares[::-1])
+    first, is_first_bar = _measure_dark_end(lit_shares)
+    last, is_last_bar = _measure_dark_end(lit_shares[::-1])
     if is_first_bar == is_last_bar:
         return (first, last) if is_first_bar else (0, 0)
     # Dark content hides the edge of one bar. Bars are usually symmetric.
@@ -113,19 +134,6 @@ def _measure_dark_end(lit_shares: npt.NDArray[np.float64]) -> tuple[int, bool]:
     count = int(np.argmax(lit_shares >= MIN_LIT_SHARE))
     inner = lit_shares[: max(1, count - EDGE_LINES)]
     return count, count > 0 and max(inner.mean(), inner[-1]) <= MAX_BAR_LIT_SHARE
-
-
-class Appearance(NamedTuple):
-    sharpness: float
-    brightness: float
-    contrast: float
-    borders: float
-
-
-def measure_appearance(frame: ActiveImage) -> Appearance:
-    image = frame.pixels.astype(np.float32)
-    mean, deviation = (statistic.item() / 255 for statistic in cv2.meanStdDev(image))
-    return Appearance(_measure_sharpness(image), mean, deviation, 1 - frame.area.share)
 
 
 def _measure_sharpness(image: npt.NDArray[np.float32]) -> float:

@@ -38,15 +38,20 @@ class LoudnessMeter:
         self._pending_key = (0, 0, 0, "")  # their step, rate, channels and layout
 
     def add(self, chunk: AudioChunk) -> None:
-        waveform, first = chunk.waveform, 0
+        """Divide a chunk among the steps that it spans. A step is measured when the next one begins."""
+        waveform = chunk.waveform
+        first = 0
         step = self._find_step(chunk.seconds)
         while first < len(waveform):
-            stop = math.ceil((self._origin + (step + 1) * self.step_seconds - chunk.seconds) * chunk.rate)
-            if (key := (step, chunk.rate, waveform.shape[1], chunk.layout)) != self._pending_key:
+            step_end = self._origin + (step + 1) * self.step_seconds
+            stop = math.ceil((step_end - chunk.seconds) * chunk.rate)
+            key = (step, chunk.rate, waveform.shape[1], chunk.layout)
+            if key != self._pending_key:
                 self._flush()
                 self._pending_key = key
             self._pending.append(waveform[first:stop])
-            first, step = stop, step + 1
+            first = stop
+            step += 1
 
     def read(self, seconds: Fraction) -> float:
         """Return the loudness in LUFS of the step that contains this time. Call this after the last `add`."""
@@ -60,10 +65,12 @@ class LoudnessMeter:
         return math.floor((seconds - self._origin) / self.step_seconds)
 
     def _flush(self) -> None:
+        """Add the K-weighted energy and the duration of the pending samples to their step."""
         if not self._pending:
             return
         step, rate, channels, layout = self._pending_key
-        waveform, self._pending = np.concatenate(self._pending), []
+        waveform = np.concatenate(self._pending)
+        self._pending = []
         spectrum = np.square(np.abs(np.fft.rfft(waveform.T, norm="ortho")))  # (channels, frequencies)
         energy = (_get_channel_weights(layout, channels)[:, None] * spectrum * _get_gains(len(waveform), rate)).sum()
         self._energy[step] += float(energy) / rate

@@ -55,11 +55,13 @@ def measure_change(before: ActiveImage, after: ActiveImage) -> Change:
         return Change(is_frozen=True)
 
     pixels = np.dstack(np.meshgrid(*(np.arange(side, dtype=np.float32) for side in size)))  # (h, w, 2): x, y
-    moved = cv2.perspectiveTransform(pixels, _estimate_camera(first, _match_exposure(second, second, first)))
+    camera = _estimate_camera(first, _match_exposure(second, aligned=second, reference=first))
+    moved = cv2.perspectiveTransform(pixels, camera)
     aligned = _warp(second, moved, fill=first)
     aligned = _warp(_match_exposure(second, aligned, first), moved, fill=first)
     objects = 0.0
-    if (differs := _find_differences(first, aligned, MISALIGNMENT)).any():
+    differs = _find_differences(first, aligned, MISALIGNMENT)
+    if differs.any():
         flow = _compute_flow(first, aligned)
         objects = _mean_length(flow * differs[..., None])  # without a visible change, flow is only a guess
         aligned = _warp(aligned, pixels + flow, fill=first)
@@ -83,8 +85,9 @@ def _estimate_camera(first: Gray, second: Gray) -> npt.NDArray[np.float64]:
     if homography is None:
         return camera
     # A turning camera needs the homography, which could also absorb object motion. So it has to fit much better.
-    simple, projective = (_median_distance(cv2.perspectiveTransform(starts, fit), ends) for fit in (camera, homography))
-    return homography if 2 * projective < simple else camera
+    similarity_error = _median_distance(cv2.perspectiveTransform(starts, camera), ends)
+    homography_error = _median_distance(cv2.perspectiveTransform(starts, homography), ends)
+    return homography if 2 * homography_error < similarity_error else camera
 
 
 def _median_distance(first: Floats, second: Floats) -> float:
@@ -99,9 +102,8 @@ def _track_corners(first: Gray, second: Gray) -> tuple[Floats, Floats]:
     track = partial(cv2.calcOpticalFlowPyrLK, winSize=TRACKING_WINDOW, criteria=TRACKING_CRITERIA)
     ends, found, _ = track(first, second, starts, None)
     returns, found_again, _ = track(second, first, ends, None)
-    is_reliable = (found & found_again).astype(bool) & (
-        np.linalg.norm(returns - starts, axis=-1) < MAX_ROUND_TRIP_ERROR
-    )
+    round_trip_error = np.linalg.norm(returns - starts, axis=-1)
+    is_reliable = (found & found_again).astype(bool) & (round_trip_error < MAX_ROUND_TRIP_ERROR)
     return starts[is_reliable[:, 0]], ends[is_reliable[:, 0]]
 
 
@@ -114,7 +116,9 @@ def _find_differences(first: Gray, second: Gray, misalignment: float) -> npt.NDA
     """Return where two images differ by more than noise and a shift of `misalignment` pixels explain."""
     difference = cv2.absdiff(first, second).astype(np.float32)
     if misalignment:
-        difference -= misalignment * _length(*(cv2.Sobel(first, cv2.CV_32F, dx, 1 - dx, scale=1 / 8) for dx in (0, 1)))
+        gradient_y = cv2.Sobel(first, cv2.CV_32F, 0, 1, scale=1 / 8)
+        gradient_x = cv2.Sobel(first, cv2.CV_32F, 1, 0, scale=1 / 8)
+        difference -= misalignment * _length(gradient_y, gradient_x)
     return cv2.blur(difference, PATCH) > NOISE_LEVELS
 
 

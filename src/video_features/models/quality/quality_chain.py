@@ -1,5 +1,4 @@
-"""Measures the frames of one time range in the background, and assembles its time steps."""
-# MERGED quality_sampler: Selects the frames that `quality` measures, and passes the audio to a loudness meter.
+"""Samples the frames and audio of one time range, measures them in the background, and assembles its time steps."""
 
 from __future__ import annotations
 
@@ -23,15 +22,15 @@ from ...media.timestamps import FrameTimes
 from ...results.quality_measures import MEASURE_UNITS
 from ...runtimes.thread_pools import get_thread_pools, single_threaded_opencv
 from ...settings import VisualSettings
+from . import STEPS_PER_SECOND
 from .gray_frames import ActiveImage, Appearance, measure_appearance, to_active_image
 from .loudness import LoudnessMeter
 from .motion import Change, measure_change
 
 MAX_PAIR_SECONDS = 1.2  # frames that are further apart are stills, or have a timestamp gap between them
-UNRELATED_CORRELATION, DOUBTFUL_CORRELATION = 0.35, 0.55
+UNRELATED_CORRELATION = 0.35  # below this, motion does not explain the change between two frames
+DOUBTFUL_CORRELATION = 0.55  # below this, a pair is a cut if neither of its neighbors is as low
 MAX_CONSECUTIVE_CUTS = 2  # more unrelated pairs in a row are motion that is too fast to follow
-
-STEPS_PER_SECOND = 5
 
 
 @dataclass
@@ -42,106 +41,6 @@ class _MeasuredFrame:
     steps: list[EmbeddingSpan]
     appearance: Appearance | None = None
     change: Change | None = None  # since the previous frame
-
-
-class QualityStream(Stream):
-    def chain(self) -> list[Stream]:
-        """Return no streams, as there is no model to download, load or record."""
-        return []
-
-    def create_chain(self, sampler: QualitySampler) -> QualityChain:
-        return QualityChain(self, sampler)
-
-
-class QualityChain:
-    """Implements `Chain`. All time steps come from `drain`, because the audio may be read after the last frame."""
-
-    def __init__(self, stream: Stream, sampler: QualitySampler) -> None:
-        self._stream, self._meter = stream, sampler.meter
-        self._frames: list[_MeasuredFrame] = []
-        self._previous: Future[ActiveImage] | None = None
-        self._running: deque[Future[None]] = deque()
-
-    def push(self, items: Sequence[Frame]) -> Sequence[TimedEmbedding]:
-        raise_if_stopped()
-        for item in items:
-            if not self._frames or self._frames[-1].seconds != item.source_seconds:
-                self._frames.append(_MeasuredFrame(item.source_seconds, []))
-                self._submit(item, self._frames[-1])
-            self._frames[-1].steps.append(EmbeddingSpan(item.seconds, item.end_seconds))
-        return ()
-
-    end = push
-
-    def _submit(self, item: Frame, frame: _MeasuredFrame) -> None:
-        pools = get_thread_pools()
-        self._wait(max_running=2 * pools.num_preprocessing_threads)
-        chunk = PreprocessingChunk(self._stream, [item])
-        image = pools.preprocessing.submit(_get_active_image, chunk)
-        self._running.append(pools.preprocessing.submit(_measure, frame, image, self._previous))
-        self._previous = image
-
-    def _wait(self, max_running: int) -> None:
-        while len(self._running) > max_running:
-            wait_for_result(self._running.popleft())
-
-    @property
-    def is_ready(self) -> bool:
-        return all(task.done() for task in self._running)
-
-    def drain(self) -> Iterator[TimedEmbedding]:
-        self._wait(max_running=0)
-        self._previous = None
-        pairs = [None, *_rate_pairs(self._frames), None]
-        for frame, neighbors in zip(self._frames, pairwise(pairs), strict=False):  # there may be no frames
-            assert frame.appearance is not None
-            rates = [pair for pair in neighbors if pair is not None] or [(0.0, 0.0, 0.0)]
-            is_still = len(frame.steps) > MAX_PAIR_SECONDS * STEPS_PER_SECOND
-            camera, objects, frozen = (0.0, 0.0, 1.0) if is_still else np.mean(rates, axis=0)
-            measures = {"camera_motion": camera, "object_motion": objects, "frozen": frozen}
-            measures |= frame.appearance._asdict()
-            for step in frame.steps:
-                measures["loudness"] = self._meter.read((step.seconds + step.end_seconds) / 2)
-                yield TimedEmbedding(step, np.array([measures[name] for name in MEASURE_UNITS], np.float32))
-
-    def cancel(self) -> None:
-        while self._running:
-            self._running.pop().cancel()
-
-
-@single_threaded_opencv()
-def _get_active_image(chunk: PreprocessingChunk) -> ActiveImage:
-    return to_active_image(chunk.value(0))
-
-
-@single_threaded_opencv()
-def _measure(frame: _MeasuredFrame, image: Future[ActiveImage], previous: Future[ActiveImage] | None) -> None:
-    frame.appearance = measure_appearance(image.result())
-    if previous is not None:
-        frame.change = measure_change(previous.result(), image.result())
-
-
-def _rate_pairs(frames: Sequence[_MeasuredFrame]) -> Iterator[tuple[float, float, float] | None]:
-    """Yield (camera motion, object motion, frozen) for each pair of consecutive frames, or None across a cut."""
-    changes = [frame.change or Change() for frame in frames[1:]]
-    cuts = _find_cuts([change.correlation for change in changes])
-    for (before, after), change, is_cut in zip(pairwise(frames), changes, cuts, strict=True):
-        seconds = float(after.seconds - before.seconds)
-        is_continuous = not is_cut and 0 < seconds <= MAX_PAIR_SECONDS
-        yield (change.camera / seconds, change.objects / seconds, change.is_frozen) if is_continuous else None
-
-
-def _find_cuts(correlations: Sequence[float]) -> list[bool]:
-    """Return which pairs span a cut. Fast motion lowers the correlation too, but for longer."""
-    cuts: list[bool] = []
-    for is_unrelated, group in groupby(correlation < UNRELATED_CORRELATION for correlation in correlations):
-        length = len(list(group))
-        cuts += [is_unrelated and length <= MAX_CONSECUTIVE_CUTS] * length
-    for index in range(1, len(cuts) - 1):  # an isolated dip: a cut between similar shots
-        cuts[index] |= (
-            correlations[index] < DOUBTFUL_CORRELATION <= min(correlations[index - 1], correlations[index + 1])
-        )
-    return cuts
 
 
 class QualitySampler(FrameSampler):
@@ -189,7 +88,8 @@ class QualitySampler(FrameSampler):
             yield self._latest
 
     def expected_count(self) -> int:
-        return max(super().expected_count(), int(self.segment == Segment()))
+        minimum = 1 if self.segment == Segment() else 0  # a whole video always has a step: see `finish`
+        return max(super().expected_count(), minimum)
 
     def _push_audio(self, chunk: AudioChunk) -> None:
         assert self._audio is not None
@@ -202,3 +102,108 @@ class QualitySampler(FrameSampler):
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
         end = end if self._latest is None else self._latest.end_seconds  # the given one may be that of the audio
         super().check_start(end, tolerance_seconds=tolerance_seconds)
+
+
+class QualityStream(Stream):
+    def chain(self) -> list[Stream]:
+        """Return no streams, as there is no model to download, load or record."""
+        return []
+
+    def create_chain(self, sampler: QualitySampler) -> QualityChain:
+        return QualityChain(self, sampler)
+
+
+class QualityChain:
+    """Implements `Chain`. All time steps come from `drain`, because the audio may be read after the last frame."""
+
+    def __init__(self, stream: Stream, sampler: QualitySampler) -> None:
+        self._stream = stream
+        self._meter = sampler.meter
+        self._frames: list[_MeasuredFrame] = []
+        self._previous: Future[ActiveImage] | None = None
+        self._running: deque[Future[None]] = deque()
+
+    def push(self, items: Sequence[Frame]) -> Sequence[TimedEmbedding]:
+        raise_if_stopped()
+        for item in items:
+            if not self._frames or self._frames[-1].seconds != item.source_seconds:
+                self._frames.append(_MeasuredFrame(item.source_seconds, []))
+                self._submit(item, self._frames[-1])
+            self._frames[-1].steps.append(EmbeddingSpan(item.seconds, item.end_seconds))
+        return ()
+
+    end = push
+
+    def _submit(self, item: Frame, frame: _MeasuredFrame) -> None:
+        """Measure `item` in the background, and compare it with the previous one. The results go into `frame`."""
+        pools = get_thread_pools()
+        self._wait(max_running=2 * pools.num_preprocessing_threads)
+        chunk = PreprocessingChunk(self._stream, [item])
+        image = pools.preprocessing.submit(_get_active_image, chunk)
+        self._running.append(pools.preprocessing.submit(_measure, frame, image, self._previous))
+        self._previous = image
+
+    def _wait(self, max_running: int) -> None:
+        while len(self._running) > max_running:
+            wait_for_result(self._running.popleft())
+
+    @property
+    def is_ready(self) -> bool:
+        return all(task.done() for task in self._running)
+
+    def drain(self) -> Iterator[TimedEmbedding]:
+        """Yield the measures of every time step. A frame's motion is the mean of the pairs before and after it."""
+        self._wait(max_running=0)
+        self._previous = None
+        pairs = [None, *_iter_motion_rates(self._frames), None]
+        for frame, neighbors in zip(self._frames, pairwise(pairs), strict=False):  # there may be no frames
+            assert frame.appearance is not None
+            rates = [pair for pair in neighbors if pair is not None] or [(0.0, 0.0, 0.0)]
+            is_still = len(frame.steps) > MAX_PAIR_SECONDS * STEPS_PER_SECOND
+            camera, objects, frozen = (0.0, 0.0, 1.0) if is_still else np.mean(rates, axis=0)
+            measures = {"camera_motion": camera, "object_motion": objects, "frozen": frozen}
+            measures |= frame.appearance._asdict()
+            for step in frame.steps:
+                measures["loudness"] = self._meter.read((step.seconds + step.end_seconds) / 2)
+                yield TimedEmbedding(step, np.array([measures[name] for name in MEASURE_UNITS], np.float32))
+
+    def cancel(self) -> None:
+        while self._running:
+            self._running.pop().cancel()
+
+
+@single_threaded_opencv()
+def _get_active_image(chunk: PreprocessingChunk) -> ActiveImage:
+    return to_active_image(chunk.value(0))
+
+
+@single_threaded_opencv()
+def _measure(frame: _MeasuredFrame, image: Future[ActiveImage], previous: Future[ActiveImage] | None) -> None:
+    frame.appearance = measure_appearance(image.result())
+    if previous is not None:
+        frame.change = measure_change(previous.result(), image.result())
+
+
+def _iter_motion_rates(frames: Sequence[_MeasuredFrame]) -> Iterator[tuple[float, float, float] | None]:
+    """Yield (camera motion, object motion, frozen) for each pair of consecutive frames, or None across a cut."""
+    changes = [frame.change or Change() for frame in frames[1:]]
+    cuts = _find_cuts([change.correlation for change in changes])
+    for (before, after), change, is_cut in zip(pairwise(frames), changes, cuts, strict=True):
+        seconds = float(after.seconds - before.seconds)
+        if not is_cut and 0 < seconds <= MAX_PAIR_SECONDS:
+            yield change.camera / seconds, change.objects / seconds, change.is_frozen
+        else:
+            yield None
+
+
+def _find_cuts(correlations: Sequence[float]) -> list[bool]:
+    """Return which pairs span a cut. Fast motion lowers the correlation too, but for longer."""
+    cuts: list[bool] = []
+    for is_unrelated, group in groupby(correlation < UNRELATED_CORRELATION for correlation in correlations):
+        length = len(list(group))
+        cuts += [is_unrelated and length <= MAX_CONSECUTIVE_CUTS] * length
+    for index in range(1, len(cuts) - 1):  # an isolated dip: a cut between similar shots
+        neighbors = min(correlations[index - 1], correlations[index + 1])
+        if correlations[index] < DOUBTFUL_CORRELATION <= neighbors:
+            cuts[index] = True
+    return cuts
