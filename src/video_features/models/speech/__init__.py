@@ -2,7 +2,7 @@
 
 Any Whisper checkpoint in the format of transformers works, from the Hub or a local folder.
 
-    audio → voice_activity → windows → languages → decoding → alignment → words
+    audio → voice_activity → windows → languages → decoding → words
 
     speech   float32 (N, 1): the probability of each word. The words are in `Features.texts`
 """
@@ -126,14 +126,16 @@ class Speech(TransformersModel, AudioModel):
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
-        if (size := OPENAI_SIZE.fullmatch(model_name)) and not Path(model_name).is_dir():
+        size = OPENAI_SIZE.fullmatch(model_name)
+        if size and not Path(model_name).is_dir():
             raise SettingsError(f"unknown speech model {model_name!r}: did you mean {OPENAI_PREFIX}{size[1]}?")
         weights = super().published_weights(model_name)
         return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
 
     def configure(self, settings: Any) -> Any:
         self.checkpoint = checkpoint = _add_text_files(self.checkpoint, self.published_weights(settings.model_name))
-        name, info = checkpoint.display_name, checkpoint.inspect(inspect_whisper)
+        name = checkpoint.display_name
+        info = checkpoint.inspect(inspect_whisper)
         if not info["has_alignment_heads"]:
             message = "%s: %s lists no usable alignment_heads, so word times are less accurate"
             log.warning(message, name, GENERATION_CONFIG)
@@ -169,7 +171,8 @@ class Speech(TransformersModel, AudioModel):
 
 
 def _locate_vad_weights() -> Weights:
-    if (path := find_packaged_file(VAD_PACKAGE, VAD_FILE)) is None:
+    path = find_packaged_file(VAD_PACKAGE, VAD_FILE)
+    if path is None:
         raise SettingsError(missing_extra_message("speech", "speech"))
     return Weights(path=path, license="mit", paper=SILERO.url)
 
@@ -177,7 +180,8 @@ def _locate_vad_weights() -> Weights:
 def _add_text_files(checkpoint: TransformersCheckpoint, published: Weights) -> TransformersCheckpoint:
     """Fetch the tokenizer and the generation config, and extend the checkpoint's digest to them."""
     folder = checkpoint.folder
-    if (architecture := checkpoint.inspect(get_architecture)) != ARCHITECTURE:
+    architecture = checkpoint.inspect(get_architecture)
+    if architecture != ARCHITECTURE:
         raise SettingsError(
             f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {Settings.model_name}"
         )
@@ -186,13 +190,15 @@ def _add_text_files(checkpoint: TransformersCheckpoint, published: Weights) -> T
         download_if_exists(published.repository, GENERATION_CONFIG, folder, is_optional=False)
     vocabulary = next(folder / file for file in VOCABULARY_FILES if (folder / file).is_file())
     digest = hashlib.sha256(checkpoint.digest.encode())
-    for file in filter(Path.is_file, (vocabulary, folder / GENERATION_CONFIG)):
-        digest.update(file.read_bytes())
+    for file in (vocabulary, folder / GENERATION_CONFIG):
+        if file.is_file():
+            digest.update(file.read_bytes())
     return replace(checkpoint, digest=digest.hexdigest())
 
 
 def _encode_prompt(checkpoint: TransformersCheckpoint, prompt: str | None, vocabulary: Vocabulary) -> list[int]:
     tokens = checkpoint.inspect(tokenize_prompt, prompt) if prompt and prompt.strip() else []
-    if len(tokens) > (limit := vocabulary.max_tokens // 2 - 1):
+    limit = vocabulary.max_tokens // 2 - 1  # as in Whisper, which keeps half of the context for the text
+    if len(tokens) > limit:
         raise SettingsError(f"prompt has {len(tokens)} tokens, and Whisper takes at most {limit}: shorten it")
     return tokens

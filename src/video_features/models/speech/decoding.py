@@ -5,6 +5,7 @@ Each step also returns its cross-attention, so aligning the words needs no furth
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -40,7 +41,10 @@ class Hypothesis:
     is_complete: bool = False
 
     def truncate(self, num_tokens: int) -> None:
-        del self.tokens[num_tokens:], self.log_probabilities[num_tokens + 1 :], self.attention[num_tokens + 1 :]
+        """Keep the first tokens. The step after them becomes the one that ended the text."""
+        del self.tokens[num_tokens:]
+        del self.log_probabilities[num_tokens + 1 :]
+        del self.attention[num_tokens + 1 :]
 
 
 class BatchDecoder:
@@ -49,10 +53,11 @@ class BatchDecoder:
     def __init__(self, session: Session, vocabulary: Vocabulary, spectrograms: Sequence[Floats], size: int) -> None:
         self._session, self._vocabulary = session, vocabulary
         self._count, self._size = len(spectrograms), size
-        self._audio: list[Any] = []
+        self._audio: list[Any] = []  # the cross-attention keys and values of each layer, (size, heads, frames, d)
         for row, spectrogram in enumerate(spectrograms):  # one window already has 1,500 frames to work on in parallel
             outputs = session.call("encode", [spectrogram[None]])
-            self._audio = self._audio or [session.zeros((size, *output.shape[1:]), output) for output in outputs]
+            if not self._audio:
+                self._audio = [session.zeros((size, *output.shape[1:]), output) for output in outputs]
             for batch, output in zip(self._audio, outputs, strict=True):
                 batch[row] = output[0]
         _, heads, num_frames, width = self._audio[0].shape
@@ -75,12 +80,13 @@ class BatchDecoder:
 
     def decode(self, prefixes: Sequence[Sequence[int]], skipped: Collection[int] = ()) -> list[Hypothesis]:
         """Continue each window's prefix, all of one length, until its text ends. `skipped` rows get no text."""
-        vocabulary, end = self._vocabulary, self._vocabulary.end
+        vocabulary = self._vocabulary
+        end = vocabulary.end
         hypotheses = [Hypothesis() for _ in prefixes]
         active = {row: hypothesis for row, hypothesis in enumerate(hypotheses) if row not in skipped}
         if not active:
             return hypotheses
-        *forced, tokens = zip(*prefixes, strict=True)
+        *forced, tokens = zip(*prefixes, strict=True)  # by position; only the last one's output is needed
         for position, column in enumerate(forced):
             self._step(column, position, self._no_mask)
         bias = np.zeros(end + 1, np.float32)  # no special token other than the end is ever generated
@@ -88,9 +94,10 @@ class BatchDecoder:
         for position in range(len(forced), vocabulary.max_tokens):
             logits, attention = self._step(tokens, position, self._no_mask)
             scores = logits[:, : end + 1] + bias
-            if position == len(forced):
+            if position == len(forced):  # a text has at least one token
                 scores[:, end] = -np.inf
-            log_probabilities, tokens = _log_softmax(scores), tuple(scores.argmax(axis=1).tolist())
+            log_probabilities = _log_softmax(scores)
+            tokens = tuple(scores.argmax(axis=1).tolist())
             for row, hypothesis in list(active.items()):
                 hypothesis.log_probabilities.append(float(log_probabilities[row, tokens[row]]))
                 hypothesis.attention.append(attention[row])
@@ -124,7 +131,9 @@ class BatchDecoder:
 def count_repeated_tokens(tokens: Sequence[int]) -> int:
     """If the tokens end in a loop, return how many follow its first round, and otherwise 0."""
     for period in range(1, len(tokens) // MIN_LOOP_COPIES + 1):
-        length = period * max(MIN_LOOP_COPIES, -(-MIN_LOOP_TOKENS // period))
+        copies = max(MIN_LOOP_COPIES, math.ceil(MIN_LOOP_TOKENS / period))
+        length = period * copies
+        # The last tokens repeat with this period if shifting them by it changes nothing.
         if length <= len(tokens) and tokens[-length:-period] == tokens[period - length :]:
             return length - period
     return 0

@@ -59,7 +59,7 @@ class LanguageDetector:
     def detect(
         self, decoder: BatchDecoder, windows: Sequence[SpeechWindow], probabilities: Floats
     ) -> list[WindowLanguages]:
-        """`decoder` has encoded the windows, and `probabilities` (B, languages) is from its `classify`."""
+        """Return each window's parts by language, given the `decoder` that encoded them and its probabilities."""
         languages = self._choose_window_languages(windows, probabilities)
         utterances = [split_utterances(window) for window in windows]
         screened = _screen(decoder, utterances, probabilities)
@@ -68,6 +68,7 @@ class LanguageDetector:
     def _choose_window_languages(self, windows: Sequence[SpeechWindow], probabilities: Floats) -> list[int]:
         """Give each window its own language if that is clear, and otherwise that of its recording."""
         for window, row in zip(windows, probabilities, strict=True):
+            # One window is the sample that determines the language of the recording.
             if window.language is not None and window.language.samples is window.samples:
                 window.language.index = int(row.argmax())
         languages = []
@@ -85,8 +86,12 @@ class LanguageDetector:
     def _divide(
         self, window: SpeechWindow, language: int, utterances: Sequence[range], screened: Floats
     ) -> WindowLanguages:
-        """`screened` has the probabilities (utterances, languages), and `language` is the window's."""
-        languages, doubtful = [language] * len(utterances), []
+        """Divide a window in `language` wherever another one is confirmed.
+
+        `screened` has the probabilities (utterances, languages) that select the utterances to classify on their own.
+        """
+        languages = [language] * len(utterances)
+        doubtful = []
         for run in _find_suspect_runs(screened, language):
             part = _crop_to_run(window, utterances, run)
             if part.num_speech_samples < MIN_UTTERANCE:
@@ -100,12 +105,13 @@ class LanguageDetector:
                 doubtful.append(part)
         runs = _find_equal_runs(languages)
         for run in runs[1:]:
-            if utterances[run.start - 1].stop == utterances[run.start].start:
+            if utterances[run.start - 1].stop == utterances[run.start].start:  # a change without a pause
                 doubtful.append(_crop_to_run(window, utterances, range(run.start - 1, run.start + 1)))
         parts = [(_crop_to_run(window, utterances, run), self._tokens[languages[run.start]]) for run in runs]
         return WindowLanguages(parts, doubtful)
 
     def _classify_alone(self, samples: Floats) -> tuple[Floats, float]:
+        """Encode the samples on their own, and return the probabilities of the languages and that of no speech."""
         decoder = BatchDecoder(self._session, self._vocabulary, [self._compute_spectrogram(samples)], self._size)
         languages, no_speech = decoder.classify()
         return languages[0], float(no_speech[0])
@@ -114,7 +120,7 @@ class LanguageDetector:
 def split_utterances(window: SpeechWindow) -> list[range]:
     """Return ranges of samples that each have enough speech to detect a language, and probably have one speaker."""
     groups = [[piece] for region in window.regions for piece in _split_long_region(window.samples, region)]
-    while len(groups) > 1:
+    while len(groups) > 1:  # merge across the shortest pause beside a group that is too short
         lengths = [sum(map(len, group)) for group in groups]
         pauses = {
             index: groups[index + 1][0].start - groups[index][-1].stop
@@ -123,27 +129,28 @@ def split_utterances(window: SpeechWindow) -> list[range]:
         }
         if not pauses:
             break
-        index = min(pauses, key=pauses.__getitem__)
+        index = min(pauses, key=lambda index: pauses[index])
         groups[index] += groups.pop(index + 1)
     return [range(group[0].start, group[-1].stop) for group in groups]
 
 
 def _split_long_region(samples: Floats, region: range) -> list[range]:
+    """Split at the quietest moments until no piece is longer than `MAX_UTTERANCE`."""
     if len(region) <= MAX_UTTERANCE:
         return [region]
     middle = find_quietest(samples, region.start + MIN_UTTERANCE, region.stop - MIN_UTTERANCE)
-    halves = range(region.start, middle), range(middle, region.stop)
-    return [piece for half in halves for piece in _split_long_region(samples, half)]
+    before, after = range(region.start, middle), range(middle, region.stop)
+    return _split_long_region(samples, before) + _split_long_region(samples, after)
 
 
-def _screen(decoder: BatchDecoder, utterances: Sequence[list[range]], of_windows: Floats) -> list[Floats]:
+def _screen(decoder: BatchDecoder, utterances: Sequence[list[range]], window_probabilities: Floats) -> list[Floats]:
     """Return each window's probabilities (utterances, languages).
 
     Only the other utterances are masked: without the silence and padding to attend to, the decoder guesses.
     """
     count = max(map(len, utterances))
     if count <= 1:
-        return list(of_windows[:, None])
+        return list(window_probabilities[:, None])
     steps = []
     for index in range(count):
         # A window that has no utterance left is not masked at all, since no frame might remain.
@@ -165,8 +172,14 @@ def _find_suspect_runs(screened: Floats, language: int) -> Iterator[range]:
 
 
 def _find_equal_runs(values: Sequence[int]) -> list[range]:
-    groups = [list(group) for _, group in groupby(range(len(values)), key=values.__getitem__)]
-    return [range(group[0], group[-1] + 1) for group in groups]
+    """Return the index ranges of consecutive equal values."""
+    runs = []
+    start = 0
+    for _, group in groupby(values):
+        stop = start + len(list(group))
+        runs.append(range(start, stop))
+        start = stop
+    return runs
 
 
 def _crop_to_run(window: SpeechWindow, utterances: Sequence[range], run: range) -> SpeechWindow:

@@ -29,8 +29,11 @@ class Whisper(nn.Module):
     def encode(self, inputs: Sequence[Tensor]) -> list[Tensor]:
         """[spectrograms (B, bands, 2 T)] → the cross-attention keys and values of each layer, 2 L of (B, H, T, d)."""
         states = self.encoder(inputs[0]).last_hidden_state
-        attentions = [layer.encoder_attn for layer in self.decoder.layers]
-        return [self._split(project(states)) for each in attentions for project in (each.k_proj, each.v_proj)]
+        outputs = []
+        for layer in self.decoder.layers:
+            outputs.append(self._split_heads(layer.encoder_attn.k_proj(states)))
+            outputs.append(self._split_heads(layer.encoder_attn.v_proj(states)))
+        return outputs
 
     def step(self, inputs: Sequence[Tensor]) -> list[Tensor]:
         """Decode one token per window.
@@ -71,26 +74,26 @@ class Whisper(nn.Module):
     ) -> tuple[Tensor, Tensor, Tensor]:
         """Return the output, and this token's key and value. Appending those to the cache here would copy it."""
         keys, values = cache
-        query = self._split(attention.q_proj(hidden) * attention.scaling)
-        key, value = self._split(attention.k_proj(hidden)), self._split(attention.v_proj(hidden))
+        query = self._split_heads(attention.q_proj(hidden) * attention.scaling)
+        key, value = self._split_heads(attention.k_proj(hidden)), self._split_heads(attention.v_proj(hidden))
         earlier = (query @ keys.transpose(2, 3)).masked_fill(is_unused, -torch.inf)
         weights = torch.cat([earlier, query @ key.transpose(2, 3)], dim=-1).softmax(-1)
-        of_earlier, of_own = torch.split(weights, [keys.shape[2], 1], dim=-1)
-        return attention.out_proj(self._merge(of_earlier @ values + of_own * value)), key, value
+        earlier_weights, own_weight = torch.split(weights, [keys.shape[2], 1], dim=-1)
+        return attention.out_proj(self._merge_heads(earlier_weights @ values + own_weight * value)), key, value
 
     def _attend_to_audio(
         self, attention: Any, hidden: Tensor, audio: Sequence[Tensor], is_masked: Tensor
     ) -> tuple[Tensor, Tensor]:
         """Return the output, and the attention weights (B, H, 1, T)."""
         keys, values = audio
-        query = self._split(attention.q_proj(hidden) * attention.scaling)
+        query = self._split_heads(attention.q_proj(hidden) * attention.scaling)
         weights = (query @ keys.transpose(2, 3)).masked_fill(is_masked, -torch.inf).softmax(-1)
-        return attention.out_proj(self._merge(weights @ values)), weights
+        return attention.out_proj(self._merge_heads(weights @ values)), weights
 
-    def _split(self, states: Tensor) -> Tensor:
+    def _split_heads(self, states: Tensor) -> Tensor:
         """(B, n, H × d) → (B, H, n, d)"""
         return states.reshape(*states.shape[:2], self._num_heads, -1).transpose(1, 2)
 
-    def _merge(self, states: Tensor) -> Tensor:
+    def _merge_heads(self, states: Tensor) -> Tensor:
         """(B, H, n, d) → (B, n, H × d)"""
         return states.transpose(1, 2).flatten(2)

@@ -42,6 +42,7 @@ class _Task:
     depth: int = 0  # how often it was halved
 
     def get_span(self, samples: range, text: str = "", language: str = "") -> EmbeddingSpan:
+        """Convert a range of the window's samples to times in the video."""
         start, end = (Fraction(self.window.start + index, SAMPLE_RATE) for index in (samples.start, samples.stop))
         return EmbeddingSpan(self.origin + start, self.origin + end, text=text, language=language)
 
@@ -60,7 +61,7 @@ class _Attempt:
 
 @dataclass(frozen=True)
 class Transcriber:
-    """See `Stream.generate_embeddings`. A window's result has one step per word, and their probabilities (words, 1).
+    """Transcribes a batch of windows. A window's result has one step per word, and their probabilities (words, 1).
 
     Attributes:
         compute_spectrogram: Maps samples to the model's input.
@@ -101,13 +102,14 @@ class Transcriber:
         return results
 
     def _attempt(self, session: Session, tasks: Sequence[_Task], size: int) -> list[_Attempt]:
-        """Decode one batch."""
+        """Decode one batch, and list the parts to transcribe instead of each window that is mixed or has failed."""
         decoder = BatchDecoder(session, self.vocabulary, [task.spectrogram for task in tasks], size)
         probabilities, no_speech = decoder.classify()
         detected = [WindowLanguages([]) for _ in tasks]
         if self.vocabulary.languages and tasks[0].language is None:
             detector = LanguageDetector(session, self.vocabulary, self.compute_spectrogram, size)
             detected = detector.detect(decoder, [task.window for task in tasks], probabilities)
+            # A task takes the language token of its first part, which is the only one unless it is mixed.
             tasks = [replace(task, language=found.parts[0][1]) for task, found in zip(tasks, detected, strict=True)]
         mixed = {row for row, found in enumerate(detected) if len(found.parts) > 1}
         hypotheses = decoder.decode([self._build_prefix(task.language) for task in tasks], skipped=mixed)
@@ -127,6 +129,7 @@ class Transcriber:
         return attempts
 
     def _build_prefix(self, language: int | None) -> list[int]:
+        """Return the tokens that precede the text: the prompt, the start, the language and task, and no timestamps."""
         vocabulary = self.vocabulary
         prompt = [vocabulary.previous, *self.prompt] if self.prompt else []
         task = [] if language is None else [language, vocabulary.translate if self.translate else vocabulary.transcribe]
@@ -148,6 +151,7 @@ class Transcriber:
         return replace(task, window=window, spectrogram=self.compute_spectrogram(window.samples), **changes)
 
     def _to_words(self, task: _Task, hypothesis: Hypothesis) -> TimedEmbedding:
+        """Group the tokens into words, and return the time span and the probability of each."""
         window = task.window
         frames = list_speech_frames(window.regions)
         hypothesis.truncate(max(0, len(frames) - 1))  # nobody says more than one token per frame
@@ -165,9 +169,11 @@ class Transcriber:
 
 
 def _join_parts(span: EmbeddingSpan, parts: Sequence[TimedEmbedding]) -> TimedEmbedding:
+    """Concatenate the words of a window's parts, without the duplicates where parts overlap."""
     trimmed = [parts[0]]
     for part in parts[1:]:
-        trimmed += trim_overlap(trimmed.pop(), part)
+        previous = trimmed.pop()
+        trimmed.extend(trim_overlap(previous, part))
     steps = tuple(step for part in trimmed for step in part.steps)
     return TimedEmbedding(span, np.concatenate([part.value for part in trimmed]), steps)
 

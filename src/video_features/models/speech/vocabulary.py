@@ -10,7 +10,7 @@ from typing import Any
 
 from ...errors import SettingsError, WeightsError, short_repr
 from ...runtimes.fallbacks import ConversionError, unwrap_conversion
-from ...settings import unknown_name_message
+from ...settings.validation import find_close_names, unknown_name_message
 from .._transformers.checkpoint import CONFIG_FILE, TransformersCheckpoint
 from .._transformers.processors import describe_audio_processor
 from .voice_activity import SAMPLE_RATE
@@ -52,16 +52,18 @@ class Vocabulary:
 
     def get_language(self, token: int | None) -> str:
         """Return the code for a language token. An English-only model has none."""
-        return next((code for code, each in self.languages.items() if each == token), "en")
+        return next((code for code, language_token in self.languages.items() if language_token == token), "en")
 
     def resolve_language(self, language: str) -> str:
         """Return the code for a language's code or English name. Raises SettingsError if the model lacks it."""
         code = self.language_names.get(language.lower(), language.lower())
         if self.languages and code not in self.languages:
             names = [name for name, code in self.language_names.items() if code in self.languages]
-            message = unknown_name_message("language", language, [*self.languages, *names])
-            hint = "give a code without a region, such as pt, or an English name, such as Portuguese"
-            raise SettingsError(message if message.endswith("?") else f"{message}; {hint}")
+            known = [*self.languages, *names]
+            message = unknown_name_message("language", language, known)
+            if not find_close_names(language, known):
+                message += "; give a code without a region, such as pt, or an English name, such as Portuguese"
+            raise SettingsError(message)
         return code
 
 
@@ -192,6 +194,7 @@ def _read_generation_config(checkpoint: TransformersCheckpoint) -> dict[str, Any
 
 
 def _inspect_tokenizer(checkpoint: TransformersCheckpoint, config: Any) -> dict[str, Any]:
+    """Return the fields of `Vocabulary`, except `suppressed`."""
     from transformers.convert_slow_tokenizer import bytes_to_unicode
     from transformers.models.whisper.tokenization_whisper import LANGUAGES, TO_LANGUAGE_CODE
 
@@ -206,7 +209,8 @@ def _inspect_tokenizer(checkpoint: TransformersCheckpoint, config: Any) -> dict[
         "no_speech": "nospeech" if "<|nospeech|>" in ids else "nocaptions",
         "no_timestamps": "notimestamps",
     }
-    if missing := [name for name in special.values() if f"<|{name}|>" not in ids]:
+    missing = [name for name in special.values() if f"<|{name}|>" not in ids]
+    if missing:
         raise WeightsError(
             f"{checkpoint.folder}: the tokenizer lacks <|{missing[0]}|>; copy all tokenizer files from the checkpoint "
             "that this one is derived from"

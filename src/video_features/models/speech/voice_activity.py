@@ -24,6 +24,7 @@ FRAME = 512  # samples per probability
 CONTEXT = 64  # samples before a frame that the model also sees
 FFT_SIZE, FFT_HOP = 256, 128
 HIDDEN = 128
+# {name: (output channels, input channels, stride)}
 CONVOLUTIONS = {"conv1": (128, 129, 1), "conv2": (64, 128, 2), "conv3": (64, 64, 2), "conv4": (128, 64, 1)}
 SHAPES = {
     "stft_conv.weight": (FFT_SIZE + 2, 1, FFT_SIZE),
@@ -92,7 +93,8 @@ class VoiceActivityDetector:
 
     def _run_lstm(self, inputs: Floats) -> Floats:
         """(n, HIDDEN) → (n, HIDDEN)"""
-        weights, states = self._weights, np.empty_like(inputs)
+        weights = self._weights
+        states = np.empty_like(inputs)
         bias = weights["lstm_cell.bias_ih"] + weights["lstm_cell.bias_hh"]
         for index, encoding in enumerate(inputs):
             gates = weights["lstm_cell.weight_ih"] @ encoding + weights["lstm_cell.weight_hh"] @ self._hidden + bias
@@ -118,13 +120,15 @@ def _sigmoid(values: Floats) -> Floats:
 def find_runs(flags: list[bool]) -> list[range]:
     """Return the ranges of consecutive true values."""
     edges = np.flatnonzero(np.diff([False, *flags, False])).tolist()
-    return list(map(range, edges[::2], edges[1::2]))
+    return [range(start, stop) for start, stop in zip(edges[::2], edges[1::2], strict=True)]
 
 
 def find_speech_regions(is_speech: list[bool]) -> list[range]:
     """Return the runs of speech frames as ranges of samples, bridging short pauses and dropping short noises."""
     runs: list[range] = []
     for run in find_runs(is_speech):
-        is_bridged = runs and run.start - runs[-1].stop < MIN_PAUSE_FRAMES
-        runs.append(range(runs.pop().start, run.stop) if is_bridged else run)
+        if runs and run.start - runs[-1].stop < MIN_PAUSE_FRAMES:
+            runs[-1] = range(runs[-1].start, run.stop)
+        else:
+            runs.append(run)
     return [range(run.start * FRAME, run.stop * FRAME) for run in runs if len(run) >= MIN_SPEECH_FRAMES]

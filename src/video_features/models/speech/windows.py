@@ -67,7 +67,8 @@ class SpeechWindow:
         """Return the part between two indices into `samples`."""
         start, stop = max(start, 0), min(stop, len(self.samples))
         regions = [range(max(region.start, start) - start, min(region.stop, stop) - start) for region in self.regions]
-        return SpeechWindow(self.start + start, self.samples[start:stop], [*filter(None, regions)], self.language)
+        regions = [region for region in regions if len(region) > 0]
+        return SpeechWindow(self.start + start, self.samples[start:stop], regions, self.language)
 
     def cut(self, limit: int, *, overlap: bool) -> tuple[SpeechWindow, SpeechWindow]:
         """Cut at the best pause before the index `limit`, or within the speech if there is no pause.
@@ -76,7 +77,9 @@ class SpeechWindow:
             overlap: Whether the parts overlap after a cut within speech. Otherwise it is at a quiet moment.
         """
         pauses = [range(before.stop, after.start) for before, after in pairwise(self.regions)]
-        if pauses := [pause for pause in pauses if pause.start + min(MARGIN, len(pause) // 2) <= limit]:
+        pauses = [pause for pause in pauses if pause.start + min(MARGIN, len(pause) // 2) <= limit]
+        if pauses:
+            # A pause scores up to 1 for being long, and up to 2 for being late, which fills the window.
             pause = max(pauses, key=lambda pause: min(len(pause) / CLEAR_PAUSE, 1) + 2 * pause.start / limit)
             margin = min(MARGIN, len(pause) // 2)
             stop, start = pause.start + margin, pause.stop - margin
@@ -131,7 +134,7 @@ class SpeechSplitter:
 
     def _release(self, *, is_last: bool) -> Iterator[AdaptiveExcerpt]:
         """Yield the complete windows, once they have enough speech to detect the language."""
-        while (window := self._take_window(is_last=is_last)) is not None:
+        while window := self._take_window(is_last=is_last):
             self._held_back.append(window)
         if self._language is None:
             speech = sum(window.num_speech_samples for window in self._held_back)
@@ -147,22 +150,28 @@ class SpeechSplitter:
         """Remove the next window from the buffer, or return None if more audio is needed to choose it."""
         buffered = SpeechWindow(self._offset, self._samples, find_speech_regions(self._is_speech))
         buffered = buffered.crop(self._next_start - self._offset, len(self._samples))
-        if not (regions := buffered.regions):
+        regions = buffered.regions
+        if not regions:
             self._discard_before(buffered.stop - LOOKAHEAD)
             return None
+        # The window ends with the region before the first long pause.
         last = next((this for this, after in pairwise(regions) if after.start - this.stop > MAX_PAUSE), regions[-1])
         window = buffered.crop(regions[0].start - MARGIN, last.stop + MARGIN)
-        if len(window.samples) > WINDOW and (is_last or buffered.stop > window.start + WINDOW + LOOKAHEAD):
+        is_settled = is_last or buffered.stop > window.start + WINDOW + LOOKAHEAD
+        has_long_pause = last is not regions[-1] or len(buffered.samples) - last.stop > MAX_PAUSE + LOOKAHEAD
+        if len(window.samples) > WINDOW and is_settled:
             window, rest = window.cut(WINDOW, overlap=self._overlap)
             self._discard_before(rest.start)
-        elif is_last or last is not regions[-1] or len(buffered.samples) - last.stop > MAX_PAUSE + LOOKAHEAD:
+        elif is_last or has_long_pause:
             self._discard_before(window.stop)
         else:
             return None
         return replace(window, samples=window.samples.copy())  # a view would keep the whole buffer alive
 
     def _discard_before(self, index: int) -> None:
+        """Start no further window before this sample of the recording, and drop the whole frames before it."""
         self._next_start = max(self._next_start, index)
         frames = (self._next_start - self._offset) // FRAME
         self._offset += frames * FRAME
-        self._samples, self._is_speech = self._samples[frames * FRAME :], self._is_speech[frames:]
+        self._samples = self._samples[frames * FRAME :]
+        self._is_speech = self._is_speech[frames:]

@@ -1,11 +1,11 @@
-"""Groups tokens into words, and joins the words of consecutive windows."""
-# MERGED alignment: Finds the time of each word, from Whisper's cross-attention and the speech regions.
-#
-#     regions       ▇▇▇▇▇▇▇▇▇▇▇▇▇▇▇       ▇▇▇▇▇▇▇▇▇▇▇
-#     attention       Thank  you  .         Good bye .       a monotonic path through the frames of the regions
-#     words         [Thank ][you.  ]      [Good][bye.]       the first and last word take the edges of their region
-#
-# The attention is filtered as in https://github.com/openai/whisper/blob/main/whisper/timing.py.
+"""Turns Whisper's tokens into timed words: groups them, aligns them with the audio, and joins consecutive windows.
+
+    regions       ▇▇▇▇▇▇▇▇▇▇▇▇▇▇▇       ▇▇▇▇▇▇▇▇▇▇▇
+    attention       Thank  you  .         Good bye .       a monotonic path through the frames of the regions
+    words         [Thank ][you.  ]      [Good][bye.]       the first and last word take the edges of their region
+
+The cross-attention is filtered as in https://github.com/openai/whisper/blob/main/whisper/timing.py.
+"""
 
 from __future__ import annotations
 
@@ -57,21 +57,25 @@ def group_tokens(tokens: Sequence[bytes]) -> list[TokenGroup]:
         if not words or _starts_word(words[-1], text):
             words.append(TokenGroup("", []))
         words[-1].text += text
-        words[-1].tokens += indices if _is_spoken(text) else []
+        if _is_spoken(text):
+            words[-1].tokens += indices
     return _attach_punctuation(words)
 
 
 def _decode_pieces(tokens: Sequence[bytes]) -> Iterator[tuple[str, list[int]]]:
     """Yield the text and the indices of each shortest run of tokens that ends with a complete character."""
-    decoder, text, first = codecs.getincrementaldecoder("utf-8")("ignore"), "", 0
+    decoder = codecs.getincrementaldecoder("utf-8")("ignore")
+    text, first = "", 0
     for index, token in enumerate(tokens):
         text += decoder.decode(token)
-        if text and (not decoder.getstate()[0] or index == len(tokens) - 1):
+        pending_bytes, _ = decoder.getstate()
+        if text and (not pending_bytes or index == len(tokens) - 1):
             yield text, list(range(first, index + 1))
             text, first = "", index + 1
 
 
 def _starts_word(word: TokenGroup, piece: str) -> bool:
+    """Whether `piece` starts a new word after `word`: at a space, or anywhere in a script without spaces."""
     if piece[0].isspace():
         return True
     is_mark = unicodedata.category(unicodedata.normalize("NFKD", piece)[0]).startswith("M")  # such as a vowel sign
@@ -96,70 +100,13 @@ def _attach_punctuation(groups: Sequence[TokenGroup]) -> list[TokenGroup]:
 
 
 def _is_spoken(text: str) -> bool:
-    return any(unicodedata.category(each)[0] in "LMNS" or each in SPOKEN_PUNCTUATION for each in text)
+    """Whether the text has a letter, mark, number or symbol, or punctuation that is read aloud."""
+    return any(unicodedata.category(char)[0] in "LMNS" or char in SPOKEN_PUNCTUATION for char in text)
 
 
 def _is_opening(text: str) -> bool:
-    return any(unicodedata.category(each) in ("Ps", "Pi") or each in "¿¡" for each in text)
-
-
-class WordJoiner:
-    """Yields the words of consecutive windows once each. See `Stream.join`."""
-
-    def __init__(self) -> None:
-        self._window: TimedEmbedding | None = None  # its last words may yet be replaced
-        self._previous = ""
-
-    def push(self, window: TimedEmbedding) -> Iterator[TimedEmbedding]:
-        if self._window is not None:
-            self._window, window = trim_overlap(self._window, window)
-        yield from self.finish()
-        self._window = window
-
-    def finish(self) -> Iterator[TimedEmbedding]:
-        if self._window is None:
-            return
-        for span, value in zip(self._window.steps, self._window.value, strict=True):
-            self._previous = strip_spacing(filter(None, (self._previous, span.text)))[-1]
-            yield TimedEmbedding(replace(span, text=self._previous), value)
-        self._window = None
-
-
-def trim_overlap(first: TimedEmbedding, second: TimedEmbedding) -> tuple[TimedEmbedding, TimedEmbedding]:
-    """Remove the words that two overlapping windows both have, and those that their edges cut.
-
-        first     … over the lazy do
-        second        er the lazy dog and …
-        result    … over the | lazy dog and …
-
-    The seam follows the word nearest to the middle of the overlap on which both agree, or else lies at that middle.
-    """
-    start, end = second.span.seconds, first.span.end_seconds
-    if start >= end:
-        return first, second
-    middle = (start + end) / 2
-    left, right = ([(span.seconds + span.end_seconds) / 2 for span in window.steps] for window in (first, second))
-    matches = [
-        (abs(time - middle) + 2 * abs(time - other), index + 1, other_index + 1)
-        for index, time in enumerate(left)
-        for other_index, other in enumerate(right)
-        if time > start
-        and abs(time - other) <= MAX_MATCH_SECONDS
-        and _normalize(first.steps[index].text) == _normalize(second.steps[other_index].text)
-    ]
-    _, kept, dropped = min(matches, default=(0, *(sum(time < middle for time in times) for times in (left, right))))
-    before, after = list(first.steps[:kept]), list(second.steps[dropped:])
-    if before and after and before[-1].end_seconds > after[0].seconds:  # the two windows' times differ slightly
-        seam = (max(before[-1].seconds, after[0].seconds) + min(before[-1].end_seconds, after[0].end_seconds)) / 2
-        before[-1], after[0] = replace(before[-1], end_seconds=seam), replace(after[0], seconds=seam)
-    return (
-        replace(first, value=first.value[:kept], steps=tuple(before)),
-        replace(second, value=second.value[dropped:], steps=tuple(after)),
-    )
-
-
-def _normalize(word: str) -> str:
-    return "".join(filter(str.isalnum, word.casefold()))
+    """Whether the text has an opening bracket or quote, or Spanish opening punctuation."""
+    return any(unicodedata.category(char) in ("Ps", "Pi") or char in "¿¡" for char in text)
 
 
 def list_speech_frames(regions: Sequence[range]) -> Indices:
@@ -190,14 +137,17 @@ def _find_monotonic_path(scores: Floats) -> list[int]:
     totals = np.pad(scores.cumsum(axis=1, dtype=np.float64), ((0, 0), (1, 0)))
     # gains[row, column] + totals[row, stop] is the best score of the rows so far, if this one has `column:stop`.
     gains = np.empty_like(totals)
-    best = np.where(np.arange(totals.shape[1]), -np.inf, 0)  # by the column at which the previous row stops
+    best = np.full(totals.shape[1], -np.inf)  # by the column at which the previous row stops
+    best[0] = 0
     for row, total in enumerate(totals):
         gains[row] = best - total
         best = np.concatenate([[-np.inf], np.maximum.accumulate(gains[row])[:-1] + total[1:]])
-    starts = [scores.shape[1]]
-    for gain in gains[::-1]:
-        starts.append(int(gain[: starts[-1]].argmax()))
-    return starts[:0:-1]
+    starts = []
+    stop = scores.shape[1]
+    for gain in gains[::-1]:  # backtrack: each row stops where the next one starts
+        stop = int(gain[:stop].argmax())
+        starts.append(stop)
+    return starts[::-1]
 
 
 def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], samples: Floats) -> list[range]:
@@ -207,7 +157,7 @@ def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], sa
     for tokens in words:
         times = np.concatenate(tokens) * FRAME
         owners = np.searchsorted(starts, times, side="right") - 1
-        # The attention turns to a word when the previous one ends, so only its end tells which region it is in.
+        # The attention turns to a word when the previous one ends, so only its end identifies its region.
         owner = int(owners[-min(OWNER_FRAMES, len(owners))])
         first, last = times[owners == owner][[0, -1]].tolist()
         placed.append((owner, range(first, last + FRAME), MAX_WORD + MAX_TOKEN * len(tokens)))
@@ -216,7 +166,8 @@ def place_words(words: Sequence[Sequence[Indices]], regions: Sequence[range], sa
         _, attended, limits = zip(*group, strict=True)
         first, *others = _divide_region(regions[owner], attended, samples)
         # A region may start or end with something other than speech.
-        first = first[max(0, min(attended[0].start, first.stop - limits[0]) - first.start) :]
+        start = max(first.start, min(attended[0].start, first.stop - limits[0]))
+        first = first[start - first.start :]
         spans += (span[:limit] for span, limit in zip([first, *others], limits, strict=True))
     return spans
 
@@ -244,8 +195,9 @@ def _find_gaps(word: range, following: range, samples: Floats) -> list[range]:
     """Return the silences within two consecutive words, which were too brief for the voice activity detector."""
     both = samples[word.start : following.stop]
     power = np.pad(both, (0, -len(both) % LEVEL_FRAME)).reshape(-1, LEVEL_FRAME).var(axis=1)
-    peaks = (part.max() for part in np.split(power, [(following.start - word.start) // LEVEL_FRAME]))
-    runs = find_runs((power < GAP_POWER * min(peaks)).tolist())
+    boundary = (following.start - word.start) // LEVEL_FRAME
+    quieter_peak = min(power[:boundary].max(), power[boundary:].max())
+    runs = find_runs((power < GAP_POWER * quieter_peak).tolist())
     gaps = (range(word.start + run.start * LEVEL_FRAME, word.start + run.stop * LEVEL_FRAME) for run in runs)
     return [gap for gap in gaps if len(gap) >= MIN_GAP]
 
@@ -254,3 +206,70 @@ def measure_unattended_speech(attention: Floats, frames: Indices) -> int:
     """Return the samples in the longest run of speech frames that no decoding step attends to most."""
     peaks = np.sort(attention.mean(axis=1)[:, frames].argmax(axis=1))
     return int(np.diff(peaks, prepend=0, append=len(frames)).max()) * FRAME
+
+
+class WordJoiner:
+    """Yields the words of consecutive windows once each. See `Stream.join`."""
+
+    def __init__(self) -> None:
+        self._window: TimedEmbedding | None = None  # its last words may yet be replaced
+        self._previous = ""
+
+    def push(self, window: TimedEmbedding) -> Iterator[TimedEmbedding]:
+        if self._window is not None:
+            self._window, window = trim_overlap(self._window, window)
+        yield from self.finish()
+        self._window = window
+
+    def finish(self) -> Iterator[TimedEmbedding]:
+        if self._window is None:
+            return
+        for span, value in zip(self._window.steps, self._window.value, strict=True):
+            texts = [text for text in (self._previous, span.text) if text]  # the spacing depends on the previous word
+            self._previous = strip_spacing(texts)[-1]
+            yield TimedEmbedding(replace(span, text=self._previous), value)
+        self._window = None
+
+
+def trim_overlap(first: TimedEmbedding, second: TimedEmbedding) -> tuple[TimedEmbedding, TimedEmbedding]:
+    """Remove the words that two overlapping windows both have, and those that their edges cut.
+
+        first     … over the lazy do
+        second        er the lazy dog and …
+        result    … over the | lazy dog and …
+
+    The seam follows the word nearest to the middle of the overlap on which both agree, or else lies at that middle.
+    """
+    start, end = second.span.seconds, first.span.end_seconds
+    if start >= end:
+        return first, second
+    middle = (start + end) / 2
+    first_times = [(span.seconds + span.end_seconds) / 2 for span in first.steps]
+    second_times = [(span.seconds + span.end_seconds) / 2 for span in second.steps]
+    matches = []  # (cost, words of `first` to keep, words of `second` to drop)
+    for index, time in enumerate(first_times):
+        if time <= start:
+            continue
+        for other_index, other_time in enumerate(second_times):
+            distance = abs(time - other_time)
+            if distance > MAX_MATCH_SECONDS:
+                continue
+            if _normalize(first.steps[index].text) == _normalize(second.steps[other_index].text):
+                matches.append((abs(time - middle) + 2 * distance, index + 1, other_index + 1))
+    if matches:
+        _, kept, dropped = min(matches)
+    else:
+        kept = sum(time < middle for time in first_times)
+        dropped = sum(time < middle for time in second_times)
+    before, after = list(first.steps[:kept]), list(second.steps[dropped:])
+    if before and after and before[-1].end_seconds > after[0].seconds:  # the two windows' times differ slightly
+        seam = (max(before[-1].seconds, after[0].seconds) + min(before[-1].end_seconds, after[0].end_seconds)) / 2
+        before[-1], after[0] = replace(before[-1], end_seconds=seam), replace(after[0], seconds=seam)
+    return (
+        replace(first, value=first.value[:kept], steps=tuple(before)),
+        replace(second, value=second.value[dropped:], steps=tuple(after)),
+    )
+
+
+def _normalize(word: str) -> str:
+    return "".join(filter(str.isalnum, word.casefold()))
