@@ -47,8 +47,9 @@ class FlowSettings(FrameSettings):
     @property
     def resized(self) -> tuple[tuple[int, ...], float | None]:
         """The `resize` and `longest` arguments of the `ImageTransform` that is applied before computing flow."""
-        side = () if self.side_size is None else (self.side_size,)
-        return side, None if self.resize_to_smaller_edge else 1.0
+        resize = () if self.side_size is None else (self.side_size,)
+        longest = None if self.resize_to_smaller_edge else 1.0
+        return resize, longest
 
     @property
     def saved_dtype(self) -> type[np.floating[Any]]:

@@ -39,7 +39,8 @@ def build_image_transform(
         fields = unwrap_conversion(conversion)
     except ConversionError as error:
         for name in ("crops", "resize", "crop_size"):
-            if settings is not None and (value := getattr(settings, name)) not in (None, 1):
+            value = None if settings is None else getattr(settings, name)
+            if value not in (None, 1):  # the defaults
                 raise SettingsError(f"{name}={value}: the preprocessing of this model cannot be changed") from error
         report_fallback(f"{error}; preprocessing with PyTorch, which takes seconds to import")
         return build_fallback()
@@ -71,45 +72,51 @@ def describe_transform(transform: Any) -> dict[str, Any]:
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         raise ConversionError(f"the model's image transform is not supported ({one_line_message(error)})") from error
     converted = ImageTransform(**fields)
-    if fields.get("interpolation") != "" and not _outputs_match(converted, transform):
+    is_video_preset = fields.get("interpolation") == ""  # takes clips, so it cannot be run on the test images
+    if not is_video_preset and not _outputs_match(converted, transform):
         raise ConversionError("the model's image transform could not be reproduced on test images")
     return asdict(converted)
 
 
 def _parse_transform(transform: Any) -> dict[str, Any]:
-    """Raises LookupError or ValueError for an unsupported transform."""
+    """Return the fields of the equivalent `ImageTransform`. Raises LookupError or ValueError if there is none."""
     name = _get_step_name(transform)
     if name == "Compose":
         return _parse_steps(transform.transforms)
     if name not in ("ImageClassification", "VideoClassification"):  # torchvision's presets: one object for all steps
         raise LookupError(name)
-    is_video, interpolation = name == "VideoClassification", transform.interpolation.value
+    is_video = name == "VideoClassification"
+    interpolation = transform.interpolation.value
+    crop = tuple(transform.crop_size)  # (height, width) for videos, (side,) for images
     if is_video and interpolation != "bilinear":
         raise ValueError(interpolation)
     return {
         "resize": tuple(transform.resize_size),
         "interpolation": "" if is_video else interpolation,
         "rounds_levels": is_video,
-        "crop": tuple(transform.crop_size) * (1 if is_video else 2),
+        "crop": crop if is_video else crop * 2,
         **_parse_normalization(transform),
     }
 
 
 def _parse_steps(steps: list[Any]) -> dict[str, Any]:
     """Merge the fields of the steps, which must follow `STEP_ORDER`. Resize and crop are optional."""
-    names = [_get_step_name(step) for step in steps]
-    parsed = [
-        _parse_step(name, step)
-        for name, step in zip(names, steps, strict=True)
-        if name not in ("MaybeConvertMode", "_convert_to_rgb")  # frames are RGB already
-    ]
-    kinds = [kind for kind, _ in parsed]
-    if kinds != [kind for kind in STEP_ORDER if kind in (*kinds, "to_tensor", "normalize")]:
+    kinds = []
+    fields: dict[str, Any] = {}
+    for step in steps:
+        name = _get_step_name(step)
+        if name not in ("MaybeConvertMode", "_convert_to_rgb"):  # frames are RGB already
+            kind, step_fields = _parse_step(name, step)
+            kinds.append(kind)
+            fields.update(step_fields)
+    expected = [kind for kind in STEP_ORDER if kind in kinds or kind in ("to_tensor", "normalize")]
+    if kinds != expected:
         raise ValueError(f"unsupported sequence of steps: {kinds}")
-    return {name: value for _, fields in parsed for name, value in fields.items()}
+    return fields
 
 
 def _parse_step(name: str, step: Any) -> tuple[str, dict[str, Any]]:
+    """Return the step's kind, one of `STEP_ORDER`, and the fields of `ImageTransform` that reproduce it."""
     if name == "Resize" and step.max_size is None:
         size = tuple(step.size) if isinstance(step.size, (list, tuple)) else (step.size,)
         return "resize", {"resize": size, "interpolation": step.interpolation.value}

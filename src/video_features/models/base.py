@@ -97,6 +97,7 @@ class ModelFamily(ABC):
     Settings: ClassVar[type[Any]] = FeatureSettings
 
     def __init_subclass__(cls) -> None:
+        """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
         transform = vars(cls).get("transform")
         if inspect.isfunction(transform) and len(inspect.signature(transform).parameters) == 1:
             cls.transform = staticmethod(transform)  # a plain function, not a method
@@ -154,7 +155,8 @@ class ModelFamily(ABC):
     def check_model_name(cls, model_name: str) -> None:
         """Raise `SettingsError`, with the closest names, unless the family has this model."""
         if not cls.accepts_unlisted_models and model_name not in cls.list_models():
-            kind, see = f"{cls.name} {get_model_setting(cls.Settings) or 'model'}", f"video-features models {cls.name}"
+            kind = f"{cls.name} {get_model_setting(cls.Settings) or 'model'}"
+            see = f"video-features models {cls.name}"
             raise SettingsError(unknown_name_message(kind, model_name, cls.list_models(), see=see))
 
     @classmethod
@@ -174,8 +176,13 @@ class ModelFamily(ABC):
 
     def create_extractor(self) -> Extractor:
         """Return the extractor of `get_streams`."""
-        streams, audio, rate = self.get_streams(), self.get_audio_window(), self.get_audio_rate()
-        return Extractor(feature=self.name, settings=self.settings, streams=streams, audio=audio, audio_rate=rate)
+        return Extractor(
+            feature=self.name,
+            settings=self.settings,
+            streams=self.get_streams(),
+            audio=self.get_audio_window(),
+            audio_rate=self.get_audio_rate(),
+        )
 
     def get_streams(self) -> list[Stream]:
         """Return one stream for each output."""
@@ -231,6 +238,7 @@ class ModelFamily(ABC):
         return embeddings
 
     def _build_with_head(self, checkpoint: Path) -> nn.Module:
+        """Build the model in the form that runtimes call: it returns embeddings, and logits or None."""
         from ..extraction import WithHead
 
         model = self.build_model(checkpoint)

@@ -182,7 +182,9 @@ class HfAudio(TransformersModel, AudioModel):
         return replace(settings, tail="pad") if info["type"] in WAVEFORM_TYPES else settings
 
     def get_audio_window(self) -> AudioWindow:
-        window, hop = WINDOW_BUILDERS[self.info["type"]](self.info, self.settings.tail), self.settings.hop_seconds
+        build_window = WINDOW_BUILDERS[self.info["type"]]
+        window = build_window(self.info, self.settings.tail)
+        hop = self.settings.hop_seconds
         return window if hop is None else replace(window, step_seconds=as_fraction(hop))
 
     def get_labels(self) -> list[str] | None:
@@ -218,10 +220,11 @@ def _ast_window(info: dict[str, Any], tail: AudioTail) -> AudioWindow:
 
 def _waveform_window(info: dict[str, Any], tail: AudioTail) -> AudioWindow:
     """Return the overlapping window of an encoder that takes raw samples. `tail` is ignored."""
-    rate, samples = info["rate"], info["step"]
-    frames, overlap = (seconds * rate // samples for seconds in (WINDOW_SECONDS, OVERLAP_SECONDS))
-    step = Fraction((frames - overlap) * samples, rate)
-    return AudioWindow(rate, Window(info["field"], samples), frames, step, tail="shift")
+    rate, stride = info["rate"], info["step"]
+    frames = WINDOW_SECONDS * rate // stride
+    overlap = OVERLAP_SECONDS * rate // stride
+    step_seconds = Fraction((frames - overlap) * stride, rate)
+    return AudioWindow(rate, Window(info["field"], stride), frames, step_seconds, tail="shift")
 
 
 WINDOW_BUILDERS: dict[str, Callable[[dict[str, Any], AudioTail], AudioWindow]] = {
@@ -233,7 +236,16 @@ WINDOW_BUILDERS: dict[str, Callable[[dict[str, Any], AudioTail], AudioWindow]] =
 
 
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
-    config, extractor = checkpoint.load_config(), checkpoint.load_processor("AutoFeatureExtractor")
+    """Return what `HfAudio` needs from the configs, including those of these sizes that the architecture has:
+
+    width     of an embedding
+    hop       samples between two frames of the input
+    samples   per window; or `frames`, in spectrogram frames
+    step      samples between two outputs, if there is one per time step
+    field     samples that one such output covers
+    """
+    config = checkpoint.load_config()
+    extractor = checkpoint.load_processor("AutoFeatureExtractor")
     info = {
         "type": config.model_type,
         "rate": extractor.sampling_rate,

@@ -117,7 +117,7 @@ class HfImage(TransformersModel, FrameModel):
             explain=partial(_explain_unsupported, name, info["class_name"]),
         )
         self.pool, self.grid = "embedding", (0, 0)
-        if len(shape) > 1:
+        if len(shape) > 1:  # tokens (n, D)
             self.grid, has_class_token = _infer_grid(shape[0], size, info["patch"])
             self.pool = settings.pool or ("cls" if has_class_token else "mean")
             if self.pool == "cls" and not has_class_token:
@@ -134,8 +134,7 @@ class HfImage(TransformersModel, FrameModel):
         return {**super().get_stream_fields(), "load_text_encoder": load_text_encoder}
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        tokens = {"pool": self.pool, "layer": self.settings.layer, "grid": self.grid}
-        return self.load_encoder("VisualEncoder", checkpoint, **tokens)
+        return self.load_encoder("VisualEncoder", checkpoint, pool=self.pool, layer=self.settings.layer, grid=self.grid)
 
 
 def _explain_unsupported(name: str, class_name: str, library_message: str = "") -> str:
@@ -154,7 +153,8 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     class_name = (config.architectures or [""])[0]
     if "Detection" in class_name:  # some detectors do return tokens, but these include object queries
         raise SettingsError(_explain_unsupported(checkpoint.name, class_name))
-    patch = getattr(getattr(config, "vision_config", config), "patch_size", None)
+    vision = getattr(config, "vision_config", config)
+    patch = getattr(vision, "patch_size", None)
     return {
         "type": config.model_type,
         "class_name": class_name,

@@ -187,7 +187,8 @@ class HfVideo(TransformersModel, ClipModel):
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
         settings = _with_defaults(settings, self.traits, info["frames"])
-        pool, frames, tubelet = settings.pool, settings.stack_size, info["frames_per_step"]
+        pool, frames = settings.pool, settings.stack_size
+        tubelet = info["frames_per_step"]
         _check_pool(settings, self.traits, Window(frames, settings.step_size), tubelet)
         load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
         self.transform = build_processor_transform(info["transform"], load_processor, settings)
@@ -218,8 +219,8 @@ class HfVideo(TransformersModel, ClipModel):
         return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        tokens = {"pool": self.settings.pool, "layer": self.settings.layer, "grid": self.grid}
-        return self.load_encoder("VisualEncoder", checkpoint, space_first=self.traits.space_first, **tokens)
+        options = {"pool": self.settings.pool, "layer": self.settings.layer, "grid": self.grid}
+        return self.load_encoder("VisualEncoder", checkpoint, space_first=self.traits.space_first, **options)
 
 
 def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: int | None) -> Settings:
@@ -230,7 +231,9 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
         raise SettingsError(
             f"{name} does not declare a number of frames; if it is a video encoder, give stack_size (--stack-size N)"
         )
-    fps = settings.extraction_fps or (traits.fps and traits.fps(max(2, size)))
+    fps = settings.extraction_fps
+    if fps is None and traits.fps is not None:
+        fps = traits.fps(max(2, size))  # TimeSformer's rate would be 0 for a single frame
     if fps is None:
         raise SettingsError(f"the frame rate for {name} is not known: give extraction_fps (--fps FPS)")
     pool = settings.pool or ("embedding" if traits.has_text_encoder else "mean")
@@ -245,7 +248,8 @@ def _check_pool(settings: Settings, traits: EncoderTraits, window: Window, tubel
         raise SettingsError(f"pool={pool}: {name} has no such output; give {others}, or leave pool out")
     if pool == "embedding" and settings.layer is not None:
         raise SettingsError(f"layer={settings.layer}: {name} only outputs its final embedding; leave layer out")
-    if pool == "step" and (window.size % tubelet or (window.step < window.size and window.step % tubelet)):
+    clips_overlap = window.step < window.size
+    if pool == "step" and (window.size % tubelet or (clips_overlap and window.step % tubelet)):
         raise SettingsError(
             f"pool=step: {name} has steps of {tubelet} frames: stack_size and step_size must be multiples of {tubelet}"
         )
@@ -277,4 +281,5 @@ def _infer_grid(tokens: int, steps: int, size: tuple[int, int]) -> tuple[tuple[i
     """Return the token grid (T', h', w') for frames of `size`, and whether there is also a class token."""
     height, width = size
     patch = math.sqrt(height * width / (tokens // steps))
-    return (steps, round(height / patch), round(width / patch)), tokens % steps == 1
+    has_class_token = tokens % steps == 1
+    return (steps, round(height / patch), round(width / patch)), has_class_token

@@ -1,5 +1,7 @@
-"""Builds extractors from settings, connects them to their source of segments, and loads their weights."""
-# MERGED segmenting_features: Adds the features that others are segmented by: `shots` for segments=shots, and `speech` for segments=sentences.
+"""Builds extractors from settings, connects them to their source of segments, and loads their weights.
+
+A feature that supplies the segments is added if it is missing: `shots` for segments=shots, `speech` for sentences.
+"""
 
 from __future__ import annotations
 
@@ -49,14 +51,18 @@ def build_extractors(
 ) -> list[Extractor]:
     """Build the extractor of each name, without weights. Raises SettingsError if a table cannot be read."""
     built = {}
-    for name, given in add_segmenting_features(features, None, feature_by_name).items():
+    for name, settings in add_segmenting_features(features, None, feature_by_name).items():
         feature = (feature_by_name or {}).get(name, name)
-        with suggesting_feature(feature, get_model_name(given)), building_models(fixes_cores=False):
-            built[name] = registry.family(feature).build(given, predict=predict)
-        built[name].name, built[name].requested_settings = name, given
+        with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
+            extractor = registry.family(feature).build(settings, predict=predict)
+        extractor.name = name
+        extractor.requested_settings = settings
+        built[name] = extractor
     for extractor in built.values():
-        if (segments := get_segmentation_settings(extractor.settings)[0]) in SEGMENTING_FEATURES:
-            extractor.segmenter = next(one for one in built.values() if one.feature == SEGMENTING_FEATURES[segments])
+        segments = _get_segments_setting(extractor.settings)
+        if segments in SEGMENTING_FEATURES:
+            feature = SEGMENTING_FEATURES[segments]
+            extractor.segmenter = next(other for other in built.values() if other.feature == feature)
         elif segments is not None:
             extractor.table = SegmentFile(segments, source_fps)
     return [built[name] for name in features]
@@ -75,9 +81,9 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
         value = getattr(settings, field.name)
         if isinstance(value, Path):
             changes[field.name] = _resolve_existing(value)
-        elif field.metadata.get("parts") and value:
+        elif field.metadata.get("parts") and value:  # one checkpoint per model, as in weights.rgb
             changes[field.name] = {part: _resolve_existing(Path(path)) for part, path in value.items()}
-    table = get_segmentation_settings(settings)[0]
+    table = _get_segments_setting(settings)
     if table and table not in SEGMENTING_FEATURES and not is_remote(table):
         changes["segments"] = str(_resolve_existing(Path(table)))
     model = getattr(settings, "model_name", None)
@@ -85,11 +91,6 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
     if model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
         changes["model_name"] = str(absolute_path(Path(model).expanduser()))
     return replace(settings, **changes)
-
-
-def _resolve_existing(path: Path) -> Path:
-    """Make the path of a file or folder absolute. A missing one stays as it was typed, for the error message."""
-    return absolute_path(path.expanduser()) if path.expanduser().exists() else path
 
 
 def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extractor:
@@ -109,15 +110,6 @@ def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extr
     return extractor.load_on(device)
 
 
-def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
-    """Pickle plain values: a family's settings class may be created at run time."""
-    values = {}
-    for item in filter(None, (extractor, extractor.segmenter)):
-        settings = item.requested_settings or item.settings
-        values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
-    return pickle.dumps((extractor.name, values, run.device, run.show_pred))
-
-
 def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
     """Unpickle an extractor. Its models are loaded on first use, when a worker has set its number of threads.
 
@@ -132,22 +124,6 @@ def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
         extractor.deferred_load = partial(_raise, error)
     extractor.restore = partial(restore_extractor, feature, pickled_settings)
     return extractor
-
-
-def _rebuild(pickled_settings: bytes) -> Extractor:
-    extractor_name, values, device, show_pred = pickle.loads(pickled_settings)
-    features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
-    extractor = build_extractors(features, predict=show_pred)[0]
-    extractor.name = extractor_name
-    extractor.deferred_load = partial(load_extractor, extractor, RunSettings(device=device, show_pred=show_pred))
-    return extractor
-
-
-_rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
-
-
-def _raise(error: Exception) -> None:
-    raise error
 
 
 def obtain_weights(
@@ -168,7 +144,9 @@ def obtain_weights(
         stream.check_memory_before_reading()
     runners = {(extractor.name, stream.key): extractor.get_runner(stream) for extractor, stream in pairs}
     for key, runner in runners.items():
-        verified[key] = runner.local_weights = verified.get(key) or runner.local_weights
+        if key not in verified:
+            verified[key] = runner.local_weights  # this downloads and verifies the file
+        runner.local_weights = verified[key]
 
 
 def warn_without_classes(extractors: Iterable[Extractor]) -> None:
@@ -217,52 +195,96 @@ def add_segmenting_features(
         root: The output folder. Shots and transcripts that are already saved there keep their settings.
         feature_by_name: The feature of each key of `features` that is a model.
     """
-    features, added = dict(features), {}
+    features = dict(features)
+    added = {}
     present = {name: (feature_by_name or {}).get(name, name) for name in features}
     for key, feature in present.items():
-        if feature == SPEECH and get_segmentation_settings(features[key])[0] == SENTENCES:  # meant for the others
+        if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:  # meant for the others
             features[key] = replace(features[key], segments=None)
     for settings in features.values():
-        name = SEGMENTING_FEATURES.get(get_segmentation_settings(settings)[0] or "")
+        name = SEGMENTING_FEATURES.get(_get_segments_setting(settings) or "")
         if name is not None and name not in present.values() and name not in added:
             added[name] = _derive_settings(name, settings, root)
     return added | features
 
 
-def _derive_settings(feature: str, user: FeatureSettings, root: Location | None) -> FeatureSettings:
-    """Return the settings of an added feature, given those of the feature that uses its segments."""
+def _resolve_existing(path: Path) -> Path:
+    """Make the path of a file or folder absolute. A missing one stays as it was typed, for the error message."""
+    return absolute_path(path.expanduser()) if path.expanduser().exists() else path
+
+
+def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
+    """Pickle plain values: a family's settings class may be created at run time."""
+    values = {}
+    extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
+    for item in extractors:
+        settings = item.requested_settings or item.settings
+        values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
+    return pickle.dumps((extractor.name, values, run.device, run.show_pred))
+
+
+def _rebuild(pickled_settings: bytes) -> Extractor:
+    extractor_name, values, device, show_pred = pickle.loads(pickled_settings)
+    features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
+    extractor = build_extractors(features, predict=show_pred)[0]
+    extractor.name = extractor_name
+    extractor.deferred_load = partial(load_extractor, extractor, RunSettings(device=device, show_pred=show_pred))
+    return extractor
+
+
+_rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
+
+
+def _raise(error: Exception) -> None:
+    raise error
+
+
+def _get_segments_setting(settings: FeatureSettings) -> str | None:
+    """Return "shots", "sentences", the path of a segment table, or None."""
+    return get_segmentation_settings(settings)[0]
+
+
+def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | None) -> FeatureSettings:
+    """Return the settings of an added feature: those of its outputs in `root`, or else those of their `consumer`."""
     settings_class: type[FeatureSettings] = registry.family(feature).Settings
-    inherited = {name: getattr(user, name) for name in INHERITED_SETTINGS[feature] if hasattr(user, name)}
+    inherited = {name: getattr(consumer, name) for name in INHERITED_SETTINGS[feature] if hasattr(consumer, name)}
     provenance = _find_saved_provenance(feature, root)
-    saved = {} if provenance is None else _restore_settings(provenance, settings_class)
-    if feature == SHOTS and saved:
-        saved.setdefault("decoder", "cpu")  # the default is not recorded
-    if feature == SHOTS and isinstance(user, VisualSettings):
-        rendering = {name: getattr(user, name) for name in sorted(set(RENDERING_SETTINGS) - user.shadowed_settings)}
-        if not saved:  # new shots are detected in the same frames
+    recorded = {} if provenance is None else _restore_settings(provenance, settings_class)
+    if feature == SHOTS and recorded:
+        recorded.setdefault("decoder", "cpu")  # the default is not recorded
+    if feature == SHOTS and isinstance(consumer, VisualSettings):
+        names = sorted(set(RENDERING_SETTINGS) - consumer.shadowed_settings)
+        rendering = {name: getattr(consumer, name) for name in names}
+        ignored = [name for name, value in rendering.items() if value and name not in recorded]
+        if not recorded:  # new shots are detected in the same frames
             inherited |= rendering
-        elif root and (others := [name for name in rendering if rendering[name] and name not in saved]):
+        elif root and ignored:
             text = "shots keep their saved settings, without %s; to apply it to them too, delete %s"
-            log.warning(text, " and ".join(others), display_location(join_location(root, SHOTS)))
+            log.warning(text, " and ".join(ignored), display_location(join_location(root, SHOTS)))
     for stream in inherited.keys() & {"video_stream", "audio_stream"}:  # another stream has other cuts or words
-        saved.pop(stream, None)
-    return settings_class(**inherited | saved)
+        recorded.pop(stream, None)
+    return settings_class(**(inherited | recorded))
 
 
 def _find_saved_provenance(feature: str, root: Location | None) -> Provenance | None:
+    """Return the provenance of the feature's first output in the folder `root`, if it has any."""
+    if root is None:
+        return None
     with suppress(OutputError):
-        for output in iter_outputs(join_location(root, feature)) if root is not None else ():
+        for output in iter_outputs(join_location(root, feature)):
             if output.feature == feature:
                 return output.metadata.provenance
     return None
 
 
 def _restore_settings(provenance: Provenance, settings_class: type[FeatureSettings]) -> dict[str, Any]:
+    """Return the settings with which an existing output was requested."""
     names = {field.name for field in fields(settings_class)} - {"segments"}  # a table is recorded as its hash
     settings = {name: value for name, value in provenance.requested_settings.items() if name in names}
     if provenance.fast is not None:
         settings["fast"] = True
     for weights in provenance.weights.values():
-        if provenance.model_name and (folder := Path(weights.file).parent).name == provenance.model_name:
+        folder = Path(weights.file).parent
+        if provenance.model_name and folder.name == provenance.model_name:
             settings["model_name"] = str(folder)  # a checkpoint folder is recorded without its path
     return settings

@@ -62,11 +62,11 @@ def resolve_settings(
             continue
         setting = str(get_model_setting(registry.family(feature).Settings))
         key = f"{name}.{setting}"
-        given = resolved.get(key)
-        if given is None and len(selections) == 1:
-            given = resolved.get(setting)
-        if given is not None or key not in base:
-            resolved[key] = _choose_model(name, model, given)
+        requested = resolved.get(key)
+        if requested is None and len(selections) == 1:
+            requested = resolved.get(setting)
+        if requested is not None or key not in base:
+            resolved[key] = _choose_model(name, model, requested)
     return resolved
 
 
@@ -77,14 +77,15 @@ def address_settings(selections: Mapping[str, Selection], settings: Mapping[str,
     all models of that feature that have no such setting of their own.
     """
     features = {name: selection.feature for name, selection in selections.items()}
-    sections: dict[str, dict[str, Any]] = {name: {} for name in ("", *features, *features.values())}
+    prefixes = [*features, *features.values()]
+    sections: dict[str, dict[str, Any]] = {name: {} for name in ("", *prefixes)}  # "" is for all extractors
     for key, value in settings.items():
         if key and key in sections and isinstance(value, Mapping):
             sections[key].update(drop_empty_values(value))
         elif key in features and value is None:  # everything in the section is commented out
             continue
         else:
-            name, setting = split_setting_name(key, filter(None, sections))
+            name, setting = split_setting_name(key, prefixes)
             sections[name][setting] = value
     addressed = _resolve_aliases(sections[""], features.values())
     for name, feature in features.items():
@@ -98,10 +99,11 @@ def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> di
     """Rename `model` and `fps` to the settings that `--model` and `--fps` set, unless a feature has such a setting."""
     classes = [registry.family(feature).Settings for feature in features]
     taken = {name for cls in classes for name in get_setting_names(cls)}
-    model_setting = next(filter(None, map(get_model_setting, classes)), "model_name")
+    model_settings = [get_model_setting(cls) for cls in classes]  # such as RAFT's `finetuned_on`
+    model_setting = "model_name"
+    if "model_name" not in taken:
+        model_setting = next((name for name in model_settings if name), "model_name")
     targets = {ALIASES["model_name"]: model_setting, ALIASES["extraction_fps"]: "extraction_fps"}
-    if "model_name" in taken:
-        targets[ALIASES["model_name"]] = "model_name"
     resolved = {}
     for key, value in settings.items():
         name = key if key in taken else targets.get(key, key)
@@ -114,7 +116,9 @@ def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> di
 def resolve_feature(name: str, model: str | None) -> Selection:
     """Return the feature and the model for a command that takes one name and, optionally, `--model`."""
     selection = select(name)
-    return Selection(selection.feature, _choose_model(name, selection.model, model) if selection.model else model)
+    if selection.model:
+        model = _choose_model(name, selection.model, model)
+    return Selection(selection.feature, model)
 
 
 def select_all(names: str | Sequence[str], *, use_hub: bool = True) -> dict[str, Selection]:
@@ -139,7 +143,8 @@ def select(name: str, *, use_hub: bool = True) -> Selection:
 def explain_unknown_name(kind: str, name: str, known: Sequence[str], *, see: str) -> str:
     """Like `unknown_name_message`, but also suggest Hub models: `openai/whisper-tiny` for `whisper-tiny`."""
     may_be_model = "-" in name and name.casefold().replace("-", "_") not in known
-    if may_be_model and (close := _find_close_repositories(name, _list_hub_models())):
+    close = _find_close_repositories(name, _list_hub_models()) if may_be_model else []
+    if close:
         return f"unknown {kind} {short_repr(name)}: did you mean {' or '.join(close)}?"
     return unknown_name_message(kind, name, known, see=see)
 
@@ -158,26 +163,30 @@ def suggesting_feature(feature: str, model: str | None, command: str = "extract"
     try:
         yield
     except (SettingsError, WeightsError) as error:
-        if (right := _find_other_feature(feature, model, is_unknown=isinstance(error, SettingsError))) is None:
+        intended = _find_other_feature(feature, model, is_unknown=isinstance(error, SettingsError))
+        if intended is None:
             if model and feature in HUB_FEATURES:
                 _raise_if_misspelled(model, registry.family(feature).list_models(), error)
             raise
-        option = f" {preferred_option('model_name')} {shell_quote(right.model)}" if right.model else ""
+        option = f" {preferred_option('model_name')} {shell_quote(intended.model)}" if intended.model else ""
         paths = " PATH…" if command == "extract" else ""
         close = find_close_names(str(model), registry.family(feature).list_models())
-        raise SettingsError(
-            f"{model} is not a model of {feature}: use `video-features {command} {right.feature}{option}{paths}`"
-            + (f", or did you mean {close[0]}?" if close else "")
-        ) from error
+        message = (
+            f"{model} is not a model of {feature}: use `video-features {command} {intended.feature}{option}{paths}`"
+        )
+        if close:
+            message += f", or did you mean {close[0]}?"
+        raise SettingsError(message) from error
 
 
 def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) -> Selection | None:
+    """Return what `model` stands for, if that is not a model of `feature`. The Hub is asked only if it `is_unknown`."""
     with suppress(VideoFeaturesError):
         listed = registry.family(feature).list_models()
         if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
             is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
-            right = select(model, use_hub=is_unknown and not is_typo)
-            return None if right in (Selection(feature), Selection(feature, model)) else right
+            intended = select(model, use_hub=is_unknown and not is_typo)
+            return None if intended in (Selection(feature), Selection(feature, model)) else intended
     return None
 
 
@@ -195,39 +204,42 @@ def _raise_if_misspelled(model: str, listed: Sequence[str], error: VideoFeatures
     """If a download failed and a listed model has a similar name, suggest it instead of fetching `model`."""
     problem, advice, _ = str(error).partition(OFFLINE_ADVICE_START)
     repository = model.partition("@")[0]
-    if advice and repository not in listed and (close := _find_close_repositories(repository, listed)):
+    if not advice or repository in listed:
+        return
+    if close := _find_close_repositories(repository, listed):
         cause = problem.partition(f"{model}: ")[2] or problem
         raise WeightsError(f"{model}: did you mean {' or '.join(close)}? {cause}") from error
 
 
-def _check_has_owner(entry: Entry, given: str) -> None:
+def _check_has_owner(entry: Entry, requested: str) -> None:
     """Raise SettingsError for a size in place of a repository, as in `whisper --model tiny`."""
-    if "/" in given or _config_path(given).parent.is_dir():
+    if "/" in requested or _config_path(requested).parent.is_dir():
         return
     listed = [model for model in registry.family(entry.feature).list_models() if entry.name in model.casefold()]
-    sized = [model for model in listed if model.casefold().endswith(f"/{entry.name}-{given.casefold()}")]
-    close = sized or _find_close_repositories(given, listed)
-    raise SettingsError(
-        f"unknown {entry.name} model {short_repr(given)}: "
-        + (
-            f"did you mean {' or '.join(close)}?"
-            if close
-            else f"give a folder or a repository, such as {entry.model}; see `video-features models {entry.name}`"
-        )
-    )
+    sized = [model for model in listed if model.casefold().endswith(f"/{entry.name}-{requested.casefold()}")]
+    close = sized or _find_close_repositories(requested, listed)
+    if close:
+        advice = f"did you mean {' or '.join(close)}?"
+    else:
+        advice = f"give a folder or a repository, such as {entry.model}; see `video-features models {entry.name}`"
+    raise SettingsError(f"unknown {entry.name} model {short_repr(requested)}: {advice}")
 
 
-def _choose_model(name: str, model: str, given: Any) -> Any:
-    """A well-known name only supplies a default, as in `whisper --model openai/whisper-small`."""
-    if given in (None, name, model):
+def _choose_model(name: str, model: str, requested: Any) -> Any:
+    """Return the `requested` model, or else `model`, which `name` stands for.
+
+    Only a well-known name can be given another model, as in `whisper --model openai/whisper-small`.
+    """
+    if requested in (None, name, model):
         return model
     if name.casefold() not in WELL_KNOWN:
-        raise SettingsError(f"two models are given, {name} and {given}: remove one of them")
-    _check_has_owner(WELL_KNOWN[name.casefold()], str(given))
-    return given
+        raise SettingsError(f"two models are given, {name} and {requested}: remove one of them")
+    _check_has_owner(WELL_KNOWN[name.casefold()], str(requested))
+    return requested
 
 
 def _find_model(name: str, *, use_hub: bool) -> Selection | None:
+    """Return the feature and model for a name that is not a feature. The cheapest checks come first."""
     if _is_checkpoint_folder(name):
         return _select_folder(name)
     if entry := WELL_KNOWN.get(name.casefold()):
@@ -242,7 +254,9 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
         return Selection("timm", name.removeprefix("timm/"))
     if owners := _find_owners(name, registry.names()):
         return Selection(_choose_owner(name, owners), name)
-    return _select_repository(name) if use_hub and "/" in name and is_hub_name(name) else None
+    if use_hub and "/" in name and is_hub_name(name):
+        return _select_repository(name)
+    return None
 
 
 def _find_owners(model: str, features: Iterable[str]) -> list[str]:
@@ -266,7 +280,8 @@ def _choose_owner(model: str, owners: list[str]) -> str:
 
 
 def _is_checkpoint_folder(name: str) -> bool:
-    return bool(name) and bool({"model_type", "pretrained_cfg"} & _read_config(_config_path(name)).keys())
+    config = _read_config(_config_path(name)) if name else {}
+    return "model_type" in config or "pretrained_cfg" in config  # of transformers, or of timm
 
 
 def _config_path(folder: str) -> Path:
@@ -275,7 +290,8 @@ def _config_path(folder: str) -> Path:
 
 def _read_config(path: Path) -> dict[str, Any]:
     with suppress(OSError, ValueError):
-        if isinstance(config := json.loads(path.read_bytes()), dict):
+        config = json.loads(path.read_bytes())
+        if isinstance(config, dict):
             return config
     return {}
 
@@ -292,6 +308,7 @@ def _select_folder(name: str) -> Selection:
 
 
 def _select_repository(name: str) -> Selection:
+    """Download the config of a Hub repository, and select the feature that runs it."""
     repository, revision = split_revision(name)
     location = Weights(repository=repository, revision=revision, filenames=(CONFIG_FILE,))
     command = f"video-features weights fetch {shell_quote(name)}"
@@ -300,7 +317,7 @@ def _select_repository(name: str) -> Selection:
     except WeightsError as error:
         _raise_if_misspelled(name, _list_hub_models(), error)
         raise
-    if "pretrained_cfg" in config:
+    if "pretrained_cfg" in config:  # only timm writes this key
         return Selection("timm", TIMM_PREFIX + name)
     return Selection(_feature_for_config(name, config), name)
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 ENTRY_POINT_GROUP = "video_features.families"
 # Besides modules that start with an underscore.
-NOT_FAMILIES = ("base", "loading", "lookup", "registry", "segmenting_features")
+NOT_FAMILIES = ("base", "loading", "lookup", "registry")
 NOT_INSTALLED = "(not installed)"
 
 
@@ -75,7 +75,7 @@ def family(name: str) -> type[ModelFamily]:
     Raises:
         SettingsError: The name is unknown, or its module cannot be imported or defines no such family.
     """
-    module_name = _module(name)
+    module_name = _get_module_name(name)
     if _builtin_modules().get(name, module_name) != module_name:
         warn_shadowed_builtin("feature", name, module_name)
     try:
@@ -102,7 +102,7 @@ def card(name: str) -> ModelCard | None:
     return getattr(family(name), "card", None)
 
 
-def _module(name: str) -> str:
+def _get_module_name(name: str) -> str:
     if name not in _modules():
         raise SettingsError(unknown_name_message("feature", name, names(), see="video-features models"))
     return _modules()[name]

@@ -46,7 +46,8 @@ class S3DTransform(ImageTransform):
     def size(self, height: int, width: int) -> tuple[int, int]:
         if len(self.resize) == 2:
             return super().size(height, width)
-        side, ratio = self.resize[0], self.resize[0] / min(height, width)
+        side = self.resize[0]
+        ratio = side / min(height, width)
         return max(side, math.floor(height * ratio)), max(side, math.floor(width * ratio))
 
     def scale(self, height: int, width: int) -> float | None:

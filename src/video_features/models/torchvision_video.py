@@ -89,7 +89,8 @@ class TorchvisionVideo(ClipModel):
         from torchvision.models import get_model_weights, list_models, video
 
         names = list_models(module=video)
-        return sorted([*names, *(f"{name}.{weights.name}" for name in names for weights in get_model_weights(name))])
+        tagged = [f"{name}.{weights.name}" for name in names for weights in get_model_weights(name)]
+        return sorted(names + tagged)
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
@@ -145,9 +146,8 @@ def _inspect_weights(model_name: str) -> dict[str, Any]:
 
     weights = _get_weights_enum(model_name)
     transform = weights.transforms()
-    papers = re.findall(
-        r"https://arxiv\.org/abs/[\d.]+", get_model_builder(_get_architecture(model_name)).__doc__ or ""
-    )
+    builder = get_model_builder(_get_architecture(model_name))
+    papers = re.findall(r"https://arxiv\.org/abs/[\d.]+", builder.__doc__ or "")
     return {
         "name": str(weights),
         "tag": weights.name,
@@ -171,7 +171,8 @@ def _get_license(recipe: str) -> str:
 def _get_weights_enum(model_name: str) -> Any:
     from torchvision.models import get_model_weights
 
-    return get_model_weights(_get_architecture(model_name))[model_name.partition(".")[2] or "DEFAULT"]
+    architecture, _, tag = model_name.partition(".")
+    return get_model_weights(architecture)[tag or "DEFAULT"]
 
 
 def _get_architecture(model_name: str) -> str:

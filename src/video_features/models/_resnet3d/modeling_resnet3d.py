@@ -73,7 +73,8 @@ def load_resnet3d_checkpoint(
     names to the model's keys.
     """
     state = read_checkpoint(path)
-    blobs = {from_blob_name(blob): blob for blob in state} if "conv1_w" in state else {}
+    is_caffe2 = "conv1_w" in state
+    blobs = {from_blob_name(blob): blob for blob in state} if is_caffe2 else {}
     load_state_dict_strict(
         model, state, path, published_name=lambda name: blobs.get(name) or published_name(name), others=others
     )

@@ -1,5 +1,7 @@
-"""`TextEncoder`: embeds texts on the CPU, with a model and a tokenizer that are converted once and cached."""
-# MERGED portable_tokenizer: Converts the tokenizers of transformers and open_clip, which import PyTorch, to JSON that runs without them.
+"""`TextEncoder`: embeds texts on the CPU, with a model and a tokenizer that are converted once and cached.
+
+The tokenizers of transformers and open_clip import PyTorch, so they are converted to a `PortableTokenizer`.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +13,14 @@ import logging
 import string
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass
-from functools import cached_property, reduce
+from functools import cached_property
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
-from ...errors import one_line_message, short_repr
+from ...errors import missing_extra_message, one_line_message, short_repr
 from ...extraction.zero_shot import Calibration, ZeroShotHead, load_or_compute
 from ...outputs.provenance import get_library_versions
 from ...runtimes.base import Array, ModelSpec, Placement, building_models, import_torch
@@ -40,12 +42,22 @@ TORCH_BATCH_SIZE = 64
 
 Tokens = list[list[int]]  # the token IDs of one text, followed by their attention mask if the model takes one
 
+# A converted tokenizer must match the original on these.
 PROBE_TEXTS = (
     "A dog jumps over a fence.",
     "  it's 12:30,\tand/or <b>snake_case</b> &amp; MORE?!\n",
     "Ünïcödé ﬁne “café” – 猫と犬 🐕",
     "long enough to be truncated, " * 2000,
 )
+
+
+# By the name of open_clip's cleaning function.
+OPEN_CLIP_CLEANING = {
+    "_clean_lower": ("encoding", "whitespace", "lowercase"),
+    "_clean_whitespace": ("encoding", "whitespace"),
+    "_clean_whitespace_underscore": ("encoding", "underscores", "whitespace"),
+    "_clean_canonicalize": ("encoding", "underscores", "punctuation", "lowercase", "whitespace"),
+}
 
 
 class TextEncoder:
@@ -69,7 +81,8 @@ class TextEncoder:
     def __init__(
         self, name: str, load_tower: Callable[[], TextTower], *, files: Sequence[Path], variant: str, runtime: str
     ) -> None:
-        self.name, self._load_tower = f"the text encoder of {name}", load_tower
+        self.name = f"the text encoder of {name}"
+        self._load_tower = load_tower
         self._placement = Placement(CPU, "auto" if runtime in ("auto", "openvino") else "torch")
         digests = [get_file_digests(file, with_git_blob=False, reread=False).sha256 for file in files]
         self._key = json.dumps(["text", digests, variant, code_digest(__name__), get_library_versions()])
@@ -90,22 +103,28 @@ class TextEncoder:
         truncated = [text for text in texts if self._tokenizer.is_truncated(text)]
         if not truncated:
             return None
-        limit, example = len(self._tokenizer.tokenize(truncated[0])[0]), short_repr(truncated[0])
+        limit = len(self._tokenizer.tokenize(truncated[0])[0])
+        example = short_repr(truncated[0])
         which = f"{example} is" if len(truncated) == 1 else f"{len(truncated)} texts, such as {example}, are"
         return f"{which} truncated: {self.name} reads {limit} tokens and ignores the rest; use shorter texts"
 
     def run_batches(self, texts: Sequence[str]) -> Iterator[tuple[Array, Array, Array | None]]:
         """Yield token IDs (B, n), embeddings (B, D), and token features (B, n, width) or None, in order."""
-        size = 1 if self._runner.runtime.pads else TORCH_BATCH_SIZE
-        inputs = (self._pad(self._tokenizer.tokenize(text)) for text in texts)
-        for _, group in groupby(enumerate(inputs), key=lambda item: (item[0] // size, len(item[1][0]))):
-            batch = [tokens for _, tokens in group]
-            yield np.stack([tokens[0] for tokens in batch]), *self._runner(batch)
+        batch_size = 1 if self._runner.runtime.pads else TORCH_BATCH_SIZE
+        for start in range(0, len(texts), batch_size):
+            inputs = [self._pad(self._tokenizer.tokenize(text)) for text in texts[start : start + batch_size]]
+            for _, same_length in groupby(inputs, key=lambda tokens: len(tokens[0])):
+                batch = list(same_length)
+                ids = np.stack([tokens[0] for tokens in batch])
+                yield ids, *self._runner(batch)
 
     def _pad(self, tokens: Tokens) -> list[Array]:
+        """Convert to arrays. Unless the tokenizer has padded them, pad to `MIN_PADDED_LENGTH` × a power of two."""
         if self._padding is None:
             return [np.array(values, np.int64) for values in tokens]
-        (pad_id, max_length), (ids, mask), length = self._padding, tokens, MIN_PADDED_LENGTH
+        pad_id, max_length = self._padding
+        ids, mask = tokens
+        length = MIN_PADDED_LENGTH
         while length < len(ids):
             length *= 2
         missing = min(length, max_length) - len(ids)
@@ -126,6 +145,7 @@ class TextEncoder:
 
     @cached_property
     def _tokenizer(self) -> PortableTokenizer | TextTower:
+        """The converted tokenizer if OpenVINO runs the model, and otherwise the library's own."""
         if resolve_runtime(self._placement) == "openvino":
             try:
                 return self._convert_tokenizer()
@@ -135,7 +155,7 @@ class TextEncoder:
 
     def _convert_tokenizer(self) -> PortableTokenizer:
         if importlib.util.find_spec("tokenizers") is None:
-            raise ConversionError('the tokenizers package is missing (pip install "video_features[openvino]")')
+            raise ConversionError(missing_extra_message("converting its tokenizer", "openvino"))
         conversion = load_or_compute(
             [self._key, "tokenizer"], lambda: describe_tokenizer(self._tower.convert_tokenizer, self._tower.tokenize)
         )
@@ -146,21 +166,6 @@ def build_zero_shot_head(load_encoder: Callable[[Path], TextEncoder], texts: Seq
     """Build a zero-shot classifier with the model's own calibration. See `ZeroShotPrompts.build_head`."""
     encoder = load_encoder(path)
     return ZeroShotHead(encoder.embed(texts), **asdict(encoder.calibration), warning=encoder.describe_truncation(texts))
-
-
-def _fix_encoding(text: str) -> str:
-    import ftfy
-
-    return html.unescape(html.unescape(ftfy.fix_text(text))).strip()
-
-
-CLEANING_STEPS: dict[str, Callable[[str], str]] = {
-    "encoding": _fix_encoding,
-    "underscores": lambda text: text.replace("_", " "),
-    "punctuation": lambda text: text.translate(dict.fromkeys(map(ord, string.punctuation))),
-    "lowercase": str.lower,
-    "whitespace": lambda text: " ".join(text.split()),
-}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -201,7 +206,10 @@ class PortableTokenizer:
         return is_full and len(self._unlimited_backend.encode(text).ids) > limit
 
     def _clean(self, text: str) -> str:
-        return reduce(lambda text, step: CLEANING_STEPS[step](text), self.cleaning, self.prompt + text)
+        text = self.prompt + text
+        for step in self.cleaning:
+            text = CLEANING_STEPS[step](text)
+        return text
 
     @cached_property
     def _unlimited_backend(self) -> Any:
@@ -253,18 +261,10 @@ def convert_transformers_tokenizer(
     return PortableTokenizer(model=backend.to_str(), cleaning=cleaning, has_mask=has_mask)
 
 
-# By the name of open_clip's cleaning function.
-OPEN_CLIP_CLEANING = {
-    "_clean_lower": ("encoding", "whitespace", "lowercase"),
-    "_clean_whitespace": ("encoding", "whitespace"),
-    "_clean_whitespace_underscore": ("encoding", "underscores", "whitespace"),
-    "_clean_canonicalize": ("encoding", "underscores", "punctuation", "lowercase", "whitespace"),
-}
-
-
 def convert_open_clip_tokenizer(tokenizer: Any) -> PortableTokenizer:
     """Convert CLIP's byte-pair encoding, or open_clip's wrapper of a transformers tokenizer."""
-    length, cleaning = tokenizer.context_length, OPEN_CLIP_CLEANING[tokenizer.clean_fn.__name__]
+    length = tokenizer.context_length
+    cleaning = OPEN_CLIP_CLEANING[tokenizer.clean_fn.__name__]
     if not hasattr(tokenizer, "bpe_ranks"):
         return convert_transformers_tokenizer(tokenizer.tokenizer, length, pads=True, cleaning=cleaning)
     from tokenizers import Regex, Tokenizer, models, pre_tokenizers, processors
@@ -279,3 +279,18 @@ def convert_open_clip_tokenizer(tokenizer: Any) -> PortableTokenizer:
     backend.enable_truncation(length)
     backend.enable_padding(pad_id=0, length=length)
     return PortableTokenizer(model=backend.to_str(), cleaning=cleaning)
+
+
+def _fix_encoding(text: str) -> str:
+    import ftfy
+
+    return html.unescape(html.unescape(ftfy.fix_text(text))).strip()
+
+
+CLEANING_STEPS: dict[str, Callable[[str], str]] = {
+    "encoding": _fix_encoding,
+    "underscores": lambda text: text.replace("_", " "),
+    "punctuation": lambda text: text.translate(dict.fromkeys(map(ord, string.punctuation))),
+    "lowercase": str.lower,
+    "whitespace": lambda text: " ".join(text.split()),
+}

@@ -36,7 +36,7 @@ def load(
     model = build_without_init(_to_factory(architecture))
     variants = ModelVariants("model_name", {name: _to_factory(other) for name, other in (others or {}).items()})
     load_state_dict_strict(model, read_checkpoint(path), path, published_name=published_name, others=variants)
-    backbone, classifier = split_off_classifier(model)
+    backbone, classifier = _split_off_classifier(model)
     is_convolutional = any(isinstance(module, nn.Conv3d) for module in classifier.modules())
     return WithHead(backbone, PointwiseHead(classifier) if is_convolutional else classifier)
 
@@ -45,7 +45,7 @@ def _to_factory(architecture: str | ModelFactory) -> ModelFactory:
     return partial(get_model, architecture, weights=None) if isinstance(architecture, str) else architecture
 
 
-def split_off_classifier(model: Any) -> tuple[nn.Module, nn.Module]:
+def _split_off_classifier(model: Any) -> tuple[nn.Module, nn.Module]:
     """Replace the model's last module with an identity, and return the model and that module."""
     name, classifier = list(model.named_children())[-1]
     setattr(model, name, nn.Identity())
@@ -55,5 +55,5 @@ def split_off_classifier(model: Any) -> tuple[nn.Module, nn.Module]:
 def infer_torchvision_output_shape(name: str, input_shape: tuple[int, ...]) -> tuple[int, ...]:
     """Return the feature shape for one input, using the meta device. Raises RuntimeError for an unsupported shape."""
     with torch.device("meta"), torch.inference_mode():
-        backbone, _ = split_off_classifier(get_model(name, weights=None).eval())
+        backbone, _ = _split_off_classifier(get_model(name, weights=None).eval())
         return tuple(backbone(torch.empty(1, *input_shape)).shape[1:])

@@ -72,7 +72,8 @@ class TransformersModel(ModelFamily):
                 f"{cls.name} needs a model_name (--model), such as {next(iter(cls.weights))}; `video-features models "
                 f"{cls.name}` lists more, and similar checkpoints on the Hugging Face Hub work too"
             )
-        return locate_weights(model_name, cls.weights.get(model_name.partition("@")[0], Weights()))
+        repository = model_name.partition("@")[0]
+        return locate_weights(model_name, defaults=cls.weights.get(repository, Weights()))
 
     def select_checkpoint(self) -> Weights:
         return self.checkpoint.weights
@@ -98,14 +99,16 @@ class TransformersModel(ModelFamily):
         """Load the model, and wrap it in this class of `modeling_transformers`."""
         from . import modeling_transformers as modeling
 
-        model, zero_shot = modeling.load(path, self.checkpoint.folder), self.predicts and bool(self.settings.pred_texts)
+        model = modeling.load(path, self.checkpoint.folder)
+        zero_shot = self.predicts and bool(self.settings.pred_texts)
         return getattr(modeling, kind)(model, predict=self.predicts, zero_shot=zero_shot, **options)
 
     def load_text_encoder(self, path: Path) -> TextEncoder:
-        """See `Stream.load_text_encoder`."""
+        """Return the encoder that embeds texts in the model's space, from the weights at `path`."""
         return self.checkpoint.wrap_text_tower(_load_text_tower, path)
 
     def _check_classes(self, texts: tuple[str, ...] | None) -> None:
+        """Raise SettingsError unless there are classes to predict: either `texts` or the model's own labels."""
         name = self.checkpoint.name
         if self.has_text_encoder and texts is None:
             raise SettingsError(
@@ -134,11 +137,12 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
         return replace(
             defaults, repository=repository, revision=revision, filenames=WEIGHT_FILES, companions=companions
         )
-    files = (folder / file for file in checkpoint_names(WEIGHT_FILES))
-    if (path := next((file for file in files if file.is_file()), None)) is None:
-        hint = f"; shards need their index, such as {WEIGHT_FILES[0]}.index.json" if any(folder.glob("*-of-*")) else ""
-        raise SettingsError(f"{folder}: expected a checkpoint in {' or '.join(WEIGHT_FILES)}, found neither{hint}")
-    return Weights(path=path)
+    for filename in checkpoint_names(WEIGHT_FILES):
+        if (folder / filename).is_file():
+            return Weights(path=folder / filename)
+    has_shards = any(folder.glob("*-of-*"))
+    hint = f"; shards need their index, such as {WEIGHT_FILES[0]}.index.json" if has_shards else ""
+    raise SettingsError(f"{folder}: expected a checkpoint in {' or '.join(WEIGHT_FILES)}, found neither{hint}")
 
 
 def open_checkpoint(feature: str, settings: Any, weights: Weights) -> TransformersCheckpoint:
@@ -161,23 +165,10 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
     return TransformersCheckpoint(name, weights, files[0].parent, digest.hexdigest(), settings.runtime)
 
 
-def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
-    """Return a repository's config and processor files. Which processor files exist depends on its age."""
-    command, repository = fetch_command(feature, name), weights.repository
-    location = Weights(repository=repository, revision=weights.revision, filenames=(CONFIG_FILE,))
-    config = resolve_weights(location, model=name, setting=None, command=command).path
-    cached = _contains_any(config.parent, PROCESSOR_FILES)
-    processors = [download_if_exists(repository, file, config.parent, is_optional=cached) for file in PROCESSOR_FILES]
-    if not any(processors):
-        raise WeightsError(
-            f"{name}: no processor config ({', '.join(PROCESSOR_FILES)}) is cached or could be downloaded. "
-            f"With network access, run `{command}`"
-        )
-    return [config, *filter(None, processors)]
-
-
-def _contains_any(folder: Path, filenames: Sequence[str]) -> bool:
-    return any((folder / filename).is_file() for filename in filenames)
+def get_class_labels(config: Any, head: str) -> list[str] | None:
+    """Return the class names if the model's class name contains `head`, such as "ImageClassification"."""
+    has_head = head in (config.architectures or [""])[0]
+    return [config.id2label[index] for index in range(config.num_labels)] if has_head else None
 
 
 @dataclass(frozen=True)
@@ -263,6 +254,26 @@ class TransformersCheckpoint:
         return self.folder
 
 
+def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
+    """Return a repository's config and processor files. Which processor files exist depends on its age."""
+    command = fetch_command(feature, name)
+    repository = weights.repository
+    location = Weights(repository=repository, revision=weights.revision, filenames=(CONFIG_FILE,))
+    config = resolve_weights(location, model=name, setting=None, command=command).path
+    cached = _contains_any(config.parent, PROCESSOR_FILES)
+    processors = [download_if_exists(repository, file, config.parent, is_optional=cached) for file in PROCESSOR_FILES]
+    if not any(processors):
+        raise WeightsError(
+            f"{name}: no processor config ({', '.join(PROCESSOR_FILES)}) is cached or could be downloaded. "
+            f"With network access, run `{command}`"
+        )
+    return [config, *(path for path in processors if path is not None)]
+
+
+def _contains_any(folder: Path, filenames: Sequence[str]) -> bool:
+    return any((folder / filename).is_file() for filename in filenames)
+
+
 def _load_text_tower(path: Path, folder: Path) -> TextTower:
     from .modeling_transformers import TransformersTextTower
 
@@ -273,9 +284,3 @@ def _infer_output_shape(checkpoint: TransformersCheckpoint, *arguments: Any) -> 
     from .modeling_transformers import infer_encoder_output_shape
 
     return list(infer_encoder_output_shape(checkpoint.folder, *arguments))
-
-
-def get_class_labels(config: Any, head: str) -> list[str] | None:
-    """Return the class names if the model's class name contains `head`, such as "ImageClassification"."""
-    has_head = head in (config.architectures or [""])[0]
-    return [config.id2label[index] for index in range(config.num_labels)] if has_head else None

@@ -1,9 +1,8 @@
-"""Image, video and audio encoders from Hugging Face transformers, https://github.com/huggingface/transformers.
+"""Image, video, audio and text encoders from transformers, https://github.com/huggingface/transformers.
 
 A checkpoint is loaded strictly, into the class that saved it, so that every tensor is accounted for. The encoder is
 then taken from that model.
 """
-# MERGED modeling_text: The text encoders of transformers' image-text, video-text and audio-text models.
 
 from __future__ import annotations
 
@@ -41,6 +40,17 @@ SIGLIP_TYPES = ("siglip", "siglip2")  # trained on lowercase text, without an at
 FULL_PADDING_TYPES = ("videoprism", *SIGLIP_TYPES)  # trained on text padded to the maximum length
 LOGIT_SCALES = ("logit_scale", "logit_scale_a")  # X-CLIP's, and CLAP's audio-to-text scale
 INPUT_NAMES = ("input_ids", "attention_mask")
+
+
+# {model type: (model, encoder tokens) → logits}
+CLASSIFIER_HEADS: dict[str, Callable[[Any, Tensor], Tensor]] = {
+    "videomae": lambda model, tokens: model.classifier(
+        tokens[:, 0] if model.fc_norm is None else model.fc_norm(tokens.mean(1))
+    ),
+    "vjepa2": lambda model, tokens: model.classifier(model.pooler(tokens)),
+    "timesformer": lambda model, tokens: model.classifier(tokens[:, 0]),
+    "vivit": lambda model, tokens: model.classifier(tokens[:, 0]),
+}
 
 
 def _reset_lock() -> None:
@@ -86,11 +96,11 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
         except (RuntimeError, ValueError) as error:
             raise WeightsError(f"{path}: not the weights of this model; {one_line_message(error)}") from error
     labels = {"missing_keys": "missing", "unexpected_keys": "unexpected", "mismatched_keys": "wrong shape"}
-    problems = [
-        f"{label}: {', '.join(keys[:MAX_LISTED_TENSORS])}"
-        for category, label in labels.items()
-        if (keys := sorted(key for key in map(str, report[category]) if not _is_unused(key, config.model_type)))
-    ]
+    problems = []
+    for category, label in labels.items():
+        keys = sorted(key for key in map(str, report[category]) if not _is_unused(key, config.model_type))
+        if keys:
+            problems.append(f"{label}: {', '.join(keys[:MAX_LISTED_TENSORS])}")
     if problems:
         raise WeightsError(f"{path}: not the weights of {model_class.__name__}; {'; '.join(problems)}")
     _register_tensor_attributes(model)
@@ -100,51 +110,25 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
     return model.eval()
 
 
-def _register_tensor_attributes(model: nn.Module) -> None:
-    """Register plain tensor attributes, such as VideoMAE's position embeddings, as buffers.
-
-    Otherwise they would stay on the CPU and be copied to the GPU in every forward pass.
-    """
-    for module in model.modules():
-        for name, tensor in [*vars(module).items()]:
-            if isinstance(tensor, Tensor):
-                delattr(module, name)
-                module.register_buffer(name, tensor, persistent=False)
-
-
-def _is_unused(key: str, model_type: str) -> bool:
-    """Return whether the features do not depend on this tensor, so that it may be missing or unexpected."""
-    return bool(TRAINING_ONLY_TENSORS.search(key)) or (model_type in UNUSED_POOLER_TYPES and ".pooler." in f".{key}")
-
-
 def get_model_class(config: Any) -> Any:
     """Return the model class that saved the checkpoint."""
     name = (config.architectures or [""])[0]
     return getattr(transformers, name, None) or transformers.AutoModel._model_mapping[type(config)]
 
 
-@contextmanager
-def _silence_loading_report() -> Iterator[None]:
-    """Suppress transformers' progress bar and loading report. `load` turns the report's warnings into errors."""
-    previous_hook = library_logging.set_tqdm_hook(
-        lambda create_bar, arguments, options: create_bar(*arguments, **{**options, "disable": True})
-    )
-    try:
-        with only_errors_logged("transformers"):
-            yield
-    finally:
-        library_logging.set_tqdm_hook(previous_hook)
-
-
-# {model type: (model, encoder tokens) → logits}
-CLASSIFIER_HEADS: dict[str, Callable[[Any, Tensor], Tensor]] = {
-    "videomae": lambda model, tokens: model.classifier(
-        tokens[:, 0] if model.fc_norm is None else model.fc_norm(tokens.mean(1))
-    ),
-    "vjepa2": lambda model, tokens: model.classifier(model.pooler(tokens)),
-    "timesformer": lambda model, tokens: model.classifier(tokens[:, 0]),
-    "vivit": lambda model, tokens: model.classifier(tokens[:, 0]),
-}
+def infer_encoder_output_shape(
+    folder: Path, input_shape: Sequence[int], layer: int | None, is_embedding: bool
+) -> tuple[int, ...]:
+    """Run the model on the meta device, and return the shape of one input's embedding (D,) or tokens (n, D)."""
+    config = load_component("AutoConfig", folder)
+    with _loading_lock, torch.inference_mode():
+        with torch.device("meta"):
+            model = get_model_class(config)(config).eval()
+        # Meta must not be the default device here. The library memoizes some tensors, such as BEiT's position indices,
+        # and meta tensors in that cache would silently corrupt the real model's output.
+        pixels = torch.empty(1, *input_shape, device="meta")
+        output = _compute_embeddings(model, pixels) if is_embedding else _compute_tokens(model, pixels, layer)
+    return tuple(output.shape[1:])
 
 
 class VisualEncoder(nn.Module):
@@ -175,24 +159,28 @@ class VisualEncoder(nn.Module):
         self._zero_shot = zero_shot
         self.model = model
         self._pool, self._layer, self._grid = pool, layer, grid
-        self._space_first, self._predict = space_first, predict
+        self._space_first = space_first
+        self._predict = predict
 
     def forward(self, pixels: Tensor) -> tuple[Tensor, Tensor | None]:
         if self._pool == "embedding":
-            embeddings = compute_embeddings(self.model, pixels)
+            embeddings = _compute_embeddings(self.model, pixels)
             return embeddings, embeddings if self._zero_shot else None
-        tokens = compute_tokens(self.model, pixels, self._layer)
-        return self._pool_tokens(tokens), self._compute_logits(pixels, tokens) if self._predict else None
+        tokens = _compute_tokens(self.model, pixels, self._layer)
+        pooled = self._pool_tokens(tokens)
+        logits = self._compute_logits(pixels, tokens) if self._predict else None
+        return pooled, logits
 
     def _compute_logits(self, pixels: Tensor, tokens: Tensor) -> Tensor:
         if self._zero_shot:
-            return compute_embeddings(self.model, pixels)
-        if pixels.dim() == 4:
+            return _compute_embeddings(self.model, pixels)
+        if pixels.dim() == 4:  # images
             return self.model(pixels).logits
-        last = tokens if self._layer is None else compute_tokens(self.model, pixels, None)
+        last = tokens if self._layer is None else _compute_tokens(self.model, pixels, None)
         return CLASSIFIER_HEADS[self.model.config.model_type](self.model, last)
 
     def _pool_tokens(self, tokens: Tensor) -> Tensor:
+        """Tokens (B, n, D) → the output that `pool` selects."""
         if self._pool == "cls":
             return tokens[:, 0]
         patches = tokens[:, -math.prod(self._grid) :]  # without a class token
@@ -207,64 +195,6 @@ class VisualEncoder(nn.Module):
             patches = patches.reshape(len(tokens), height * width, steps, -1).transpose(1, 2)
         grid = patches.reshape(len(tokens), steps, height, width, -1)  # (B, T', h', w', D)
         return grid if self._pool == "tokens" else grid.mean((2, 3))
-
-
-def _get_encoder(model: Any) -> Any:
-    """Return the model without its task head."""
-    if isinstance(model, transformers.AutoModel._model_mapping.get(type(model.config), ())):
-        return model  # a base model, which may still have a submodule named like `base_model_prefix`
-    return getattr(model, model.base_model_prefix, model)
-
-
-def compute_embeddings(model: Any, pixels: Tensor) -> Tensor:
-    """Images (B, 3, h, w) or clips (B, 3, T, h, w) → text-aligned embeddings (B, D)."""
-    if pixels.dim() == 4:
-        return model.get_image_features(pixels).pooler_output
-    clips: Tensor = model.get_video_features(pixels.transpose(1, 2)).pooler_output
-    return clips.flatten(1)  # VideoPrism's have an extra axis
-
-
-def compute_tokens(model: Any, pixels: Tensor, layer: int | None) -> Tensor:
-    """Images (B, 3, h, w) or clips (B, 3, T, h, w) → tokens (B, n, D) of `layer`, or of the encoder's final output."""
-    encoder = _get_encoder(model)
-    if pixels.dim() == 4:
-        encoder = getattr(encoder, "vision_model", encoder)  # the vision tower of an image-text model
-    else:
-        pixels = pixels.transpose(1, 2)  # transformers expects (B, T, 3, h, w)
-    options = {"skip_predictor": True} if encoder.config.model_type == "vjepa2" else {}
-    output = encoder(pixels, output_hidden_states=layer is not None, **options)
-    if layer is not None and layer >= len(output.hidden_states or ()):
-        raise SettingsError(f"layer={layer}: the model has {max(0, len(output.hidden_states or ()) - 1)} layers")
-    tokens: Tensor = output.last_hidden_state if layer is None else output.hidden_states[layer]
-    if len(tokens) != len(pixels):
-        raise SettingsError(f"layer={layer}: this layer processes single frames, not clips; leave layer out")
-    if layer is None and encoder.config.model_type == "clip_vision_model":
-        tokens = encoder.post_layernorm(tokens)  # the library applies this to the class token only
-    return tokens.flatten(2).transpose(1, 2) if tokens.dim() == 4 else tokens  # flatten feature maps (B, D, h', w')
-
-
-def infer_encoder_output_shape(
-    folder: Path, input_shape: Sequence[int], layer: int | None, is_embedding: bool
-) -> tuple[int, ...]:
-    """Run the model on the meta device, and return the shape of one input's embedding (D,) or tokens (n, D)."""
-    config = load_component("AutoConfig", folder)
-    with _loading_lock, torch.inference_mode():
-        with torch.device("meta"):
-            model = get_model_class(config)(config).eval()
-        # Meta must not be the default device here. The library memoizes some tensors, such as BEiT's position indices,
-        # and meta tensors in that cache would silently corrupt the real model's output.
-        pixels = torch.empty(1, *input_shape, device="meta")
-        output = compute_embeddings(model, pixels) if is_embedding else compute_tokens(model, pixels, layer)
-    return tuple(output.shape[1:])
-
-
-class _NoLayerDrop(TorchFunctionMode):
-    """Keeps the user's random state: wav2vec 2.0 and its relatives draw a number per layer even in eval mode."""
-
-    def __torch_function__(
-        self, function: Callable[..., Any], types: Any, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None
-    ) -> Any:
-        return torch.ones([]) if function is torch.rand and args == ([],) else function(*args, **(kwargs or {}))
 
 
 class AudioEncoder(nn.Module):
@@ -291,7 +221,8 @@ class AudioEncoder(nn.Module):
             return embeddings, self.model.classifier(embeddings) if self._predict else None
         with nullcontext() if torch.compiler.is_compiling() else _NoLayerDrop():
             output = encoder(inputs, output_hidden_states=self._layer is not None)
-        return output.last_hidden_state if self._layer is None else output.hidden_states[self._layer], None
+        states = output.last_hidden_state if self._layer is None else output.hidden_states[self._layer]
+        return states, None
 
 
 class TransformersTextTower(TextTower):
@@ -304,12 +235,14 @@ class TransformersTextTower(TextTower):
         self.model = load(path, folder, without=without)
         self._tokenizer: Any = transformers.AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
         model_type, text_config = self.model.config.model_type, self.model.config.text_config
-        self._is_siglip, self._pads = model_type in SIGLIP_TYPES, model_type in FULL_PADDING_TYPES
+        self._is_siglip = model_type in SIGLIP_TYPES
+        self._pads = model_type in FULL_PADDING_TYPES
         offset = text_config.pad_token_id + 1 if model_type == "clap" else 0  # RoBERTa's first position
         self._max_length = min(self._tokenizer.model_max_length, text_config.max_position_embeddings - offset)
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
-        return self.model.get_text_features(**dict(zip(INPUT_NAMES, tokens, strict=False))).pooler_output, None
+        inputs = dict(zip(INPUT_NAMES, tokens, strict=False))  # SigLIP takes no mask
+        return self.model.get_text_features(**inputs).pooler_output, None
 
     def tokenize(self, text: str) -> Tokens:
         inputs = self._tokenizer(
@@ -337,8 +270,87 @@ class TransformersTextTower(TextTower):
 
     def get_calibration(self) -> Calibration:
         model = self.model
-        scale = next((getattr(model, name).exp().item() for name in LOGIT_SCALES if hasattr(model, name)), 1.0)
-        return Calibration(scale, model.logit_bias.item() if hasattr(model, "logit_bias") else None)
+        scales = [getattr(model, name).exp().item() for name in LOGIT_SCALES if hasattr(model, name)]
+        scale = scales[0] if scales else 1.0
+        bias = model.logit_bias.item() if hasattr(model, "logit_bias") else None
+        return Calibration(scale, bias)
 
     def get_padding(self) -> tuple[int, int] | None:
         return None if self._pads else (self._tokenizer.pad_token_id or 0, self._max_length)
+
+
+def _register_tensor_attributes(model: nn.Module) -> None:
+    """Register plain tensor attributes, such as VideoMAE's position embeddings, as buffers.
+
+    Otherwise they would stay on the CPU and be copied to the GPU in every forward pass.
+    """
+    for module in model.modules():
+        for name, tensor in list(vars(module).items()):
+            if isinstance(tensor, Tensor):
+                delattr(module, name)
+                module.register_buffer(name, tensor, persistent=False)
+
+
+def _is_unused(key: str, model_type: str) -> bool:
+    """Return whether the features do not depend on this tensor, so that it may be missing or unexpected."""
+    return bool(TRAINING_ONLY_TENSORS.search(key)) or (model_type in UNUSED_POOLER_TYPES and ".pooler." in f".{key}")
+
+
+@contextmanager
+def _silence_loading_report() -> Iterator[None]:
+    """Suppress transformers' progress bar and loading report. `load` turns the report's warnings into errors."""
+    previous_hook = library_logging.set_tqdm_hook(
+        lambda create_bar, arguments, options: create_bar(*arguments, **{**options, "disable": True})
+    )
+    try:
+        with only_errors_logged("transformers"):
+            yield
+    finally:
+        library_logging.set_tqdm_hook(previous_hook)
+
+
+def _get_encoder(model: Any) -> Any:
+    """Return the model without its task head."""
+    if isinstance(model, transformers.AutoModel._model_mapping.get(type(model.config), ())):
+        return model  # a base model, which may still have a submodule named like `base_model_prefix`
+    return getattr(model, model.base_model_prefix, model)
+
+
+def _compute_embeddings(model: Any, pixels: Tensor) -> Tensor:
+    """Images (B, 3, h, w) or clips (B, 3, T, h, w) → text-aligned embeddings (B, D)."""
+    if pixels.dim() == 4:
+        return model.get_image_features(pixels).pooler_output
+    clips: Tensor = model.get_video_features(pixels.transpose(1, 2)).pooler_output
+    return clips.flatten(1)  # VideoPrism's have an extra axis
+
+
+def _compute_tokens(model: Any, pixels: Tensor, layer: int | None) -> Tensor:
+    """Images (B, 3, h, w) or clips (B, 3, T, h, w) → tokens (B, n, D) of `layer`, or of the encoder's final output."""
+    encoder = _get_encoder(model)
+    if pixels.dim() == 4:
+        encoder = getattr(encoder, "vision_model", encoder)  # the vision tower of an image-text model
+    else:
+        pixels = pixels.transpose(1, 2)  # transformers expects (B, T, 3, h, w)
+    options = {"skip_predictor": True} if encoder.config.model_type == "vjepa2" else {}
+    output = encoder(pixels, output_hidden_states=layer is not None, **options)
+    if layer is not None:
+        num_layers = len(output.hidden_states or ()) - 1  # the first state is the input of the first layer
+        if layer > num_layers:
+            raise SettingsError(f"layer={layer}: the model has {max(0, num_layers)} layers")
+    tokens: Tensor = output.last_hidden_state if layer is None else output.hidden_states[layer]
+    if len(tokens) != len(pixels):
+        raise SettingsError(f"layer={layer}: this layer processes single frames, not clips; leave layer out")
+    if layer is None and encoder.config.model_type == "clip_vision_model":
+        tokens = encoder.post_layernorm(tokens)  # the library applies this to the class token only
+    return tokens.flatten(2).transpose(1, 2) if tokens.dim() == 4 else tokens  # flatten feature maps (B, D, h', w')
+
+
+class _NoLayerDrop(TorchFunctionMode):
+    """Keeps the user's random state: wav2vec 2.0 and its relatives draw a number per layer even in eval mode."""
+
+    def __torch_function__(
+        self, function: Callable[..., Any], types: Any, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
+        if function is torch.rand and args == ([],):
+            return torch.ones([])  # above any probability of dropping the layer
+        return function(*args, **(kwargs or {}))

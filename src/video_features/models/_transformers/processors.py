@@ -1,12 +1,12 @@
-"""Converts transformers' image and video processors to an `ImageTransform`, so that preprocessing needs no PyTorch.
+"""Converts transformers' image, video and audio processors to NumPy, so that preprocessing imports no model library.
 
-Most processors resize in PyTorch, which is reproduced bit for bit. The exception is a processor that PIL matches to
-within one pixel value: its frames are resized by PIL, because stored embeddings were computed that way.
+Image and video processors become an `ImageTransform`. Most resize in PyTorch, which is reproduced bit for bit. The
+exception is a processor that PIL matches to within one pixel value: its frames are resized by PIL, because stored
+embeddings were computed that way.
+
+The audio formulas follow `transformers.audio_utils` and the feature extractors of Whisper, CLAP, AST and wav2vec 2.0:
+https://github.com/huggingface/transformers/tree/main/src/transformers/models.
 """
-# MERGED audio_processors: NumPy versions of transformers' audio feature extractors, so that preprocessing does not import the library.
-#
-# The formulas follow `transformers.audio_utils` and the feature extractors of Whisper, CLAP, AST and wav2vec 2.0:
-# https://github.com/huggingface/transformers/tree/main/src/transformers/models.
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from ...settings import ResizeSettings
 from .._library_transforms import PROBE_SIZES, build_image_transform
 
 VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
-LEVELS = 256
+LEVELS = 256  # of a uint8 pixel
 PIL_FILTERS = {0: "nearest", 1: "lanczos", 2: "bilinear", 3: "bicubic"}
 CONVNEXT_WARP_SIDE = 384  # from this size on, ConvNeXt resizes to a square instead of cropping
 GRAY_IMAGE = np.full((256, 256, 3), 128, np.uint8)
@@ -33,7 +33,11 @@ GRAY_IMAGE = np.full((256, 256, 3), 128, np.uint8)
 Floats = npt.NDArray[np.floating[Any]]
 
 MIN_POWER = 1e-10  # anything quieter counts as silence
-TOLERANCE = 1e-4  # relative to the largest value; a feature extractor may compute in float32, with PyTorch
+AUDIO_TOLERANCE = 1e-4  # relative to the largest value; a feature extractor may compute in float32, with PyTorch
+WHISPER_DYNAMIC_RANGE = 8  # in powers of ten below the loudest value
+# Kaldi's defaults at 16 kHz, in samples: frames of 25 ms, every 10 ms
+KALDI_FRAME, KALDI_HOP, KALDI_FFT_SIZE = 400, 160, 512
+KALDI_PREEMPHASIS = 0.97
 
 
 def inspect_image_processor(processor: Any) -> dict[str, Any]:
@@ -53,17 +57,12 @@ def describe_image_processor(processor: Any) -> dict[str, Any]:
         raise ConversionError(f"{name} is not supported ({one_line_message(error)})") from error
     images = [np.random.default_rng(0).integers(0, LEVELS, (*size, 3), np.uint8) for size in PROBE_SIZES]
     probes = [(rgb, apply_image_processor(processor, rgb)) for rgb in images]
-    for transform, levels in ((generic, 1), (replace(specific, backend="pytorch"), 0), (specific, 0)):
-        if all(_is_within(levels, transform, *probe) for probe in probes):
+    # In order of preference, each with the difference in pixel values that it may have
+    candidates = [(generic, 1), (replace(specific, backend="pytorch"), 0), (specific, 0)]
+    for transform, levels in candidates:
+        if all(_is_within(levels, transform, rgb, expected) for rgb, expected in probes):
             return asdict(transform)
     raise ConversionError(f"{name} could not be reproduced on test images")
-
-
-def _is_within(levels: int, transform: ImageTransform, rgb: RGB, expected: Floats) -> bool:
-    """Whether the transformed image differs from `expected` by at most this many pixel values."""
-    step = np.abs(np.diff(transform.values, axis=1)).max(axis=1)[:, None, None]  # one pixel value, after normalization
-    actual = transform(rgb)
-    return actual.shape == expected.shape and bool((np.abs(actual - expected) <= (levels + 0.01) * step).all())
 
 
 def build_processor_transform(
@@ -78,8 +77,52 @@ def apply_image_processor(processor: Any, rgb: RGB, **overrides: Any) -> Floats:
     options = {"input_data_format": "channels_last", "return_tensors": "pt", **overrides}
     if hasattr(processor, "do_sample_frames"):
         options["do_sample_frames"] = False
-    batch = np.asarray(next(iter(processor(rgb[None], **options).values())), np.float32)
+    outputs = processor(rgb[None], **options)
+    batch = np.asarray(next(iter(outputs.values())), np.float32)  # the pixels, whose key depends on the processor
     return batch.reshape(batch.shape[-3:])  # drop the batch and time axes
+
+
+def build_audio_transform(name: str, options: Mapping[str, Any]) -> Callable[[Floats], npt.NDArray[np.float32]]:
+    """Build the transform, float32 (n,) → model input, from the result of `describe_audio_processor`."""
+    arguments = {key: np.array(value) if key == "filters" else value for key, value in options.items()}
+    _, transform = AUDIO_TRANSFORMS[name]
+    return lambda samples: np.asarray(transform(samples, **arguments), np.float32)
+
+
+def build_extractor_transform(
+    conversion: Conversion, load_extractor: Callable[[], Any]
+) -> Callable[[Floats], npt.NDArray[np.float32]]:
+    """Like `build_audio_transform`, with the library's feature extractor as the fallback."""
+    try:
+        return build_audio_transform(**unwrap_conversion(conversion))
+    except ConversionError as error:
+        report_fallback(f"{error}; preprocessing with transformers, which takes seconds to import")
+        return partial(apply_audio_processor, load_extractor())
+
+
+@cacheable_conversion
+def describe_audio_processor(extractor: Any, model_type: str) -> dict[str, Any]:
+    """Describe the transform that reproduces the feature extractor on noise."""
+    name = model_type if model_type in AUDIO_TRANSFORMS else "waveform"
+    read_options, _ = AUDIO_TRANSFORMS[name]
+    try:
+        options = read_options(extractor)
+        for seconds in (1.0, 3.3):
+            noise = np.random.default_rng(0).normal(0, 0.1, round(seconds * extractor.sampling_rate)).astype(np.float32)
+            actual = build_audio_transform(name, options)(noise)
+            expected = apply_audio_processor(extractor, noise)
+            tolerance = AUDIO_TOLERANCE * np.abs(expected).max()
+            if actual.shape != expected.shape or np.abs(actual - expected).max() > tolerance:
+                raise ConversionError(f"{type(extractor).__name__} could not be reproduced on test audio")
+    except (AttributeError, TypeError, ValueError) as error:
+        raise ConversionError(f"{type(extractor).__name__} is not supported ({one_line_message(error)})") from error
+    return {"name": name, "options": options}
+
+
+def apply_audio_processor(extractor: Any, samples: Floats) -> npt.NDArray[np.float32]:
+    """Apply the library's feature extractor to mono audio: float32 (n,) in [-1, 1] → model input."""
+    batch = extractor(samples, sampling_rate=extractor.sampling_rate, return_tensors="np")
+    return np.asarray(batch[extractor.model_input_names[0]][0], np.float32)
 
 
 def _parse_processor(processor: Any) -> ImageTransform:
@@ -94,8 +137,9 @@ def _parse_processor(processor: Any) -> ImageTransform:
         fields["interpolation"] = PIL_FILTERS[int(processor.resample)]
     if processor.do_center_crop:
         fields["crop"] = (crop["height"], crop["width"])
-    levels = np.tile(np.arange(LEVELS, dtype=np.uint8)[:, None], (LEVELS, 1, 3))
-    values = apply_image_processor(processor, levels, do_resize=False, do_center_crop=False)[:, 0]
+    # Rescaling and normalization become a lookup table: the processor's output for a ramp of all pixel values.
+    ramp = np.tile(np.arange(LEVELS, dtype=np.uint8)[:, None], (LEVELS, 1, 3))
+    values = apply_image_processor(processor, ramp, do_resize=False, do_center_crop=False)[:, 0]
     return ImageTransform(**fields, values=tuple(map(tuple, values.astype(float).tolist())))
 
 
@@ -117,43 +161,11 @@ def _apply_model_options(transform: ImageTransform, processor: Any) -> ImageTran
     return transform
 
 
-def build_audio_transform(name: str, options: Mapping[str, Any]) -> Callable[[Floats], npt.NDArray[np.float32]]:
-    """Build the transform, float32 (n,) → model input, from the result of `describe_audio_processor`."""
-    arguments = {key: np.array(value) if key == "filters" else value for key, value in options.items()}
-    return lambda samples: np.asarray(AUDIO_TRANSFORMS[name][1](samples, **arguments), np.float32)
-
-
-def build_extractor_transform(
-    conversion: Conversion, load_extractor: Callable[[], Any]
-) -> Callable[[Floats], npt.NDArray[np.float32]]:
-    """Like `build_audio_transform`, with the library's feature extractor as the fallback."""
-    try:
-        return build_audio_transform(**unwrap_conversion(conversion))
-    except ConversionError as error:
-        report_fallback(f"{error}; preprocessing with transformers, which takes seconds to import")
-        return partial(apply_audio_processor, load_extractor())
-
-
-@cacheable_conversion
-def describe_audio_processor(extractor: Any, model_type: str) -> dict[str, Any]:
-    """Describe the transform that reproduces the feature extractor on noise."""
-    name = model_type if model_type in AUDIO_TRANSFORMS else "waveform"
-    try:
-        options = AUDIO_TRANSFORMS[name][0](extractor)
-        for seconds in (1.0, 3.3):
-            noise = np.random.default_rng(0).normal(0, 0.1, round(seconds * extractor.sampling_rate)).astype(np.float32)
-            actual, expected = build_audio_transform(name, options)(noise), apply_audio_processor(extractor, noise)
-            if actual.shape != expected.shape or np.abs(actual - expected).max() > TOLERANCE * np.abs(expected).max():
-                raise ConversionError(f"{type(extractor).__name__} could not be reproduced on test audio")
-    except (AttributeError, TypeError, ValueError) as error:
-        raise ConversionError(f"{type(extractor).__name__} is not supported ({one_line_message(error)})") from error
-    return {"name": name, "options": options}
-
-
-def apply_audio_processor(extractor: Any, samples: Floats) -> npt.NDArray[np.float32]:
-    """Apply the library's feature extractor to mono audio: float32 (n,) in [-1, 1] → model input."""
-    batch = extractor(samples, sampling_rate=extractor.sampling_rate, return_tensors="np")
-    return np.asarray(batch[extractor.model_input_names[0]][0], np.float32)
+def _is_within(levels: int, transform: ImageTransform, rgb: RGB, expected: Floats) -> bool:
+    """Whether the transformed image differs from `expected` by at most this many pixel values."""
+    step = np.abs(np.diff(transform.values, axis=1)).max(axis=1)[:, None, None]  # one pixel value, after normalization
+    actual = transform(rgb)
+    return actual.shape == expected.shape and bool((np.abs(actual - expected) <= (levels + 0.01) * step).all())
 
 
 def _normalize_waveform(samples: Floats, *, normalize: bool) -> Floats:
@@ -163,7 +175,7 @@ def _normalize_waveform(samples: Floats, *, normalize: bool) -> Floats:
 def _whisper_spectrogram(samples: Floats, *, length: int, size: int, hop: int, filters: Floats) -> Floats:
     """Log-mel spectrogram (bands, frames). Short audio is padded with silence."""
     bands = np.log10(_centered_mel_power(samples, length, size, hop, filters)[:-1])
-    return (np.maximum(bands, bands.max() - 8).T + 4) / 4
+    return (np.maximum(bands, bands.max() - WHISPER_DYNAMIC_RANGE).T + 4) / 4  # to about [-1, 1]
 
 
 def _clap_spectrogram(samples: Floats, *, length: int, size: int, hop: int, copies: int, filters: Floats) -> Floats:
@@ -174,10 +186,11 @@ def _clap_spectrogram(samples: Floats, *, length: int, size: int, hop: int, copi
 
 def _ast_spectrogram(samples: Floats, *, frames: int, mean: float, std: float, filters: Floats) -> Floats:
     """Kaldi-style filter bank features (frames, bands), zero-padded before normalization."""
-    windows = np.lib.stride_tricks.sliding_window_view(samples.astype(np.float64), 400)[::160][:frames]
+    windows = np.lib.stride_tricks.sliding_window_view(samples.astype(np.float64), KALDI_FRAME)[::KALDI_HOP][:frames]
     centered = windows - windows.mean(axis=1, keepdims=True)
-    emphasized = centered - 0.97 * np.concatenate([centered[:, :1], centered[:, :-1]], axis=1)
-    bands = np.log(np.maximum(_mel_power(emphasized, np.hanning(400), 512, filters), np.finfo(np.float32).eps))
+    emphasized = centered - KALDI_PREEMPHASIS * np.concatenate([centered[:, :1], centered[:, :-1]], axis=1)
+    power = _mel_power(emphasized, np.hanning(KALDI_FRAME), KALDI_FFT_SIZE, filters)
+    bands = np.log(np.maximum(power, np.finfo(np.float32).eps))
     return (np.pad(bands, ((0, frames - len(bands)), (0, 0))) - mean) / (2 * std)
 
 

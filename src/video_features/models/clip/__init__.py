@@ -135,8 +135,10 @@ class Clip(FrameModel):
         else:
             self.info = inspect_open_clip_model(name)
             check_text_library(name, self.info, predict=False)
-        pool, layer = settings.pool, settings.layer
-        self.dimension = self.info["embedding_size"] if pool is None else _infer_patch_shape(name, pool, layer, weights)
+        if settings.pool is None:
+            self.dimension = self.info["embedding_size"]
+        else:
+            self.dimension = _infer_patch_shape(name, settings.pool, settings.layer, weights)
 
     @staticmethod
     @disk_cached("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
@@ -175,7 +177,8 @@ class Clip(FrameModel):
             fields.update(postprocess=normalize_embeddings, is_normalized=True)
         if self.settings.pool is None:
             fields["load_text_encoder"] = self.load_text_encoder
-        if self.predicts and (prompts := _get_prompts(self.settings.pred_texts)):
+        prompts = _get_prompts(self.settings.pred_texts) if self.predicts else {}
+        if prompts:
             self._check_tokenizer()
             head = partial(build_zero_shot_head, self.load_text_encoder)
             fields.update(labels=list(prompts), prompts=ZeroShotPrompts(tuple(prompts.values()), head))
@@ -191,7 +194,8 @@ class Clip(FrameModel):
 
     def load_text_encoder(self, path: Path) -> ClipTextEncoder:
         self._check_tokenizer()
-        load_tower, variant = partial(self._load_text_tower, path), f"{self.model_name} {self.is_custom}"
+        load_tower = partial(self._load_text_tower, path)
+        variant = f"{self.model_name} {self.is_custom}"
         return ClipTextEncoder(
             self.model_name, load_tower, files=[path], variant=variant, runtime=self.settings.runtime
         )
@@ -217,17 +221,6 @@ class Clip(FrameModel):
         return load_open_clip(name, architecture, tag, path, is_custom=self.is_custom, others=others), architecture
 
 
-def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights) -> tuple[int, ...]:
-    @disk_cached("open_clip_torch", "torch")
-    def patch_shape(architecture: str, sha256: str, pool: str, layer: int | None) -> list[int]:
-        from .modeling_clip import infer_clip_patch_shape
-
-        return list(infer_clip_patch_shape(architecture, None if file is None else file.path, pool, layer))
-
-    file = resolve_weights(weights, model=name) if name == CUSTOM else None
-    return tuple(patch_shape(split_model_name(name)[0], file.sha256 if file else "", pool, layer))
-
-
 class ClipTextEncoder(TextEncoder):
     """A `TextEncoder` that also returns per-token features."""
 
@@ -240,6 +233,23 @@ class ClipTextEncoder(TextEncoder):
             ends = ids.argmax(axis=1)  # the end-of-text token has the highest ID
             results += [tokens[: end + 1] for tokens, end in zip(features, ends, strict=True)]
         return results
+
+
+def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights) -> tuple[int, ...]:
+    """Return the shape of one frame's output with `pool`. A custom model's architecture comes from its `weights`."""
+    path, sha256 = None, ""
+    if name == CUSTOM:
+        file = resolve_weights(weights, model=name)
+        path, sha256 = file.path, file.sha256
+
+    @disk_cached("open_clip_torch", "torch")
+    def patch_shape(architecture: str, sha256: str, pool: str, layer: int | None) -> list[int]:  # the cache key
+        from .modeling_clip import infer_clip_patch_shape
+
+        return list(infer_clip_patch_shape(architecture, path, pool, layer))
+
+    architecture, _ = split_model_name(name)
+    return tuple(patch_shape(architecture, sha256, pool, layer))
 
 
 def _get_prompts(texts: tuple[str, ...] | None) -> dict[str, str]:

@@ -104,7 +104,8 @@ class ClipTextTower(TextTower):
         self._tokenizer = open_clip.get_tokenizer(architecture)
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
-        last_layer = getattr(getattr(self.clip, "text", self.clip), "ln_final", None)
+        text_model = getattr(self.clip, "text", self.clip)
+        last_layer = getattr(text_model, "ln_final", None)  # its output is the token features
         if last_layer is None:
             return self.clip.encode_text(tokens[0], normalize=False), None
         outputs: list[Tensor] = []
@@ -173,7 +174,7 @@ def _find_candidates(state: StateDict, architectures: Mapping[str, str]) -> dict
     for name, architecture in architectures.items():
         config = open_clip.get_model_config(architecture)
         if not set(config) <= {"embed_dim", "vision_cfg", "text_cfg", "quick_gelu"}:
-            continue
+            continue  # not a plain CLIP
         width = config["vision_cfg"].get("width", DEFAULT_VIT_WIDTH)
         widths = width, width // 2  # of a ViT, or of the first of a ResNet's three stem convolutions
         text_width = config["text_cfg"].get("width")

@@ -54,8 +54,12 @@ def list_open_clip_models() -> list[str]:
     import open_clip
 
     # Since version 4, the list includes audio models.
-    pairs = (pair for pair in open_clip.list_pretrained() if "vision_cfg" in open_clip.get_model_config(pair[0]))
-    return [*OPENAI_ARCHITECTURES, *map("/".join, pairs)]
+    names = [
+        f"{architecture}/{tag}"
+        for architecture, tag in open_clip.list_pretrained()
+        if "vision_cfg" in open_clip.get_model_config(architecture)
+    ]
+    return [*OPENAI_ARCHITECTURES, *names]
 
 
 def split_model_name(name: str) -> tuple[str, str]:
@@ -74,12 +78,14 @@ def list_alternative_models(name: str) -> dict[str, str]:
     """
     if name in OPENAI_ARCHITECTURES:
         return OPENAI_ARCHITECTURES
-    tag = split_model_name(name)[1]
-    listed = [other for other in map(split_model_name, list_open_clip_models()) if other[1] != "openai"]
+    _, own_tag = split_model_name(name)
+    pairs = [split_model_name(other) for other in list_open_clip_models()]  # (architecture, tag)
+    pairs.sort(key=lambda pair: (pair[0].endswith("-quickgelu"), pair[1] != own_tag))
     tags: dict[str, str] = {}
-    for architecture, other in sorted(listed, key=lambda other: (other[0].endswith("-quickgelu"), other[1] != tag)):
-        tags.setdefault(architecture, other)
-    return {f"{architecture}/{other}": architecture for architecture, other in tags.items()}
+    for architecture, tag in pairs:
+        if tag != "openai":
+            tags.setdefault(architecture, tag)
+    return {f"{architecture}/{tag}": architecture for architecture, tag in tags.items()}
 
 
 # Once open_clip is imported this is instant, and listing all models must not write a cache file for each.
@@ -93,7 +99,8 @@ def _get_pretrained_config(name: str) -> dict[str, Any]:
     """Return open_clip's entry for the weights: location, preprocessing and activation."""
     import open_clip
 
-    if name not in (names := list_open_clip_models()):
+    names = list_open_clip_models()
+    if name not in names:
         raise SettingsError(unknown_name_message("clip model_name", name, names, see="video-features models clip"))
     return open_clip.get_pretrained_cfg(*split_model_name(name))
 

@@ -106,12 +106,15 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         super().__post_init__()
         if self.precision == "fp16":
             raise SettingsError("precision=fp16: the activations of EmbeddingGemma overflow fp16; use bf16 or fp32")
-        unused = {
-            "frames": ("stack_size", "step_size"),
-            "audio": ("extraction_total", *FRAME_SKIPPING_SETTINGS, "image_tokens"),
-        }.get(self.modality, ("extraction_total", *FRAME_SKIPPING_SETTINGS))
+        if self.modality == "frames":
+            unused = ["stack_size", "step_size"]
+        else:
+            unused = ["extraction_total", *FRAME_SKIPPING_SETTINGS]
+        if self.modality == "audio":
+            unused.append("image_tokens")
         for name in unused:
-            if (value := getattr(self, name)) is not None and value is not False:
+            value = getattr(self, name)
+            if value is not None and value is not False:
                 other = "video" if self.modality == "frames" else "frames"
                 raise SettingsError(
                     f"{name} does not apply to modality={self.modality}; remove it, or give --modality {other}"
@@ -152,8 +155,11 @@ class EmbeddingGemma2(TransformersModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_embeddinggemma import EmbeddingGemma
 
-        encoders = {"has_frames": self.has_frames, "has_audio": self.audio is not None}
-        return EmbeddingGemma(checkpoint, self.checkpoint.folder, predict=self.predicts, **encoders)
+        folder = self.checkpoint.folder
+        has_audio = self.audio is not None
+        return EmbeddingGemma(
+            checkpoint, folder, has_frames=self.has_frames, has_audio=has_audio, predict=self.predicts
+        )
 
     def load_text_encoder(self, path: Path) -> TextEncoder:
         return self.checkpoint.wrap_text_tower(_load_text_tower, path)
@@ -179,26 +185,34 @@ def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:
 
 def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) -> AudioWindow:
     """Return the window of audio that lasts as long as a clip, counted in tokens."""
-    fps, rate = as_fraction(settings.extraction_fps or FPS), info["rate"]
+    fps = as_fraction(settings.extraction_fps or FPS)
+    rate = info["rate"]
     if settings.modality == "both" and (rate / fps).denominator != 1:
         raise SettingsError(
             f"extraction_fps={float(fps):g} does not divide the audio sample rate, {rate} Hz; give a rate such as "
             "0.5, 1, 2 or 5"
         )
-    seconds, token = window.size / fps, FRAMES_PER_AUDIO_TOKEN * info["spectrogram"]["hop_length"]
-    if not token <= seconds * rate <= MAX_AUDIO_SECONDS * rate:
+    seconds = window.size / fps
+    token_samples = FRAMES_PER_AUDIO_TOKEN * info["spectrogram"]["hop_length"]
+    if not token_samples <= seconds * rate <= MAX_AUDIO_SECONDS * rate:
         raise SettingsError(
             f"a clip of {window.size} frames at {float(fps):g} fps lasts {float(seconds):g} s, but the model takes "
-            f"{token / rate:g} to {MAX_AUDIO_SECONDS} s of audio; change stack_size or extraction_fps"
+            f"{token_samples / rate:g} to {MAX_AUDIO_SECONDS} s of audio; change stack_size or extraction_fps"
         )
-    tokens = round(seconds * rate / token)
-    return AudioWindow(rate, Window(token, token), tokens, window.step / fps, settings.tail, pads_with_silence=False)
+    tokens = round(seconds * rate / token_samples)
+    token = Window(token_samples, token_samples)
+    return AudioWindow(rate, token, tokens, window.step / fps, settings.tail, pads_with_silence=False)
 
 
 def _check_context(settings: Settings, window: Window, audio: AudioWindow | None) -> None:
-    spans: list[int] = [settings.image_tokens] * window.size if settings.image_tokens else []
-    spans += [audio.frames] if audio else []
-    if (tokens := sum(spans) + 2 * len(spans) + 2) > CONTEXT_TOKENS:  # with their start and end markers
+    """Raise SettingsError if the tokens of a clip's frames and audio exceed the model's context."""
+    markers = 2  # at the start and end of the input, of each frame, and of the audio
+    tokens = markers
+    if settings.image_tokens:
+        tokens += window.size * (settings.image_tokens + markers)
+    if audio:
+        tokens += audio.frames + markers
+    if tokens > CONTEXT_TOKENS:
         raise SettingsError(
             f"a clip of {window.size} frames takes up to {tokens} tokens, but the model's context has "
             f"{CONTEXT_TOKENS}; lower stack_size or image_tokens"
@@ -209,7 +223,7 @@ def _get_input_functions(
     settings: Settings, info: dict[str, Any], audio: AudioWindow | None
 ) -> tuple[Callable[[Any], Array], Callable[..., Any]]:
     """Return the `preprocess` and `collate` functions of the stream."""
-    if settings.image_tokens is None:
+    if settings.image_tokens is None:  # audio alone
         assert audio is not None
         return partial(_build_spectrogram(info).with_mask, audio.size), single_item
     patchify = Patchifier(settings.image_tokens, **info["patches"])
@@ -236,7 +250,8 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint, modality: str) -> di
         info["image_tokens"] = processor.max_soft_tokens
         info["patches"] = {"patch_size": processor.patch_size, "kernel": processor.pooling_kernel_size}
         is_reproduced = Patchifier(processor.max_soft_tokens, **info["patches"]).matches(processor)
-        is_reproduced &= modality == "frames" or not processor.add_timestamps
+        if modality != "frames" and processor.add_timestamps:
+            is_reproduced = False
         _check_encoder(checkpoint, "vision", config.vision_config, is_reproduced=is_reproduced)
     if modality in ("audio", "both"):
         extractor = checkpoint.load_processor("AutoFeatureExtractor")

@@ -50,17 +50,24 @@ class EmbeddingGemma(nn.Module):
         spans = [self._encode_frames(*inputs[:2])] if self._has_frames else []
         if self._has_audio:
             spans.append(self._encode_audio(inputs[2] if self._has_frames else inputs))
-        tokens, mask = _enclose(Span(*(torch.cat(parts, dim=1) for parts in zip(*spans, strict=True))), self.markers[0])
+        tokens = torch.cat([span.tokens for span in spans], dim=1)
+        mask = torch.cat([span.mask for span in spans], dim=1)
+        tokens, mask = _enclose(Span(tokens, mask), self.markers[0])
         # Move the padding to the end, as it would count toward positions and the sliding attention window.
         length = mask.shape[1]
         order = (torch.arange(length, device=mask.device) + length * (~mask).long()).argsort(dim=1)
-        tokens, mask = tokens.gather(1, order[..., None].expand_as(tokens)), mask.long().gather(1, order)
+        tokens = tokens.gather(1, order[..., None].expand_as(tokens))
+        mask = mask.long().gather(1, order)
         embeddings = _mean_pool(self.model.language_model(inputs_embeds=tokens, attention_mask=mask), mask)
         return embeddings, embeddings if self._predict else None
 
     def _encode_frames(self, pixels: Tensor, positions: Tensor) -> Span:
-        """The library's vision tower drops padding, which makes its output shape depend on the data."""
-        tower, clips = self.model.vision_tower, len(pixels)
+        """Patches (B, T, n, pixels) at (x, y) positions (B, T, n, 2) → the tokens of all frames, each within markers.
+
+        This repeats the library's vision tower, which drops padding, so that its output shape depends on the data.
+        """
+        tower = self.model.vision_tower
+        clips = len(pixels)
         pixels, positions = pixels.flatten(0, 1), positions.flatten(0, 1)
         is_padding = positions[..., 0] == PADDING
         patches = tower.patch_embedder(pixels, positions, is_padding)
@@ -73,7 +80,8 @@ class EmbeddingGemma(nn.Module):
         return Span(tokens.reshape(clips, -1, tokens.shape[-1]), mask.reshape(clips, -1))
 
     def _encode_audio(self, spectrogram: Tensor) -> Span:
-        output = self.model.get_audio_features(spectrogram[..., :-1], spectrogram[..., -1] > 0)
+        is_valid = spectrogram[..., -1] > 0  # the last band is 0 for padding
+        output = self.model.get_audio_features(spectrogram[..., :-1], is_valid)
         return _enclose(Span(output.pooler_output, output.attention_mask), self.markers[2])
 
 

@@ -58,7 +58,11 @@ class Patchifier:
         side = self.kernel * self.patch_size
         scale = math.sqrt(self.max_tokens * side**2 / (height * width))
         rows, columns = math.floor(scale * height / side), math.floor(scale * width / side)
-        return (1, self.max_tokens) if rows == 0 else (self.max_tokens, 1) if columns == 0 else (rows, columns)
+        if rows == 0:
+            return 1, self.max_tokens
+        if columns == 0:
+            return self.max_tokens, 1
+        return rows, columns
 
     def matches(self, processor: Any) -> bool:
         """Whether transformers' image or video processor gives the same patches for random images."""
@@ -66,8 +70,9 @@ class Patchifier:
         for size in PROBE_SIZES:
             rgb = np.random.default_rng(0).integers(0, 256, (*size, 3), np.uint8)
             batch = processor(rgb[None], max_soft_tokens=self.max_tokens, return_tensors="np", **options)
-            expected, actual = np.concatenate([values[0] for values in list(batch.values())[:2]], axis=1), self(rgb)
-            actual, expected = (patches[np.lexsort(patches[:, -2:].T)] for patches in (actual, expected))  # by (y, x)
+            pixels, positions = list(batch.values())[:2]
+            expected = np.concatenate([pixels[0], positions[0]], axis=1)
+            actual, expected = _sort_by_position(self(rgb)), _sort_by_position(expected)
             if actual.shape != expected.shape or not np.allclose(actual, expected, rtol=0, atol=1e-6):
                 return False
         return True
@@ -98,7 +103,8 @@ class LogMelSpectrogram:
         """Whether transformers' feature extractor gives the same frames for noise."""
         noise = np.random.default_rng(0).normal(0, 0.1, 17_000).astype(np.float32)
         batch = extractor([noise], return_tensors="np")
-        expected, actual = batch["input_features"][0][batch["input_features_mask"][0]], self(noise)
+        expected = batch["input_features"][0][batch["input_features_mask"][0]]
+        actual = self(noise)
         return actual.shape == expected.shape and np.allclose(actual, expected, rtol=0, atol=1e-4)
 
 
@@ -122,3 +128,8 @@ def collate_frames_and_audio(
     samples = np.concatenate([frame[size:] for frame in frames])
     patches = [frame[:size].reshape(patchify.shape) for frame in frames]
     return [*collate_frames(patches), spectrogram.with_mask(len(samples), samples)]
+
+
+def _sort_by_position(patches: Floats) -> Floats:
+    """Sort patches by y and then x, which are their last two columns."""
+    return patches[np.lexsort(patches[:, -2:].T)]

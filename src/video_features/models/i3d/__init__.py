@@ -146,8 +146,8 @@ class Settings(SizeSettings, FirstClipSettings):
         if self.stack_size < MIN_FRAMES:
             raise SettingsError(f"i3d needs a stack_size of at least {MIN_FRAMES}, got {self.stack_size}")
         preprocess_rgb.with_settings(self)  # checks `resize`, which the flow stream uses too
-        if self.weights and "" in self.weights and self.streams != "rgb":
-            parts = (*STREAMS, *(name for name in FLOW_MODELS if name == self.flow_type))
+        if self.weights and "" in self.weights and self.streams != "rgb":  # "" is a plain `weights=FILE`
+            parts = (*STREAMS, self.flow_type) if self.flow_type in FLOW_MODELS else STREAMS
             files = ", ".join(f"weights.{part}=…" for part in parts)
             raise SettingsError(
                 f"i3d has several models: give a file for each, {files}, instead of weights={self.weights['']!s:.200}"
@@ -199,9 +199,10 @@ class I3D(ClipModel):
         factories = {"rgb": self._build_rgb_stream, "flow": self._build_flow_stream}
         streams = [factories[key](clips) for key in STREAMS if settings.streams in (None, key)]
         used = {stream.weights_setting for stream in flatten_streams(streams)}
-        for part in sorted(part for part in self.files if part and f"weights.{part}" not in used):
-            message = "i3d does not use weights.%s with streams=%s and flow_type=%s"
-            log.warning(message, part, settings.streams or "null", settings.flow_type)
+        for part in sorted(self.files):
+            if part and f"weights.{part}" not in used:
+                message = "i3d does not use weights.%s with streams=%s and flow_type=%s"
+                log.warning(message, part, settings.streams or "null", settings.flow_type)
         return streams
 
     def build_model(self, checkpoint: Path, channels: int = 3) -> nn.Module:
@@ -234,8 +235,10 @@ class I3D(ClipModel):
         )
 
     def _build_optical_flow(self) -> Stream:
+        """Build the stream whose outputs the flow stream takes: flow fields or, for TV-L1, pairs of frames."""
         settings = self.settings
-        resize, file = settings.effective_resize, self.files.get(settings.flow_type)
+        resize = settings.effective_resize
+        file = self.files.get(settings.flow_type)
         if settings.flow_type == "tvl1":
             return tvl1_stream.build_frame_pair_stream(resize)
         if settings.flow_type == "raft":
@@ -251,7 +254,7 @@ def get_rgb_window(settings: Settings) -> Window:
     is_rgb_only = settings.streams == "rgb"
     if is_rgb_only and settings.first_clip:
         return Window(settings.stack_size, settings.step_size, settings.tail)
-    spare = 1 if is_rgb_only and settings.tail == "drop" else 0
+    spare = 1 if is_rgb_only and settings.tail == "drop" else 0  # a clip may lack the flow's extra frame
     return Window(settings.stack_size + 1, settings.step_size, settings.tail, spare)
 
 
@@ -268,7 +271,7 @@ def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128) -> Any:
     float32 (2, H, W) in pixels, an array or a tensor → float32 (2, 224, 224), or (crops, 2, 224, 224), in [-1, 1]
     """
     clipped = take_crops(flow, CROP_SIZE, crops, preprocess_rgb.centre).clip(-MAX_FLOW_PIXELS, MAX_FLOW_PIXELS)
-    if crops % 2 == 0:
+    if crops % 2 == 0:  # the second half of the crops are mirrored
         clipped[crops // 2 :, 0] *= -1  # a horizontal flip reverses horizontal motion
     levels = (zero + 255 / (2 * MAX_FLOW_PIXELS) * clipped).round()
     return normalize_pixels(levels, preprocess_rgb.mean, preprocess_rgb.std)

@@ -31,6 +31,9 @@ VIDEOGPT_NAMES = {
 }
 
 
+Size = tuple[int, int, int]
+
+
 def load(channels: int, epsilon: float, path: Path, *, logits: bool = False, tf_padding: bool = False) -> nn.Module:
     """Load the model for 3 (rgb) or 2 (flow) channels, with this batch norm `epsilon`. It outputs `logits` if set."""
     model = build_without_init(partial(InceptionI3d, channels, tf_padding=tf_padding))
@@ -118,9 +121,6 @@ class Mixed(nn.Module):
 class MaxPool3x3(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         return max_pool(x, (3, 3, 3), (1, 1, 1))
-
-
-Size = tuple[int, int, int]
 
 
 def max_pool(x: Tensor, kernel: Size, stride: Size, *, tf_padding: bool = False) -> Tensor:

@@ -97,7 +97,8 @@ class PeAudioVideo(TransformersModel):
 
     def configure(self, settings: Any) -> Any:
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
-        size, fps = settings.stack_size or 1, settings.extraction_fps or FPS
+        size = settings.stack_size or 1
+        fps = settings.extraction_fps or FPS
         self.window = Window(size, settings.step_size or size, settings.tail)
         self.samples_per_frame = info["rate"] / as_fraction(fps)
         if settings.modality == "video":  # `channels` then has no effect, so it must not change the metadata
@@ -117,9 +118,10 @@ class PeAudioVideo(TransformersModel):
 
     def get_audio_window(self) -> AudioWindow | None:
         """For audio alone, return windows that cover the same time as the clips would."""
-        settings, samples = self.settings, int(self.samples_per_frame)
+        settings = self.settings
         if settings.modality != "audio":
             return None
+        samples = int(self.samples_per_frame)
         step = settings.step_size / as_fraction(settings.extraction_fps)
         return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.tail)
 
@@ -127,7 +129,8 @@ class PeAudioVideo(TransformersModel):
         return self.info["rate"] if self.settings.modality == "both" else None
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        from .modeling_pe_av import PeAv, load
+        from .._transformers.modeling_transformers import load
+        from .modeling_pe_av import PeAv
 
         return PeAv(load(checkpoint, self.checkpoint.folder), self.settings.modality, predict=self.predicts)
 

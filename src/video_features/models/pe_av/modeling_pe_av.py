@@ -13,9 +13,7 @@ from torch import Tensor, nn
 from torch.nn.functional import interpolate
 
 from ...extraction.zero_shot import Calibration
-from .._transformers.modeling_transformers import TransformersTextTower, load
-
-__all__ = ["PeAv", "PeAvTextTower", "load"]
+from .._transformers.modeling_transformers import TransformersTextTower
 
 
 class PeAv(nn.Module):
@@ -68,7 +66,8 @@ class PeAvTextTower(TransformersTextTower):
         self._modality = modality
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
-        (ids, mask), (head, _, _) = tokens, _get_text_head(self.model, self._modality)
+        ids, mask = tokens
+        head, _, _ = _get_text_head(self.model, self._modality)
         output = self.model.text_model(input_ids=ids, attention_mask=mask, output_hidden_states=True)
         return head(output.hidden_states[-1][:, 0]), None
 

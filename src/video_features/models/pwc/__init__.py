@@ -6,7 +6,6 @@ runs on any device.
 
     pwc   float32 (N − 1, 2, H, W): each pixel's displacement to the right (x) and down (y), in pixels
 """
-# MERGED input_size: PWC-Net's input size and flow scale, needed by the model and by postprocessing, which must not import PyTorch.
 
 from __future__ import annotations
 
@@ -93,4 +92,5 @@ def rescale_to_frame(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]
 
 
 def round_up_side(side: int) -> int:
+    """Round up to a multiple of 64: the length to which the model resizes a side of a frame."""
     return -(-side // SIZE_MULTIPLE) * SIZE_MULTIPLE

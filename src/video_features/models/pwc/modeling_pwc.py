@@ -52,7 +52,8 @@ class PwcNet(nn.Module):
         """
         decoders = (self.moduleSix, self.moduleFiv, self.moduleFou, self.moduleThr, self.moduleTwo)
         flow = features = None
-        for first, second, decoder in zip(*map(reversed, pair), decoders, strict=True):
+        first_pyramid, second_pyramid = pair
+        for first, second, decoder in zip(reversed(first_pyramid), reversed(second_pyramid), decoders, strict=True):
             flow, features = decoder(first, second, flow, features)
         return flow + self.moduleRefiner(features), None
 
@@ -122,11 +123,9 @@ class Refiner(nn.Module):
         super().__init__()
         channels = (decoder_channels(2) + sum(GROWTH), 128, 128, 128, 96, 64, 32)
         dilations = (1, 2, 4, 8, 16, 1)
-        layers = [
-            layer
-            for channels_in, channels_out, dilation in zip(channels, channels[1:], dilations, strict=False)
-            for layer in _make_conv(channels_in, channels_out, dilation=dilation)
-        ]
+        layers: list[nn.Module] = []
+        for index, dilation in enumerate(dilations):
+            layers.extend(_make_conv(channels[index], channels[index + 1], dilation=dilation))
         self.moduleMain = nn.Sequential(*layers, nn.Conv2d(channels[-1], 2, 3, padding=1))
 
     def forward(self, features: Tensor) -> Tensor:
@@ -164,7 +163,8 @@ def correlation(first: Tensor, second: Tensor) -> Tensor:
     both axes, in row-major order. Pixels outside `second` are zero.
     """
     height, width = first.shape[2:]
-    padded, shifts = pad(second, (SEARCH_RADIUS,) * 4), range(2 * SEARCH_RADIUS + 1)
+    padded = pad(second, (SEARCH_RADIUS,) * 4)
+    shifts = range(2 * SEARCH_RADIUS + 1)
     shifted = (padded[:, :, top : top + height, left : left + width] for top in shifts for left in shifts)
     return torch.stack([(first * maps).mean(dim=1) for maps in shifted], dim=1)
 
@@ -181,7 +181,9 @@ def warp(maps: Tensor, flow: Tensor, align_corners: bool) -> Tensor:
     y = torch.linspace(-1, 1, height, device=maps.device).view(1, height, 1).expand(batch, height, width)
     grid = torch.stack([x + flow[:, 0] / ((width - 1) / 2), y + flow[:, 1] / ((height - 1) / 2)], dim=3)
     sampled = grid_sample(torch.cat([maps, torch.ones_like(maps[:, :1])], dim=1), grid, align_corners=align_corners)
-    return sampled[:, :-1] * (sampled[:, -1:] > 0.999)
+    warped = sampled[:, :-1]
+    is_inside = sampled[:, -1:] > 0.999  # the added channel of ones is lower wherever zero padding was mixed in
+    return warped * is_inside
 
 
 def load(path: Path, *, align_corners: bool) -> nn.Module:

@@ -7,10 +7,10 @@ v-iashin/video_features at a2f61b7a4cf0.
 
     raft   float32 (N − 1, 2, H, W): each pixel's displacement to the right (x) and down (y), in pixels
 """
-# MERGED input_padding: RAFT's input padding, needed by the model and by postprocessing, which must not import PyTorch.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -26,15 +26,6 @@ from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
 
 if TYPE_CHECKING:
     from torch import nn
-
-STRIDE = 8  # of RAFT's feature maps, in pixels of the frame
-
-
-def compute_padding(height: int, width: int) -> tuple[int, int, int, int]:
-    """Return the padding (left, right, top, bottom) to multiples of 8. An odd pixel goes to the right or bottom."""
-    horizontal, vertical = -width % STRIDE, -height % STRIDE
-    return horizontal // 2, horizontal - horizontal // 2, vertical // 2, vertical - vertical // 2
-
 
 PAPER = Paper(
     key="teed2020raft",
@@ -66,6 +57,7 @@ TRAINED_ON = {
     "things": "FlyingChairs, FlyingThings3D",
     "raft_small": "FlyingChairs, FlyingThings3D",
 }
+STRIDE = 8  # of RAFT's feature maps, in pixels of the frame
 # At 128 pixels the coarsest correlation map is 2×2. In a map with a single row or column, bilinear sampling gives NaN.
 MIN_PADDED_SIDE = 128
 MIN_SIDE = MIN_PADDED_SIDE - STRIDE + 1  # the smallest side that is padded to MIN_PADDED_SIDE
@@ -78,7 +70,9 @@ class RaftTransform(ImageTransform):
         resized = super().size(height, width)
         if min(resized) >= MIN_SIDE:
             return resized
-        min_side_size = -(-MIN_SIDE * max(height, width) // min(height, width)) if self.longest else MIN_SIDE
+        min_side_size = MIN_SIDE
+        if self.longest:  # side_size applies to the longer side
+            min_side_size = math.ceil(MIN_SIDE * max(height, width) / min(height, width))
         with_side_size = f" with side_size={self.resize[0]}" if self.resize else ""
         raise MediaError(
             f"frames of {resized[1]}×{resized[0]} pixels{with_side_size} are too small for raft, which needs at least "
@@ -131,6 +125,12 @@ class Raft(FlowModel):
         others = {"sintel": False, "raft_small": True} if self.weights_setting == "weights" else {}
         is_small = self.model_name.startswith("raft_small")
         return load(checkpoint, is_small=is_small, updates=self.settings.num_flow_updates, others=others)
+
+
+def compute_padding(height: int, width: int) -> tuple[int, int, int, int]:
+    """Return the padding (left, right, top, bottom) to multiples of 8. An odd pixel goes to the right or bottom."""
+    horizontal, vertical = -width % STRIDE, -height % STRIDE
+    return horizontal // 2, horizontal - horizontal // 2, vertical // 2, vertical - vertical // 2
 
 
 def crop_padding(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]) -> npt.NDArray[np.float32]:

@@ -8,7 +8,7 @@ with `module.`.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from copy import copy
 from pathlib import Path
 from typing import Any
@@ -69,17 +69,18 @@ class Raft(nn.Module):
         """Encodings of both frames → flow (B, 2, H', W') in pixels, and None instead of logits."""
         (first, context), (second, _) = pair
         # The correlation block keeps the pair's correlation pyramid, which is large. A copy is freed after each pair.
-        update, correlations = self.model.update_block, copy(self.model.corr_block)
+        correlations = copy(self.model.corr_block)
         correlations.build_pyramid(first, second)
         pyramid = [maps.float() for maps in correlations.corr_pyramid]  # convert once, not at every lookup
         steps = torch.arange(-correlations.radius, correlations.radius + 1, device=first.device)
         offsets = torch.stack(torch.meshgrid(steps, steps, indexing="ij"), dim=2)  # (9, 9, 2), in pixels of a level
-        hidden, context = context[:, : update.hidden_state_size].tanh(), context[:, update.hidden_state_size :].relu()
+        update = self.model.update_block
+        hidden = context[:, : update.hidden_state_size].tanh()
+        context = context[:, update.hidden_state_size :].relu()
         origin = target = coords_grid(first)  # (B, 2, H'/8, W'/8), in pixels of the feature maps
         for _ in range(self.updates):
-            hidden, delta_flow = update(
-                hidden, context, look_up_correlations(pyramid, target, offsets), target - origin
-            )
+            local_correlations = look_up_correlations(pyramid, target, offsets)
+            hidden, delta_flow = update(hidden, context, local_correlations, target - origin)
             target = target + delta_flow
         return self._upsample(target - origin, hidden), None
 
@@ -131,17 +132,15 @@ def coords_grid(maps: Tensor) -> Tensor:
 
 def load(path: Path, *, is_small: bool, updates: int, others: Mapping[str, bool]) -> nn.Module:
     """Load the small or large model. `others`, {finetuned_on: is_small}, lets errors name the variant that fits."""
-    model, state = build_without_init(_get_factory(is_small)), read_checkpoint(path)
-    variants = ModelVariants("finetuned_on", {name: _get_factory(other) for name, other in others.items()})
+    model = build_without_init(raft_small if is_small else raft_large)
+    state = read_checkpoint(path)
+    factories = {name: raft_small if small else raft_large for name, small in others.items()}
+    variants = ModelVariants("finetuned_on", factories)
     if any(key.startswith("module.") for key in state):
         load_state_dict_strict(model, state, path, published_name=to_princeton_name, aliases=ALIASES, others=variants)
     else:
         load_state_dict_strict(model, state, path, others=variants)
     return Raft(model, updates)
-
-
-def _get_factory(is_small: bool) -> Callable[[], Any]:
-    return raft_small if is_small else raft_large
 
 
 def to_princeton_name(name: str) -> str:

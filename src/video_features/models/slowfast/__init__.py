@@ -162,7 +162,8 @@ def sample_clip(window: Sequence[Any], *, frames: int, rate_ratio: Fraction = Fr
     The indices are evenly spaced from 0 to 2 · frames · rate_ratio − 1, rounded down, and clamped to the window.
     """
     last = max(Fraction(0), frames * SAMPLING_RATE * rate_ratio - 1)
-    return as_clip([window[min(int(k * last / (frames - 1)), len(window) - 1)] for k in range(frames)])
+    indices = [int(k * last / (frames - 1)) for k in range(frames)]
+    return as_clip([window[min(index, len(window) - 1)] for index in indices])
 
 
 def pad_like_hero(items: Sequence[Any], size: int) -> list[Any]:

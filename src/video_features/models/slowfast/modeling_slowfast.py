@@ -38,7 +38,8 @@ PYTORCHVIDEO_BLOCK_NAMES = {
 def load(path: Path, name: str, architectures: Mapping[str, Mapping[str, Any]]) -> nn.Module:
     """Load the model `name`. `architectures` maps all of the family's models to their `SlowFast` arguments."""
     factories = {other: partial(SlowFast, **arguments) for other, arguments in architectures.items()}
-    model, variants = build_without_init(factories[name]), ModelVariants("model_name", factories)
+    model = build_without_init(factories[name])
+    variants = ModelVariants("model_name", factories)
     blocks.load_resnet3d_checkpoint(
         model, path, published_name=to_pytorchvideo_name, from_blob_name=from_pyslowfast_name, others=variants
     )
@@ -64,11 +65,11 @@ class SlowFast(nn.Module):
         super().__init__()
         slow = _get_temporal_kernels((1, 1, 3, 3), layers, temporal_blocks)
         fast = _get_temporal_kernels((3, 3, 3, 3), layers, temporal_blocks)
-        self.slow = Pathway(SLOW_WIDTH, FUSION_RATIO * FAST_WIDTH, 1, slow)
-        self.fast = Pathway(FAST_WIDTH, 0, 5, fast)
+        self.slow = Pathway(SLOW_WIDTH, fused=FUSION_RATIO * FAST_WIDTH, stem_kernel=1, kernels=slow)
+        self.fast = Pathway(FAST_WIDTH, fused=0, stem_kernel=5, kernels=fast)
         widths = [FAST_WIDTH, *(FAST_WIDTH * blocks.EXPANSION * 2**stage for stage in range(3))]
         self.fusions = nn.ModuleList(Fusion(width, fused_frames, ratio) for width in widths)
-        self.fc = nn.Linear((SLOW_WIDTH + FAST_WIDTH) * 32, 400)
+        self.fc = nn.Linear((SLOW_WIDTH + FAST_WIDTH) * 8 * blocks.EXPANSION, 400)  # the last stage is 8 times as wide
         count = frames // ratio
         indices = torch.tensor([k * (frames - 1) // (count - 1) for k in range(count)])
         self.register_buffer("slow_indices", indices, persistent=False)
@@ -100,7 +101,8 @@ class Pathway(nn.Module):
     def forward(self, x: Tensor, stage: int) -> Tensor:
         if stage == 0:
             return max_pool3d(relu(self.bn1(self.conv1(x))), (1, 3, 3), (1, 2, 2), (0, 1, 1))
-        return (self.layer1, self.layer2, self.layer3, self.layer4)[stage - 1](x)
+        layers = (self.layer1, self.layer2, self.layer3, self.layer4)
+        return layers[stage - 1](x)
 
 
 class Fusion(nn.Module):
@@ -117,7 +119,7 @@ class Fusion(nn.Module):
 
 
 def _get_temporal_kernels(stage_kernels: tuple[int, ...], layers: int, temporal_blocks: int) -> list[list[int]]:
-    """Expand each stage's temporal kernel size to one per block."""
+    """Expand each stage's temporal kernel size to one per block. The third stage has 1 after `temporal_blocks`."""
     kernels = [[size] * count for size, count in zip(stage_kernels, BLOCKS[layers], strict=True)]
     kernels[2][temporal_blocks:] = [1] * len(kernels[2][temporal_blocks:])
     return kernels

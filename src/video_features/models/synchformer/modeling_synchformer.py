@@ -114,7 +114,9 @@ class SpatialAggregator(nn.Module):
         super().__init__()
         self.cls_token = nn.Parameter(torch.zeros(1, 1, WIDTH))
         self.norm1, self.self_attn = _make_norm(), nn.MultiheadAttention(WIDTH, HEADS, batch_first=True)
-        self.norm2, self.linear1, self.linear2 = _make_norm(), nn.Linear(WIDTH, 4 * WIDTH), nn.Linear(4 * WIDTH, WIDTH)
+        self.norm2 = _make_norm()
+        self.linear1 = nn.Linear(WIDTH, 4 * WIDTH)
+        self.linear2 = nn.Linear(4 * WIDTH, WIDTH)
 
     def forward(self, patches: Tensor) -> Tensor:
         class_token = self.cls_token.expand(patches.shape[0], -1, -1)

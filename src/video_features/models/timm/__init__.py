@@ -1,13 +1,13 @@
 """timm: image embeddings from any model in the PyTorch Image Models library, one per frame.
 
-Models, weights and each model's evaluation transform (on PIL images) come from timm.
+Models, weights and each model's evaluation transform (on PIL images) come from timm. A model is named as in timm, or
+by its repository on the Hugging Face Hub: `hf-hub:OWNER/NAME[@REVISION]`.
 
     timm   float32 (N, D): the pooled features, as after `reset_classifier(0)`. With `pool`, the patch tokens instead:
            mean (N, D), cls (N, D) or tokens (N, h, w, D)
 
 The weights of tf_efficientnet_lite0 may also come from an installed package: see `lite0.py`.
 """
-# MERGED hub_models: timm models named by their repository on the Hugging Face Hub: `hf-hub:OWNER/NAME[@REVISION]`.
 
 from __future__ import annotations
 
@@ -59,9 +59,9 @@ CARD = ModelCard(
     colours={"tagged": "The models were trained on still images"},
 )
 
-PREFIX = "hf-hub:"
-CONFIG = "config.json"
-FILENAMES = ("model.safetensors", "pytorch_model.bin")
+HUB_PREFIX = "hf-hub:"
+CONFIG_FILE = "config.json"
+WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,13 +78,6 @@ class Settings(PatchSettings):
         return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None
 
 
-@cache
-def _list_names() -> list[str]:
-    import timm
-
-    return sorted({*timm.list_models(), *timm.list_pretrained()})
-
-
 class Timm(FrameModel):
     name = "timm"
     card = CARD
@@ -98,8 +91,8 @@ class Timm(FrameModel):
         if self.published_weights(name).path and settings.weights is None:
             log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
         self.timm_name, self.configuration = name, ""
-        if name.startswith(PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
-            config = fetch_hub_config(name)
+        if name.startswith(HUB_PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
+            config = _fetch_hub_config(name)
             self.timm_name, self.configuration = f"local-dir:{config.path.parent}", config.sha256
         self.info = _inspect_model(self.timm_name)
         shape = self.info["shape"] if pool is None else _infer_patch_shape(self.timm_name, pool, settings.layer)
@@ -118,12 +111,14 @@ class Timm(FrameModel):
                 "timm needs a model_name (--model), such as resnet50.a1_in1k; `video-features models timm` lists all "
                 "models"
             )
-        if model_name.startswith(PREFIX):
-            return published_weights(model_name)
+        if model_name.startswith(HUB_PREFIX):
+            return _locate_hub_weights(model_name)
         info = _inspect_weights(model_name)
         weights = Weights(license=info["license"], paper=info["paper"], trained_on=info["tag"])
-        if info["architecture"] == "tf_efficientnet_lite0" and (path := find_packaged_file(lite0.PACKAGE, lite0.FILE)):
-            return replace(weights, path=path, sha256=lite0.SHA256)
+        if info["architecture"] == "tf_efficientnet_lite0":
+            path = find_packaged_file(lite0.PACKAGE, lite0.FILE)
+            if path is not None:
+                return replace(weights, path=path, sha256=lite0.SHA256)
         if info["repository"]:
             return replace(weights, repository=info["repository"], filenames=tuple(info["filenames"]))
         return replace(weights, url=info["url"], has_unique_name=not _is_user_registered(model_name))
@@ -143,9 +138,17 @@ class Timm(FrameModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_timm import build_feature_model, build_timm_patch_encoder, load
 
-        model, pool = load(self.timm_name, checkpoint, packaged_name=lite0.to_package_name), self.settings.pool
+        model = load(self.timm_name, checkpoint, packaged_name=lite0.to_package_name)
+        pool = self.settings.pool
         patches = None if pool is None else build_timm_patch_encoder(model, pool, self.settings.layer)
         return build_feature_model(model, predict=self.predicts, patches=patches)
+
+
+@cache
+def _list_names() -> list[str]:
+    import timm
+
+    return sorted({*timm.list_models(), *timm.list_pretrained()})
 
 
 def _is_user_registered(name: str) -> bool:
@@ -159,7 +162,8 @@ def _is_user_registered(name: str) -> bool:
 def _inspect_weights(name: str) -> dict[str, Any]:
     import timm
 
-    if name not in (names := _list_names()):
+    names = _list_names()
+    if name not in names:
         raise SettingsError(unknown_name_message("timm model_name", name, names, see="video-features models timm"))
     config = timm.get_pretrained_cfg(name, allow_unregistered=False)
     papers = config.paper_ids or ""
@@ -169,7 +173,7 @@ def _inspect_weights(name: str) -> dict[str, Any]:
         "license": config.license or "",
         "paper": papers if isinstance(papers, str) else ", ".join(papers),
         "repository": config.hf_hub_id or "",
-        "filenames": [config.hf_hub_filename] if config.hf_hub_filename else list(FILENAMES),
+        "filenames": [config.hf_hub_filename] if config.hf_hub_filename else list(WEIGHT_FILES),
         "url": config.url or "",
     }
 
@@ -212,16 +216,17 @@ def _build_transform(data_config: dict[str, Any]) -> Any:
     return timm.data.create_transform(**data_config, is_training=False)
 
 
-def published_weights(model_name: str) -> Weights:
+def _locate_hub_weights(model_name: str) -> Weights:
     """Return the location of the model's checkpoint. Raises SettingsError for a malformed name."""
-    name = model_name.removeprefix(PREFIX)
+    name = model_name.removeprefix(HUB_PREFIX)
     if not is_hub_name(name):
-        raise SettingsError(f"timm model_name={model_name}: expected {PREFIX}OWNER/NAME or {PREFIX}OWNER/NAME@REVISION")
+        expected = f"{HUB_PREFIX}OWNER/NAME or {HUB_PREFIX}OWNER/NAME@REVISION"
+        raise SettingsError(f"timm model_name={model_name}: expected {expected}")
     repository, revision = split_revision(name)
-    return Weights(repository=repository, revision=revision, filenames=FILENAMES, companions=(CONFIG,))
+    return Weights(repository=repository, revision=revision, filenames=WEIGHT_FILES, companions=(CONFIG_FILE,))
 
 
-def fetch_hub_config(model_name: str) -> LocalWeights:
+def _fetch_hub_config(model_name: str) -> LocalWeights:
     """Return the model's `config.json`, downloading it if needed. Raises WeightsError."""
-    config = replace(published_weights(model_name), filenames=(CONFIG,))
+    config = replace(_locate_hub_weights(model_name), filenames=(CONFIG_FILE,))
     return resolve_weights(config, model=model_name, setting=None, command=fetch_command("timm", model_name))

@@ -89,7 +89,8 @@ def _find_candidates(name: str) -> ModelVariants:
     """Return the most similarly named models of the same timm module, plain names such as resnet50 first."""
     if not timm.is_model(name):  # a Hub repository, whose config defines the architecture
         return ModelVariants("model_name", {})
-    models = timm.list_models(module=timm.model_entrypoint(name).__module__.rpartition(".")[2])
+    module = timm.model_entrypoint(name).__module__.rpartition(".")[2]
+    models = timm.list_models(module=module)
     similar = difflib.get_close_matches(name.partition(".")[0], models, n=MAX_CANDIDATES, cutoff=0)
     return ModelVariants("model_name", {other: partial(timm.create_model, other) for other in sorted(similar, key=len)})
 
@@ -114,12 +115,13 @@ def build_timm_patch_encoder(model: Any, pool: str, layer: int | None) -> PatchE
 
     def read_maps(model: Any, images: Tensor) -> tuple[Tensor, Tensor | None]:
         has_class_token = getattr(model, "cls_token", None) is not None
+        options = {"return_prefix_tokens": True} if has_class_token else {}
         (output,) = model.forward_intermediates(
             images,
             indices=1 if layer is None else [layer - 1],
             norm=layer is None,
             intermediates_only=True,
-            **({"return_prefix_tokens": True} if has_class_token else {}),
+            **options,
         )
         return output if has_class_token else (output, None)
 

@@ -73,8 +73,10 @@ def load(path: Path, *, before_relu: bool = False) -> nn.Module:
 
 def load_pca(path: Path) -> nn.Module:
     """Load the PCA from a file of tensors or NumPy arrays."""
-    model, state = Pca(), read_checkpoint(path)
-    if (means := state.get("pca_means")) is not None and means.shape == (128, 1):  # as torchvggish reshapes them
+    model = Pca()
+    state = read_checkpoint(path)
+    means = state.get("pca_means")
+    if means is not None and means.shape == (128, 1):  # as torchvggish reshapes them
         state["pca_means"] = means.flatten()
     load_state_dict_strict(model, state, path)
     return WithHead(model, head=None)
