@@ -56,10 +56,10 @@ def test_each_embedding_depends_only_on_its_clip(
     with open_source(video) as source:
         frames = np.stack([frame.rgb for frame in iter_frames(source)])
     extractor = load("r21d", weights=small_r21d, stack_size=size)
-    for row, start in enumerate(starts):
+    for index, start in enumerate(starts):
         clip = frames[[min(k, 13) for k in range(start, start + size)]]
         alone = extractor.extract(clip, source_fps=25).values["r21d"]
-        error = np.abs(alone - features.values["r21d"][row]).max() / np.abs(alone).max()
+        error = np.abs(alone - features.values["r21d"][index]).max() / np.abs(alone).max()
         assert alone.shape == (1, 512) and error < 1e-6
 
 
@@ -220,12 +220,12 @@ def test_invalid_settings_are_rejected(feature: str, settings: dict[str, Any], m
     assert message in str(error.value)
 
 
-@pytest.mark.parametrize(("fps", "rows"), [("null", 1), ("25", 0)])
-def test_s3d_samples_25_fps_unless_null(tmp_path: Path, synthetic_checkpoint: Standin, fps: str, rows: int) -> None:
+@pytest.mark.parametrize(("fps", "count"), [("null", 1), ("25", 0)])
+def test_s3d_samples_25_fps_unless_null(tmp_path: Path, synthetic_checkpoint: Standin, fps: str, count: int) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(15), fps=Fraction(50))
     (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), stack_size=13, extraction_fps=fps)
-    if rows:
-        assert outcome.features is not None and len(outcome.features) == rows
+    if count:
+        assert outcome.features is not None and len(outcome.features) == count
     else:
         assert "too short for s3d: 8 frames at 25 fps, and one embedding needs at least 13" in outcome.reason
     default = load("s3d", weights=synthetic_checkpoint("s3d", "s3d"))
@@ -275,9 +275,9 @@ def test_predictions_are_kinetics_classes_with_their_time_span(bikes: Path, synt
     assert features.predictions is not None and len(features.predictions["r21d"]) == len(features) == 3
     state = synthetic_weights.state_dict("r21d", R18)
     logits = features.values["r21d"] @ state["fc.weight"].numpy().T + state["fc.bias"].numpy()
-    for k, row in enumerate(features.predictions["r21d"]):
-        assert (row.start_seconds, row.end_seconds) == pytest.approx((k * 3.2, (k + 1) * 3.2))
-        assert [entry.label for entry in row.classes] == [
+    for k, prediction in enumerate(features.predictions["r21d"]):
+        assert (prediction.start_seconds, prediction.end_seconds) == pytest.approx((k * 3.2, (k + 1) * 3.2))
+        assert [entry.label for entry in prediction.classes] == [
             get_kinetics_400_labels()[index] for index in np.argsort(-logits[k])[:5]
         ]
 
@@ -301,8 +301,8 @@ def test_torchvision_models_match_torchvision(tmp_path: Path, name: str) -> None
     actual = features.predictions["torchvision_video"][0].classes
     assert [entry.label for entry in actual] == [weights.meta["categories"][index] for index in best.indices]
     assert np.allclose([entry.logit for entry in actual], best.values, atol=1e-4)
-    rows = features.values["torchvision_video"]
-    assert rows.shape == (1, *extractor.streams[0].row_shape) and rows.std() > 0
+    embeddings = features.values["torchvision_video"]
+    assert embeddings.shape == (1, *extractor.streams[0].row_shape) and embeddings.std() > 0
 
 
 def test_every_torchvision_model_is_listed_with_its_clip_length() -> None:

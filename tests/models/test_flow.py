@@ -251,15 +251,15 @@ def test_flow_outside_any_clip_is_not_computed(
 
 
 @pytest.mark.usefixtures("light_i3d")
-@pytest.mark.parametrize(("frames", "rows"), [(14, 2), (3, 1)])
-def test_i3d_tail_cycle_loops_the_remaining_frames(synthetic_checkpoint: Standin, frames: int, rows: int) -> None:
+@pytest.mark.parametrize(("frames", "count"), [(14, 2), (3, 1)])
+def test_i3d_tail_cycle_loops_the_remaining_frames(synthetic_checkpoint: Standin, frames: int, count: int) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     stack: dict[str, Any] = {"stack_size": 10, "step_size": 10, "tail": "cycle"}
     extractor = load("i3d", streams="flow", flow_type="pwc", weights=weights, device="cpu", **stack)
     video = moving_pattern(frames, 64, 64)
     features = extractor.extract(video, source_fps=25)
-    left = range(10 * (rows - 1), frames)
-    assert len(features) == rows and features.end_seconds[-1] == frames / 25
+    left = range(10 * (count - 1), frames)
+    assert len(features) == count and features.end_seconds[-1] == frames / 25
     assert features.padded_frames is not None and features.padded_frames[-1] == 11 - len(left)
     alone = extractor.extract(video[np.resize(left, 11)], source_fps=25).values["flow"]
     assert np.abs(features.values["flow"][-1] - alone[0]).max() <= 1e-4 * np.abs(alone).max()
@@ -347,9 +347,9 @@ def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: Standin) -> 
         state = synthetic_weights.state_dict("i3d", f"i3d_{stream.key}")
         kernel, bias = state["conv3d_0c_1x1.conv3d.weight"].flatten(1), state["conv3d_0c_1x1.conv3d.bias"]
         logits = kernel.numpy() @ features.values[stream.key][0] + bias.numpy()
-        (row,) = features.predictions[stream.key]
+        (prediction,) = features.predictions[stream.key]
         assert stream.labels is not None
-        assert [entry.label for entry in row.classes] == [stream.labels[k] for k in np.argsort(-logits)[:5]]
+        assert [entry.label for entry in prediction.classes] == [stream.labels[k] for k in np.argsort(-logits)[:5]]
 
 
 # --- sizes
@@ -415,8 +415,8 @@ def test_frames_too_small_for_raft(
     (planned,) = plan(frames, "raft", source_fps=25, **settings)
     assert message in planned.reasons["raft"]
     enough = int(str(error.value).rpartition("--side-size ")[2].partition(")")[0])
-    (row,) = extract_flow(*frames, extractor=quick_raft(**{**settings, "side_size": enough}))
-    assert min(row.shape[1:]) >= 121 and np.isfinite(row).all()
+    (flow_field,) = extract_flow(*frames, extractor=quick_raft(**{**settings, "side_size": enough}))
+    assert min(flow_field.shape[1:]) >= 121 and np.isfinite(flow_field).all()
     with pytest.raises(MediaError, match="too small"):
         quick_raft(**{**settings, "side_size": enough - 1}).extract(frames, source_fps=25)
 
@@ -433,12 +433,12 @@ def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint:
     assert outcome.status == "failed" and not files(tmp_path / "out")
     assert f"{video}: the frame size changes at 0.16 s, and pwc_net_sintel needs one" in outcome.reason
     assert "(preprocessed to 3 × 64 × 96 before, 3 × 80 × 96 after)" in outcome.reason
-    (row, *_) = (
+    (flow_field, *_) = (
         load("pwc", side_size=64, resize_to_smaller_edge=True, weights=settings["weights"])
         .extract(before)
         .values["pwc"]
     )
-    assert row.shape == (2, 64, 96)
+    assert flow_field.shape == (2, 64, 96)
 
 
 @pytest.mark.parametrize(
@@ -487,10 +487,10 @@ def test_tail_pad_is_suggested_only_if_it_helps(synthetic_checkpoint: Standin) -
 @pytest.mark.parametrize("dtype", [np.float32, np.float16])
 def test_streamed_npy_file_equals_np_save(tmp_path: Path, count: int, dtype: type[np.floating[Any]]) -> None:
     array = np.random.default_rng(0).standard_normal((count + 1, 2, 3, 5)).astype(np.float32)
-    rows = NpyFileBuffer(tmp_path / "new" / "rows.npy", dtype)
+    buffer = NpyFileBuffer(tmp_path / "new" / "buffer.npy", dtype)
     for row in array:
-        rows.append(row)
-    path = rows.finish(count)
+        buffer.append(row)
+    path = buffer.finish(count)
     np.save(tmp_path / "whole.npy", array[:count].astype(dtype))
     assert np.array_equal(np.load(path), array[:count].astype(dtype)) and np.load(path).dtype == dtype
     assert path.read_bytes() == (tmp_path / "whole.npy").read_bytes()
@@ -560,7 +560,7 @@ def test_truncated_video_leaves_no_files(
     seen: list[set[str]] = []
     append = NpyFileBuffer.append
     monkeypatch.setattr(
-        NpyFileBuffer, "append", lambda rows, row: append(rows, row) or seen.append(files(tmp_path / "out"))
+        NpyFileBuffer, "append", lambda buffer, row: append(buffer, row) or seen.append(files(tmp_path / "out"))
     )
     video.write_bytes(content[: len(content) * 45 // 100])
     outcome = run(preview=True)
@@ -635,8 +635,8 @@ def test_failed_flow_frees_disk_space_for_other_features(
     left: list[set[str]] = []
     append = NpyFileBuffer.append
 
-    def full(rows: NpyFileBuffer, row: npt.NDArray[Any]) -> None:
-        append(rows, row)
+    def full(buffer: NpyFileBuffer, row: npt.NDArray[Any]) -> None:
+        append(buffer, row)
         if left:
             raise OSError(28, "No space left on device")
         left.append(files(tmp_path / "out"))

@@ -205,7 +205,7 @@ def test_waveform_windows_join_seamlessly(seconds: float, tmp_path: Path, runtim
     actual, expected = features.values["hf_audio"], library_features(folder, "hubert", audio[:, 0] / np.float32(32768))
     assert actual.shape == expected.shape
     assert np.abs(actual - expected).max() <= 1e-4 * np.abs(expected).max()
-    assert np.abs(np.diff(expected, axis=0)).max() > 0.1 * np.abs(expected).max(), "rows must differ"
+    assert np.abs(np.diff(expected, axis=0)).max() > 0.1 * np.abs(expected).max(), "embeddings must differ"
     assert np.allclose(features.start_seconds, np.arange(len(actual)) / 50)
 
 
@@ -213,8 +213,8 @@ def test_audio_text_similarities_match_library(checkpoint: Callable[[str], Path]
     folder, texts, audio = checkpoint("clap"), ["rain", "a dog"], tones(10, 48_000)
     save_tokenizer(folder)
     path = write_audio(tmp_path / "a.wav", audio, rate=48_000)
-    rows = load("hf_audio", model_name=str(folder), device="cpu").extract(path).values["hf_audio"]
-    actual = rows @ embed_text("hf_audio", texts, model_name=str(folder)).T
+    embeddings = load("hf_audio", model_name=str(folder), device="cpu").extract(path).values["hf_audio"]
+    actual = embeddings @ embed_text("hf_audio", texts, model_name=str(folder)).T
     model = transformers.ClapModel.from_pretrained(folder).eval()
     words = transformers.AutoTokenizer.from_pretrained(folder)(texts, padding=True, return_tensors="pt")
     features = transformers.AutoFeatureExtractor.from_pretrained(folder)(
@@ -306,13 +306,13 @@ def test_remainder_shorter_than_a_spectrogram_frame_is_dropped(
 
 
 @pytest.mark.parametrize("name", ["clap", "ast"])
-@pytest.mark.parametrize(("tail", "rows"), [("drop", 2), ("pad", 3), ("all", 4)])
+@pytest.mark.parametrize(("tail", "count"), [("drop", 2), ("pad", 3), ("all", 4)])
 def test_hop_seconds_sets_the_window_stride(
-    checkpoint: Callable[[str], Path], tmp_path: Path, name: str, tail: str, rows: int
+    checkpoint: Callable[[str], Path], tmp_path: Path, name: str, tail: str, count: int
 ) -> None:
     audio = write_audio(tmp_path / "a.wav", tones(16, 48_000), rate=48_000)
     features = load("hf_audio", model_name=str(checkpoint(name)), hop_seconds=4, tail=tail).extract(audio)
-    assert features.start_seconds.tolist() == [0, 4, 8, 12][:rows]
+    assert features.start_seconds.tolist() == [0, 4, 8, 12][:count]
 
 
 def test_hop_seconds_is_rejected_for_per_step_models(checkpoint: Callable[[str], Path]) -> None:

@@ -133,8 +133,8 @@ def test_image_text_similarities_match_library(
     with torch.inference_mode():
         logits = model(words["input_ids"], pixels(folder, frames)).logits_per_image
         expected = (logits - model.logit_bias) / model.logit_scale.exp()
-    rows = load("hf_image", model_name=str(folder), normalize=True, device="cpu").extract(frames, source_fps=25)
-    actual = rows.values["hf_image"] @ embed_text("hf_image", texts, model_name=str(folder), normalize=True).T
+    features = load("hf_image", model_name=str(folder), normalize=True, device="cpu").extract(frames, source_fps=25)
+    actual = features.values["hf_image"] @ embed_text("hf_image", texts, model_name=str(folder), normalize=True).T
     assert np.abs(actual - expected.numpy()).max() < 1e-5 and np.ptp(expected) > 1e-3
     settings = {"model_name": str(folder), "source_fps": 25, "device": "cpu"}
     for pool in (None, "tokens"):  # the probabilities do not depend on what is saved

@@ -436,8 +436,10 @@ def test_video_text_similarities_match_library(
     save_tokenizer(folder)
     clip = frames[:8] if name == "xclip" else np.ascontiguousarray(frames[:8, :, :36])
     settings = {"model_name": str(folder), "normalize": True}
-    rows = load("hf_video", **settings, extraction_fps=25, device="cpu").extract(clip, source_fps=25).values["hf_video"]
-    actual = rows @ embed_text("hf_video", texts, **settings).T
+    embeddings = (
+        load("hf_video", **settings, extraction_fps=25, device="cpu").extract(clip, source_fps=25).values["hf_video"]
+    )
+    actual = embeddings @ embed_text("hf_video", texts, **settings).T
     model = getattr(transformers, MODELS_WITH_TEXT[name][0]).from_pretrained(folder).eval()
     video = preprocess_clip(MODELS_WITH_TEXT[name][2](), clip)
     words = transformers.AutoTokenizer.from_pretrained(folder)(
@@ -449,7 +451,7 @@ def test_video_text_similarities_match_library(
         by_video = model.get_video_features(video).pooler_output.reshape(1, -1)
         by_text = model.get_text_features(words["input_ids"], words["attention_mask"]).pooler_output
         expected = torch.nn.functional.cosine_similarity(by_video, by_text).numpy()
-    assert rows.shape == (1, by_text.shape[1])
+    assert embeddings.shape == (1, by_text.shape[1])
     assert np.abs(actual[0] - expected).max() < 1e-5 and np.ptp(expected) > 1e-3
 
 

@@ -140,5 +140,5 @@ def test_clip_tokenizer_matches_openai() -> None:
     )
 
 
-def unit(rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
-    return rows / np.linalg.norm(rows, axis=1, keepdims=True)
+def unit(embeddings: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+    return embeddings / np.linalg.norm(embeddings, axis=1, keepdims=True)

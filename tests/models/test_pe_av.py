@@ -83,7 +83,7 @@ def library_features(folder: Path, video: Path, modality: str) -> npt.NDArray[np
     video_processor = transformers.AutoVideoProcessor.from_pretrained(folder)
     audio_processor = transformers.AutoFeatureExtractor.from_pretrained(folder)
     frames, audio = clips(video)
-    rows = []
+    embeddings = []
     for second in (0, 1):
         # Frame k at 5 fps is the one displayed at k / 5 + 1 / 10 s, as FFmpeg's fps filter rounds.
         clip = np.stack([frames[25 * second + 5 * k + 2] for k in range(5)])
@@ -97,8 +97,10 @@ def library_features(folder: Path, video: Path, modality: str) -> npt.NDArray[np
                 return_audio_embeds=True,
                 return_video_embeds=True,
             )
-        rows.append({"both": both.audio_video_embeds, "audio": both.audio_embeds, "video": both.video_embeds}[modality])
-    return torch.cat(rows).numpy()
+        embeddings.append(
+            {"both": both.audio_video_embeds, "audio": both.audio_embeds, "video": both.video_embeds}[modality]
+        )
+    return torch.cat(embeddings).numpy()
 
 
 @pytest.mark.parametrize(
@@ -114,7 +116,7 @@ def test_features_match_library(modality: str, checkpoint: Path, video: Path, ru
     actual, expected = features.values["pe_av"], library_features(checkpoint, video, modality)
     assert actual.shape == expected.shape == (2, 24)
     assert np.abs(actual - expected).max() <= 1e-5 * np.abs(expected).max()
-    assert np.abs(expected[0] - expected[1]).max() > 0.01 * np.abs(expected).max(), "rows must differ"
+    assert np.abs(expected[0] - expected[1]).max() > 0.01 * np.abs(expected).max(), "embeddings must differ"
     assert features.start_seconds.tolist() == [0, 1] and features.end_seconds.tolist() == [1, 2]
     assert extractor.streams[0].run.runtime.name.startswith(runtime)
 

@@ -59,7 +59,7 @@ def align_with_golden(features: Features, case: str, end_seconds: float | None =
 
 
 def relative_errors(actual: Rows, expected: Rows) -> Rows:
-    """Return the largest error of each row, relative to the largest value of the oracle row."""
+    """Return the largest error of each embedding, relative to the largest value of the oracle embedding."""
     return np.abs(actual - expected).max(axis=1) / np.abs(expected).max(axis=1)
 
 
@@ -68,7 +68,7 @@ def cosines(actual: Rows, expected: Rows) -> Rows:
 
 
 def retrieval_accuracy(actual: Rows, expected: Rows) -> float:
-    """Return the fraction of rows that are nearer to the matching oracle row than to any other oracle row."""
+    """Return the fraction of embeddings that are nearer to their match in the oracle than to any other."""
     distances = np.linalg.norm(actual[:, None] - expected[None], axis=2)
     return float((distances.argmin(axis=1) == np.arange(len(actual))).mean())
 
@@ -125,11 +125,11 @@ def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Stan
 def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
     extractor = load("r21d", weights=synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics"), batch_size=1)
     features = extractor.extract(bikes, end_seconds=1.3)
-    actual, rows = features.values["r21d"], 2
-    assert actual.shape == (rows, 512) and actual.dtype == np.float32
-    assert relative_errors(actual, golden("bikes|r21d", "r21d")[:rows]).max() <= 1e-4
-    assert np.allclose(features.timestamps_ms, np.arange(rows) * 640)
-    assert np.allclose(features.end_timestamps_ms, np.arange(1, rows + 1) * 640)
+    actual, count = features.values["r21d"], 2
+    assert actual.shape == (count, 512) and actual.dtype == np.float32
+    assert relative_errors(actual, golden("bikes|r21d", "r21d")[:count]).max() <= 1e-4
+    assert np.allclose(features.timestamps_ms, np.arange(count) * 640)
+    assert np.allclose(features.end_timestamps_ms, np.arange(1, count + 1) * 640)
     assert features.fps == 25
 
 
@@ -199,8 +199,8 @@ class RecordedFlow:
     def encode(self, items: Sequence[Any]) -> tuple[list[Any], int]:
         return list(items), 0
 
-    def forward(self, rows: Sequence[Sequence[Any]]) -> tuple[Any, None]:
-        return np.concatenate([self._flow(*pair) for pair in rows]), None
+    def forward(self, pairs: Sequence[Sequence[Any]]) -> tuple[Any, None]:
+        return np.concatenate([self._flow(*pair) for pair in pairs]), None
 
     def _flow(self, first: Any, second: Any) -> Any:
         pair = self._pairs.get((first.tobytes(), second.tobytes()))

@@ -192,8 +192,8 @@ def test_frame_stream_and_chained_stream_stay_aligned(
 
 def test_features_do_not_depend_on_batch_size(video: Path) -> None:
     single, batched = (load("motion", step_size=1, batch_size=size).extract(video) for size in (1, 3))
-    for key, rows in single.values.items():
-        assert np.allclose(rows, batched.values[key], atol=1e-6) and rows.any()
+    for key, embeddings in single.values.items():
+        assert np.allclose(embeddings, batched.values[key], atol=1e-6) and embeddings.any()
     assert single.start_seconds.tolist() == batched.start_seconds.tolist()
 
 

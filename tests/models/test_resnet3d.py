@@ -155,7 +155,7 @@ def test_hero_sampling_depends_on_native_rate(tmp_path: Path, caffe2: Caffe2, mo
     assert features.start_seconds.tolist() == [0, 2] and features.end_seconds.tolist() == [2, 4]
     levels = (features.values["slowfast"][:, :32] * 0.225 + 0.45) * 255
     indices = torch.linspace(0, 64 * 10 / 30 - 1, 32).long().tolist()
-    expected = [(16 + 6 * ((60 * row + index) // 3)) for row in range(2) for index in indices]
+    expected = [(16 + 6 * ((60 * clip + index) // 3)) for clip in range(2) for index in indices]
     assert np.abs(levels.flatten() - expected).max() < 6
 
 

@@ -129,12 +129,12 @@ def run_on_gpu(stream: Stream, item: Any, precision: str) -> npt.NDArray[np.floa
 @pytest.mark.parametrize("precision", ["fp32", "bf16", "fp16"])
 def test_every_model_runs(extractor: Extractor, precision: str) -> None:
     for stream in extractor.streams:
-        row = make_input(extractor)
+        value = make_input(extractor)
         with simulated_cuda():
             for link in stream.chain():
-                row = run_on_gpu(link, row, precision)
+                value = run_on_gpu(link, value, precision)
         expected = stream.row_shape(*FRAME.shape[:2]) if callable(stream.row_shape) else stream.row_shape
-        assert (stream.join or row.shape[-len(expected) :] == expected) and row.dtype == np.float32
+        assert (stream.join or value.shape[-len(expected) :] == expected) and value.dtype == np.float32
 
 
 def test_every_family_is_covered() -> None:
@@ -175,11 +175,11 @@ def sampled_often(maps: Tensor) -> Tensor:
     ids=["device", "copy", "layout", "dtype", "cudnn"],
 )
 def test_simulation_detects_gpu_only_bugs(fault: Callable[[Tensor], Tensor], precision: str, message: str) -> None:
-    rows = [np.zeros((3, 8, 8), np.float32)] * BATCH_SIZE
+    frames = [np.zeros((3, 8, 8), np.float32)] * BATCH_SIZE
     model = WithHead(Planted(fault), None)
-    TorchRuntime(model, Placement(CPU)).forward(rows)
+    TorchRuntime(model, Placement(CPU)).forward(frames)
     with simulated_cuda(), pytest.raises((RuntimeError, ValueError), match=message):
-        TorchRuntime(model, Placement(GPU, precision=precision)).forward(rows)
+        TorchRuntime(model, Placement(GPU, precision=precision)).forward(frames)
 
 
 def test_raft_samples_large_batches_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,9 +16,9 @@ from video_features import load
 @pytest.mark.usefixtures("x86_pixels")
 def test_features_match_original_code(synthetic_checkpoint: Callable[[str, str], Path], bikes: Path) -> None:
     extractor = load("sscd", weights=synthetic_checkpoint("sscd", "disc_mixup"), device="cpu", batch_size=2)
-    rows, expected = extractor.extract(bikes, end_seconds=0.08).values["sscd"], np.load(GOLDEN / "sscd.npy")
+    embeddings, expected = extractor.extract(bikes, end_seconds=0.08).values["sscd"], np.load(GOLDEN / "sscd.npy")
     allowed = 1e-4 * np.abs(expected).max()
-    assert np.abs(rows - expected).max() < allowed < np.abs(expected[0] - expected[1]).max()
+    assert np.abs(embeddings - expected).max() < allowed < np.abs(expected[0] - expected[1]).max()
 
 
 def test_pooling_keeps_unit_length(

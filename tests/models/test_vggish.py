@@ -150,11 +150,11 @@ def test_pca_file_formats_give_equal_values(
 ) -> None:
     as_saved(pca_arrays(), tmp_path / "pca.pth")
     embeddings = GOLDEN["vggish/features"]
-    rows = [
+    outputs = [
         load("vggish", weights={"vggish": vggish_weights, "pca": file}, post_process=True).streams[0].run(embeddings)[0]
         for file in (pca, tmp_path / "pca.pth")
     ]
-    assert np.array_equal(*rows)
+    assert np.array_equal(*outputs)
 
 
 @pytest.mark.slow
@@ -206,10 +206,10 @@ def test_each_embedding_depends_only_on_its_window(tmp_path: Path, small_vggish:
     features = small_vggish(hop_seconds=hop).extract(path)
     assert len(features) == int((5 - 0.975) / hop) + 1
     alone = small_vggish()
-    for row, start in enumerate(features.start_seconds):
+    for index, start in enumerate(features.start_seconds):
         first = round(start * 16_000)
-        excerpt = write_audio(tmp_path / f"{row}.wav", samples[first : first + 15_600])
-        assert np.array_equal(alone.extract(excerpt).values["vggish"][0], features.values["vggish"][row])
+        excerpt = write_audio(tmp_path / f"{index}.wav", samples[first : first + 15_600])
+        assert np.array_equal(alone.extract(excerpt).values["vggish"][0], features.values["vggish"][index])
 
 
 def test_too_short_audio_reports_minimum_duration(tmp_path: Path, small_vggish: Load) -> None:
@@ -294,8 +294,8 @@ def test_reference_cli(tmp_path: Path, vggish_weights: Path, bigbuckbunny: Path)
         "keep_tmp_files=false",
     ]
     assert reference_cli.main(["feature_type=vggish", "on_extraction=save_numpy", "device=cpu", *arguments]) == 0
-    rows = np.load(tmp_path / "vggish" / "bigbuckbunny_vggish.npy")
-    assert relative_error(rows, PIPELINES["bigbuckbunny|vggish|vggish"]) <= 1e-2
+    embeddings = np.load(tmp_path / "vggish" / "bigbuckbunny_vggish.npy")
+    assert relative_error(embeddings, PIPELINES["bigbuckbunny|vggish|vggish"]) <= 1e-2
 
 
 @pytest.mark.parametrize(

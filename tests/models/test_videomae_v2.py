@@ -88,20 +88,20 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Standin,
         show_pred=True,
     )
     features = extractor.extract(images, source_fps=25)
-    rows = features.values["videomae_v2"]
-    assert rows.shape == (2, 384) and rows.dtype == np.float32  # range(0, 23 − 15, 4)
+    embeddings = features.values["videomae_v2"]
+    assert embeddings.shape == (2, 384) and embeddings.dtype == np.float32  # range(0, 23 − 15, 4)
     assert features.start_seconds.tolist() == [0, 4 / 25] and features.end_seconds.tolist() == [16 / 25, 20 / 25]
 
-    def row_from(start: int) -> npt.NDArray[np.float32]:
+    def embed_from(start: int) -> npt.NDArray[np.float32]:
         levels = torch.from_numpy(images[start : start + 16]).permute(3, 0, 1, 2)
         clip = interpolate(levels / 255, (224, 224), mode="bilinear", align_corners=False)
         return extractor.streams[0].run(clip[None].numpy())[0][0]
 
-    assert error(rows[1], row_from(4)) < 1e-4
+    assert error(embeddings[1], embed_from(4)) < 1e-4
     head = synthetic_weights.state_dict("videomae_v2", SMALL)
-    logits = rows @ head["head.weight"].numpy().T + head["head.bias"].numpy()
+    logits = embeddings @ head["head.weight"].numpy().T + head["head.bias"].numpy()
     assert features.predictions is not None
-    best = [[entry.label for entry in row.classes] for row in features.predictions["videomae_v2"]]
+    best = [[entry.label for entry in prediction.classes] for prediction in features.predictions["videomae_v2"]]
     assert best == [[labels[index] for index in np.argsort(-row)[:5]] for row in logits]
 
 
