@@ -37,9 +37,13 @@ def check_reachable(url: str, *, with_socks: bool = False, is_optional: bool = F
     """
     proxy = get_proxy(url, with_socks=with_socks)
     target = proxy or urllib.parse.urlsplit(url)
-    host, port = target.hostname or "", target.port or PORTS.get(target.scheme, 443)
-    label = f"{'the proxy ' if proxy else ''}{host}{f':{port}' if target.port else ''}"
-    result, pauses = Results(), () if is_optional else LOOKUP_PAUSES_SECONDS
+    host = target.hostname or ""
+    port = target.port or PORTS.get(target.scheme, 443)
+    label = f"{host}:{port}" if target.port else host
+    if proxy:
+        label = f"the proxy {label}"
+    pauses = () if is_optional else LOOKUP_PAUSES_SECONDS
+    result = Results()
     # A daemon thread, because DNS lookups cannot be interrupted.
     Thread(target=lambda: result.put(_connect(host, port, label, pauses)), daemon=True).start()
     try:
@@ -61,6 +65,7 @@ def _wait_for(result: Results) -> OSError | None:
 
 
 def _resolve(host: str, port: int, pauses: tuple[float, ...]) -> list[Any]:
+    """Look up a host's addresses, retrying temporary DNS failures after each of the pauses (seconds)."""
     deadline = time.monotonic() + LOOKUP_RETRY_SECONDS
     for pause in pauses:
         try:
@@ -83,7 +88,8 @@ def _connect(host: str, port: int, label: str, pauses: tuple[float, ...]) -> OSE
         Thread(target=_open, args=(str(address[0]), port, results), daemon=True).start()
     failures = []
     for _ in addresses:
-        if (failure := results.get()) is None:
+        failure = results.get()
+        if failure is None:
             return None
         failures.append(failure)
     return OSError(f"no network: {label} cannot be reached ({failures[0].strerror or failures[0]})")

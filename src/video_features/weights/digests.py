@@ -33,7 +33,8 @@ def get_file_digests(path: Path, *, with_git_blob: bool, reread: bool) -> Digest
     entry = cache_folder() / "digests" / f"{short_hash(repr(name))}.json"
     before = path.stat()
     key = _cache_key(name, before)
-    if not reread and (text := read_cache_entry(entry, key)) is not None:
+    text = None if reread else read_cache_entry(entry, key)
+    if text is not None:
         cached = Digests(**json.loads(text))
         if cached.git_blob or not with_git_blob:
             return cached
@@ -51,7 +52,8 @@ def _cache_key(name: str, info: os.stat_result) -> str:
 
 
 def _compute_digests(path: Path, size: int, with_git_blob: bool) -> Digests:
-    sha256, git_blob = hashlib.sha256(), hashlib.sha1(f"blob {size}\0".encode(), usedforsecurity=False)
+    sha256 = hashlib.sha256()
+    git_blob = hashlib.sha1(f"blob {size}\0".encode(), usedforsecurity=False)
     with path.open("rb") as file:
         while block := file.read(BLOCK_BYTES):
             sha256.update(block)

@@ -10,6 +10,8 @@ from pathlib import Path
 from ..errors import pluralize
 
 HEAD_BYTES = 4096
+SAFETENSORS_PREFIX_BYTES = 8  # the length of the JSON header that follows, as a little-endian integer
+MAX_SAFETENSORS_HEADER_BYTES = 100_000_000  # the library's limit
 # {first bytes: what the file is, and what to do}
 SIGNATURES = {
     b"version https://git-lfs.github.com/": "a Git LFS pointer, not the file itself: run `git lfs pull` in its "
@@ -72,21 +74,24 @@ def _describe_contents(names: list[str]) -> str:
 
 def _sniff_checkpoint(path: Path, head: bytes, size: int) -> str:
     """Recognize the non-zip checkpoint formats: safetensors and pickles."""
-    header_bytes = int.from_bytes(head[:8], "little")
-    if head[8:9] == b"{" and 0 < header_bytes < 100_000_000:
-        if header_bytes + 8 <= size and path.suffix != ".safetensors":
+    prefix, rest = head[:SAFETENSORS_PREFIX_BYTES], head[SAFETENSORS_PREFIX_BYTES:]
+    header_bytes = int.from_bytes(prefix, "little")
+    if rest.startswith(b"{") and 0 < header_bytes < MAX_SAFETENSORS_HEADER_BYTES:
+        if SAFETENSORS_PREFIX_BYTES + header_bytes <= size and path.suffix != ".safetensors":
             return MISNAMED_SAFETENSORS
         return _truncated_safetensors(path, header_bytes, size)
-    if head[:1] == b"\x80" and head[1:2] in b"\2\3\4\5" and path.suffix == ".safetensors":
+    is_pickle = head[:1] == b"\x80" and head[1:2] in b"\2\3\4\5"  # the opcode PROTO, and its version
+    if is_pickle and path.suffix == ".safetensors":
         return MISNAMED_PYTORCH
     return ""
 
 
 def _truncated_safetensors(path: Path, header_bytes: int, size: int) -> str:
-    expected = header_bytes + 8
+    """Return a message if the file is shorter than its header declares, or else ""."""
+    expected = SAFETENSORS_PREFIX_BYTES + header_bytes
     if expected <= size:
         with path.open("rb") as file:
-            file.seek(8)
+            file.seek(SAFETENSORS_PREFIX_BYTES)
             tensors = json.loads(file.read(header_bytes))
         ends = [tensor["data_offsets"][1] for tensor in tensors.values() if "data_offsets" in tensor]
         expected += max(ends, default=0)

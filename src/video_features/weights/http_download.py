@@ -8,6 +8,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable
+from http import HTTPStatus
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any
@@ -48,16 +49,16 @@ def download_url(url: str, path: Path, *, check: Callable[[Path], object], resum
         part = path.with_name(f"{path.name}.part")
         if not resume:
             remove_file(part)
-        resumed = _size(part) > 0
         # The partial file may be from a different version, so if the check fails, start over once.
-        for is_last_try in (False, True) if resumed else (True,):
+        attempts = 2 if _get_size(part) > 0 else 1
+        for attempt in range(1, attempts + 1):
             _fetch(url, part)
             try:
                 check(part)
                 break
             except WeightsError:
                 remove_file(part)
-                if is_last_try:
+                if attempt == attempts:
                     raise
         atomic_replace(part, path)
 
@@ -69,7 +70,7 @@ def _fetch(url: str, part: Path) -> None:
     def fetch_rest() -> None:
         nonlocal failure
         if failure:
-            log.info("%s: %s; resuming from %d bytes", url, failure, _size(part))
+            log.info("%s: %s; resuming from %d bytes", url, failure, _get_size(part))
         try:
             if _fetch_rest(url, part):
                 return
@@ -80,7 +81,7 @@ def _fetch(url: str, part: Path) -> None:
             retryable = RetryableError(str(error), error.code, error.headers)
         except NETWORK_ERRORS as error:
             # With nothing downloaded yet, assume that the machine is offline or the URL is wrong.
-            if not _size(part) and not is_temporary_dns_failure(error):
+            if not _get_size(part) and not is_temporary_dns_failure(error):
                 raise
             retryable = RetryableError(str(error))
         failure = str(retryable)
@@ -89,11 +90,11 @@ def _fetch(url: str, part: Path) -> None:
     try:
         call_with_retries(fetch_rest, url, PAUSES_SECONDS)
     except RetryableError as error:
-        kept = f"; the partial download is kept in {part}, and the next run resumes it" if _size(part) else ""
+        kept = f"; the partial download is kept in {part}, and the next run resumes it" if _get_size(part) else ""
         raise OSError(f"{error}{kept}") from error
 
 
-def _size(part: Path) -> int:
+def _get_size(part: Path) -> int:
     return part.stat().st_size if part.exists() else 0
 
 
@@ -114,19 +115,19 @@ def _open(request: urllib.request.Request, timeout: float) -> Any:
 
 def _fetch_rest(url: str, part: Path) -> bool:
     """Send one request and append the response to `part`. Return whether `part` is complete."""
-    offset = _size(part)
+    offset = _get_size(part)
     request = urllib.request.Request(url, headers={"User-Agent": "video_features"})
     if offset:
         request.add_header("Range", f"bytes={offset}-")
     try:
         response = _open(request, timeout=READ_TIMEOUT_SECONDS)
     except urllib.error.HTTPError as error:
-        if error.code != 416:
+        if error.code != HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
             raise
         error.close()  # nothing beyond `offset`: `part` is complete or too long, which the checksum will show
         return True
     with response:
-        if response.status != 206:
+        if response.status != HTTPStatus.PARTIAL_CONTENT:
             offset = 0  # the server ignored the range and sends the file from the start
         length = response.headers.get("Content-Length")
         total = None if length is None else offset + int(length)
@@ -143,4 +144,4 @@ def _fetch_rest(url: str, part: Path) -> bool:
                     logged_at = time.monotonic()
                     of_total = "" if total is None else f" of {total / 1e6:.1f}"
                     log.info("Downloading %s: %.1f%s MB so far", part.stem, file.tell() / 1e6, of_total)
-        return total is None or _size(part) == total
+        return total is None or _get_size(part) == total

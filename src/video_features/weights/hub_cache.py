@@ -1,8 +1,8 @@
-"""Lookups in the Hugging Face Hub cache that avoid importing `huggingface_hub` (0.2 s) unless a file is not found.
+"""Parses the names of Hugging Face Hub models, `OWNER/NAME[@REVISION]`, and finds their files in the Hub cache.
 
-The layout is documented at https://huggingface.co/docs/huggingface_hub/guides/manage-cache.
+Lookups avoid importing `huggingface_hub` (0.2 s) unless a file is not found. The cache's layout is documented at
+https://huggingface.co/docs/huggingface_hub/guides/manage-cache.
 """
-# MERGED revisions: Names of models on the Hugging Face Hub: `OWNER/NAME`, or `OWNER/NAME@REVISION` with a branch, tag or commit.
 
 from __future__ import annotations
 
@@ -21,9 +21,27 @@ REPOSITORY = r"(?!\.)[\w.-]+(/[\w.-]+)?"
 REVISION = r"(?!\.)[\w.+-]+(/(?!\.)[\w.+-]+)*"
 
 
+def is_hub_name(name: str) -> bool:
+    """Return whether a name starts with a well-formed repository. `split_revision` validates the rest."""
+    return re.fullmatch(REPOSITORY, name.partition("@")[0]) is not None
+
+
+def split_revision(name: str) -> tuple[str, str]:
+    """Return the repository and the revision ("" if absent). Raises SettingsError if the revision is malformed."""
+    repository, at, revision = name.partition("@")
+    if at and not re.fullmatch(REVISION, revision):
+        raise SettingsError(f"{name}: expected a branch, tag or commit after the @, as in {repository}@main")
+    return repository, revision
+
+
+def join_revision(repository: str, revision: str) -> str:
+    return f"{repository}@{revision}" if revision else repository
+
+
 def find_in_hub_cache(repository: str, filenames: tuple[str, ...], revision: str = "") -> Path | None:
     """Return the first of `filenames` that is cached for a revision, without network access."""
-    if (path := _find_by_layout(repository, filenames, revision)) is not None:
+    path = _find_by_layout(repository, filenames, revision)
+    if path is not None:
         return path
     from huggingface_hub import try_to_load_from_cache
 
@@ -58,6 +76,7 @@ def _symlink_chain(path: Path) -> list[Path]:
 
 
 def _find_by_layout(repository: str, filenames: tuple[str, ...], revision: str = "") -> Path | None:
+    """Look for the files in the cache's folders directly, without `huggingface_hub`."""
     folder = repository_folder(repository)
     ref = folder / "refs" / (revision or "main")
     with suppress(OSError, ValueError):
@@ -75,7 +94,8 @@ def repository_folder(repository: str) -> Path:
 
 def hub_cache_root() -> Path:
     """Return `HF_HUB_CACHE`, from the library if it is imported, or else from the same environment variables."""
-    if folder := getattr(sys.modules.get("huggingface_hub.constants"), "HF_HUB_CACHE", None):
+    folder = getattr(sys.modules.get("huggingface_hub.constants"), "HF_HUB_CACHE", None)
+    if folder:
         return Path(folder)
     shared = os.environ.get("XDG_CACHE_HOME", _expand("~/.cache"))
     home = _expand(os.environ.get("HF_HOME", str(Path(shared, "huggingface"))))
@@ -85,20 +105,3 @@ def hub_cache_root() -> Path:
 
 def _expand(path: str) -> str:
     return os.path.expandvars(os.path.expanduser(path))  # noqa: PTH111  # same as the library
-
-
-def is_hub_name(name: str) -> bool:
-    """Return whether a name starts with a well-formed repository. `split_revision` validates the rest."""
-    return re.fullmatch(REPOSITORY, name.partition("@")[0]) is not None
-
-
-def split_revision(name: str) -> tuple[str, str]:
-    """Return the repository and the revision ("" if absent). Raises SettingsError if the revision is malformed."""
-    repository, at, revision = name.partition("@")
-    if at and not re.fullmatch(REVISION, revision):
-        raise SettingsError(f"{name}: expected a branch, tag or commit after the @, as in {repository}@main")
-    return repository, revision
-
-
-def join_revision(repository: str, revision: str) -> str:
-    return f"{repository}@{revision}" if revision else repository

@@ -97,7 +97,8 @@ def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bo
     from huggingface_hub import constants, get_hf_file_metadata, hf_hub_url
     from huggingface_hub.errors import HfHubHTTPError
 
-    endpoint, cached = constants.ENDPOINT, next((file.name for file in snapshot.iterdir() if file.is_file()), "")
+    endpoint = constants.ENDPOINT
+    cached = next((file.name for file in snapshot.iterdir() if file.is_file()), "")
     if constants.HF_HUB_OFFLINE or time.monotonic() < _unreachable_until.get((endpoint, is_optional), 0.0):
         return False
     try:

@@ -13,7 +13,7 @@ from .._utils.hints import shell_quote
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import torch_hub_folder
-from ..storage.locations import why_not_a_file
+from ..storage.locations import NOT_UTF8, why_not_a_file
 from .connectivity import check_reachable
 from .digests import get_file_digests
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
@@ -160,8 +160,10 @@ def resolve_weights(
 def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND) -> LocalWeights:
     """Like `resolve_weights`, but rehash cached files, replace corrupt ones, and also get companions and labels."""
     path = None if weights.path else find_local_weights(weights)
-    for file, published in ({} if path is None else _checkpoint_files(path, weights)).items():
-        if difference := _hash_and_compare(file, published, reread=True)[1]:
+    cached = {} if path is None else _checkpoint_files(path, weights)
+    for file, published in cached.items():
+        _, difference = _hash_and_compare(file, published, reread=True)
+        if difference:
             log.warning("%s: damaged, or not the published file: %s; downloading it again", file, difference)
             try:
                 delete_with_links(file)
@@ -179,13 +181,24 @@ def check_weights_path(weights: Weights, *, model: str) -> None:
     """Raise WeightsError if `weights.path` is set but is not a usable file."""
     if weights.path is None:
         return
-    if (index := find_checkpoint_index(weights.path)) is not None:
+    index = find_checkpoint_index(weights.path)
+    if index is not None:
         raise WeightsError(f"{model}: the weights are sharded: give the path of their index, {index}")
-    if not (reason := why_not_a_file(weights.path)):
+    reason = why_not_a_file(weights.path)
+    if not reason:
         return
-    if reason == "no such file":
+    if _is_absent(weights.path) and not NOT_UTF8.search(str(weights.path)):  # else `reason` names the likely cause
         raise WeightsError(f"{model}: no such weights file: {weights.path}")
     raise WeightsError(f"{model}: weights file {weights.path}: {reason}; give the path of a checkpoint file")
+
+
+def _is_absent(path: Path) -> bool:
+    """Whether nothing is at a path, not even a broken symlink. False if that cannot be determined."""
+    try:
+        path.lstat()
+    except (OSError, ValueError) as error:
+        return isinstance(error, FileNotFoundError)
+    return False
 
 
 def find_local_weights(weights: Weights) -> Path | None:
@@ -249,6 +262,7 @@ def _describe_mismatch(algorithm: str, published: str, actual: str) -> str:
 
 
 def is_digest_published(path: Path, weights: Weights) -> bool:
+    """Whether every file of the checkpoint has a published hash to verify it against."""
     files = _checkpoint_files(path, weights).items()
     return bool(weights.sha256) or all(spec.git_blob or _published_sha256(file, spec) for file, spec in files)
 
@@ -263,6 +277,7 @@ def _get_torch_hub_path(url: str) -> Path:
 
 
 def _get_download_path(weights: Weights) -> Path:
+    """Return where a URL is cached: as in `torch.hub` if its file name is unique, or else in a folder of its own."""
     path = _get_torch_hub_path(weights.url)
     if weights.has_unique_name or (weights.sha256 and weights.sha256[:MIN_HASH_DIGITS] in path.name):
         return path
@@ -307,7 +322,8 @@ def _manual_download_hint(weights: Weights, command: str) -> str:
 
 def _download_url(weights: Weights) -> Path:
     def check(file: Path) -> None:
-        if difference := _hash_and_compare(file, weights, reread=True)[1]:
+        _, difference = _hash_and_compare(file, weights, reread=True)
+        if difference:
             raise WeightsError(
                 f"the download from {weights.url} is not the published file: {difference}. If a proxy or a login page "
                 "responded instead, download it on another network"

@@ -34,8 +34,10 @@ def is_checkpoint_index(path: Path) -> bool:
 
 def find_checkpoint_index(path: Path) -> Path | None:
     """Return the index if `path` is the folder of a sharded checkpoint or one of its shards."""
-    folder = path if path.is_dir() else path.parent if SHARD_NAME.search(path.name) else None
-    return None if folder is None else next(folder.glob(f"*{INDEX_SUFFIX}"), None)
+    if not path.is_dir() and not SHARD_NAME.search(path.name):
+        return None
+    folder = path if path.is_dir() else path.parent
+    return next(folder.glob(f"*{INDEX_SUFFIX}"), None)
 
 
 def checkpoint_names(filenames: tuple[str, ...]) -> tuple[str, ...]:

@@ -1,4 +1,10 @@
-"""A restricted unpickler for checkpoints, which never imports or calls anything that a file names.
+"""Reads the pickle-based checkpoint formats, without importing or calling anything that a file names.
+
+    PyTorch 1.6 and later   zip: NAME/data.pkl, and NAME/data/KEY for each storage
+    TorchScript             the same with a tree of modules in data.pkl, and their source in NAME/code/
+    PyTorch before 1.6      five pickles (magic number, version, system, object, storage keys), then for each key the
+                            number of elements as int64, and the elements
+    Caffe2                  one pickle of NumPy arrays
 
 A pickle is a sequence of function calls. Here each call is only recorded, as a `PickledObject`:
 
@@ -9,11 +15,17 @@ A pickle is a sequence of function calls. Here each call is only recorded, as a 
 
 from __future__ import annotations
 
+import functools
+import io
 import math
 import pickle
+import re
+import zipfile
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import IO, Any, ClassVar
 
 import numpy as np
@@ -43,6 +55,12 @@ ALLOWED_BUILTINS |= {"set", "frozenset", "dict", "list", "tuple"}
 # Extension codes bypass `find_class`, and BYTEARRAY8 allocates its declared size before it reads.
 UNSUPPORTED_OPCODES = {opcode[0] for opcode in (pickle.EXT1, pickle.EXT2, pickle.EXT4, pickle.BYTEARRAY8)}
 MAX_EXPANDED_ELEMENTS = 1 << 24  # limit for tensors larger than their storage, as from `Tensor.expand`
+
+LEGACY_MAGIC_NUMBER = 0x1950A86A20F9469CFC6C
+WRAPPER_KEYS = ("state_dict", "model", "module", "model_state")  # DeepSpeed uses `module`
+CAFFE2_TRAINING_STATE = re.compile("^lr$|^model_iter$|momentum")
+TORCHSCRIPT_CLASSES = "__torch__."
+DAMAGED = "damaged, the tensor data does not match its index: download or copy it again"
 
 
 class InvalidCheckpointError(pickle.UnpicklingError):
@@ -108,13 +126,16 @@ class _Unpickler(pickle._Unpickler):
         raise _unsupported_error(f"{module}.{name}")
 
     def persistent_load(self, reference: Any) -> Any:
+        """Parse a reference to data outside the pickle: ("storage", class, key, device, size[, view])."""
         if reference[0] == "module":  # the class and source code of a pickled `nn.Module`
             raise _unsupported_error(reference[1].name)
         _, cls, key, _, size, *view = reference
-        if (dtype := STORAGE_DTYPES.get(cls.name.rpartition(".")[2])) is None:
+        dtype = STORAGE_DTYPES.get(cls.name.rpartition(".")[2])
+        if dtype is None:
             raise _unsupported_error(cls.name)
         self._storages.setdefault(key, StorageRef(key, dtype, size))
-        return StorageRef(key, dtype, size, view[0][1] if view and view[0] else 0)
+        offset = view[0][1] if view and view[0] else 0  # a view is None or (key, offset, size)
+        return StorageRef(key, dtype, size, offset)
 
 
 def unpickle(file: IO[bytes], storages: dict[str, StorageRef] | None = None) -> Any:
@@ -139,8 +160,10 @@ def to_tensor(pickled: PickledObject, read_storage: Callable[[StorageRef], torch
     if function not in ("_rebuild_tensor", "_rebuild_tensor_v2", "_rebuild_tensor_v3"):
         raise _unsupported_error(pickled.name)
     storage, offset, shape, strides = pickled.args[:4]
-    # Newer dtypes, such as float8, have no storage class.
-    dtype = vars(torch)[pickled.args[6].name.removeprefix("torch.")] if function.endswith("v3") else storage.dtype
+    if function == "_rebuild_tensor_v3":  # names the dtype, because newer ones such as float8 have no storage class
+        dtype = vars(torch)[pickled.args[6].name.removeprefix("torch.")]
+    else:
+        dtype = storage.dtype
     if not math.prod(shape):
         return torch.empty(tuple(shape), dtype=dtype)
     elements = read_storage(storage).view(dtype)
@@ -153,12 +176,121 @@ def to_tensor(pickled: PickledObject, read_storage: Callable[[StorageRef], torch
 
 def _array_to_tensor(shape: tuple[int, ...], dtype: PickledObject, is_fortran: bool, data: bytes | str) -> torch.Tensor:
     """Build the array here, because NumPy trusts the memory layout that a pickle declares."""
-    code, byte_order = dtype.args[0], ">" if dtype.state[1] == ">" else "<"
+    code = dtype.args[0]
+    byte_order = ">" if dtype.state[1] == ">" else "<"
     if code not in ("f2", "f4", "f8"):
         raise _unsupported_error(f"a NumPy array of type {code}")
-    flat = np.frombuffer(data.encode("latin1") if isinstance(data, str) else data, byte_order + code).astype(code)
+    if isinstance(data, str):  # pickled by Python 2
+        data = data.encode("latin1")
+    flat = np.frombuffer(data, byte_order + code).astype(code)
     return torch.from_numpy(flat.reshape(shape, order="F" if is_fortran else "C"))
 
 
 def _unsupported_error(name: str) -> InvalidCheckpointError:
     return InvalidCheckpointError(f"it holds {name[:100]!r} and not only tensors: save only the state_dict")
+
+
+def read_pickled_checkpoint(path: Path) -> Any:
+    """Return a file's state dict, or whatever else it contains. A corrupt file may raise any exception."""
+    with path.open("rb") as file:
+        if file.peek(4).startswith(b"PK\3\4"):
+            return _read_zip(path)
+        first = unpickle(file)
+        if first == LEGACY_MAGIC_NUMBER:
+            return _read_legacy(file, path.stat().st_size)
+    blobs = first.get("blobs", first)  # Caffe2
+    weights = {name: blob for name, blob in blobs.items() if not CAFFE2_TRAINING_STATE.search(name)}
+    return _build_state_dict(weights, _no_storage)
+
+
+def _no_storage(storage: StorageRef) -> torch.Tensor:
+    raise InvalidCheckpointError(DAMAGED)
+
+
+def _build_state_dict(pickled: Any, read_storage: Callable[[StorageRef], torch.Tensor]) -> Any:
+    """Unwrap the state dict and build its tensors. Optimizer state is never read."""
+    state = _unwrap(pickled)
+    if isinstance(state, PickledObject):
+        return to_tensor(state, read_storage)
+    if not isinstance(state, Mapping):
+        return state
+    read_once = functools.cache(read_storage)  # tied weights share a storage
+    return {
+        name: to_tensor(value, read_once) if isinstance(value, PickledObject) else value
+        for name, value in state.items()
+    }
+
+
+def _unwrap(pickled: Any) -> Any:
+    """Return the state dict inside a training checkpoint, or the argument if it is not wrapped."""
+    for key in WRAPPER_KEYS:
+        if isinstance(pickled, Mapping) and isinstance(pickled.get(key), Mapping):
+            pickled = pickled[key]
+    return pickled
+
+
+def _read_legacy(file: io.BufferedReader, file_size: int) -> Any:
+    """Read the format of PyTorch before 1.6, from after the magic number. Each storage has an 8-byte size first."""
+    storages: dict[str, StorageRef] = {}
+    _version, _system, pickled, keys = (unpickle(file, storages) for _ in range(4))
+    if sorted(keys) != sorted(storages):
+        raise InvalidCheckpointError(DAMAGED)
+    expected_size = file.tell() + sum(8 + storage.nbytes for storage in storages.values())
+    if file_size < expected_size:
+        raise InvalidCheckpointError(f"truncated: {file_size} of {expected_size} bytes: download or copy it again")
+    positions = {}
+    for key in keys:
+        if int.from_bytes(file.read(8), "little") != storages[key].size:
+            raise InvalidCheckpointError(DAMAGED)
+        positions[key] = file.tell()
+        file.seek(storages[key].nbytes, io.SEEK_CUR)
+
+    def read_storage(storage: StorageRef) -> torch.Tensor:
+        if storage.nbytes != storages[storage.key].nbytes:
+            raise InvalidCheckpointError(DAMAGED)
+        file.seek(positions[storage.key])
+        return _bytes_to_tensor(file.read(storage.nbytes))
+
+    return _build_state_dict(pickled, read_storage)
+
+
+def _read_zip(path: Path) -> Any:
+    with zipfile.ZipFile(path) as archive:
+        (name,) = (name for name in archive.namelist() if re.fullmatch(r"[^/]*/data\.pkl", name))
+        folder = zipfile.Path(archive, name.removesuffix("data.pkl"))
+        is_torchscript = (folder / "constants.pkl").exists()
+        if not is_torchscript:
+            # PyTorch's own safe loader supports more kinds of tensors, but no NumPy arrays or configuration objects.
+            with suppress(pickle.UnpicklingError):
+                return _unwrap(torch.load(path, map_location="cpu", weights_only=True))
+        pickled = unpickle(io.BytesIO((folder / "data.pkl").read_bytes()))
+        if is_torchscript:
+            pickled = dict(_module_tensors(pickled, folder / "code"))
+        return _build_state_dict(
+            pickled, lambda storage: _bytes_to_tensor((folder / "data" / storage.key).read_bytes())
+        )
+
+
+def _bytes_to_tensor(data: bytes) -> torch.Tensor:
+    return torch.frombuffer(bytearray(data), dtype=torch.uint8)
+
+
+def _module_tensors(module: PickledObject, code: zipfile.Path, prefix: str = "") -> Iterator[tuple[str, PickledObject]]:
+    """Yield the parameters and buffers of a TorchScript module, named as in its `state_dict`."""
+    declared = _declared_tensors(module, code)
+    for name, value in module.state.items():
+        if not isinstance(value, PickledObject):
+            continue
+        if value.name.startswith(TORCHSCRIPT_CLASSES):
+            yield from _module_tensors(value, code, f"{prefix}{name}.")
+        elif value.name.startswith("torch._utils._rebuild") and (declared is None or name in declared):
+            yield prefix + name, value
+
+
+def _declared_tensors(module: PickledObject, code: zipfile.Path) -> list[str] | None:
+    """Return the names of parameters and buffers, as opposed to plain tensors. Old archives lack them: None."""
+    package, _, name = module.name.rpartition(".")
+    source = code / f"{package.replace('.', '/')}.py"
+    header = rf"^class {re.escape(name)}\(Module\):\s+__parameters__ = (.*)\s+__buffers__ = (.*)"
+    match = re.search(header, source.read_text(encoding="utf-8"), re.MULTILINE) if source.exists() else None
+    return None if match is None else re.findall(r'"([^"]+)"', match[1] + match[2])
