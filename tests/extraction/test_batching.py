@@ -64,9 +64,11 @@ def test_short_videos_fill_batches_together(
     assert sum(recorder.sizes) == 11 and recorder.sizes.count(4) == 2, "two full batches and the rest"
     for k, outcome in enumerate(outcomes):
         assert outcome.features is not None
-        rows = outcome.features.values["colour"]
-        assert (rows[:, 3] == 32 + 16 * k).all(), "each video must get its own rows"
-        assert np.abs(rows[:, 0] - (16 + 6 * np.arange(len(rows)))).max() < 3, "rows must keep the order of the frames"
+        embeddings = outcome.features.values["colour"]
+        assert (embeddings[:, 3] == 32 + 16 * k).all(), "each video must get its own embeddings"
+        assert np.abs(embeddings[:, 0] - (16 + 6 * np.arange(len(embeddings)))).max() < 3, (
+            "embeddings must keep the order of the frames"
+        )
 
 
 def test_the_next_clip_is_read_while_the_flow_of_a_clip_is_computed(recorder: Recorder) -> None:
@@ -84,8 +86,8 @@ def test_the_next_clip_is_read_while_the_flow_of_a_clip_is_computed(recorder: Re
     extractor.streams = [flow.changed(over=flow, window=Window(300, 300), preprocess=np.asarray, collate=sum)]
     frames = np.zeros((600, 8, 8, 3), np.uint8)
     frames[590] = 7
-    rows = extractor.load_on(Device("cpu")).extract(frames, source_fps=25).values["colour"]
-    assert all(waits) and rows[:, 0].tolist() == [0, 7]
+    embeddings = extractor.load_on(Device("cpu")).extract(frames, source_fps=25).values["colour"]
+    assert all(waits) and embeddings[:, 0].tolist() == [0, 7]
 
 
 def test_only_one_pass_of_crops_is_in_memory_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""NaN and infinity in features: the feature fails, and the error lists the rows."""
+"""NaN and infinity in features: the feature fails, and the error lists the time steps."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ class Ratio(nn.Module):
     def forward(self, batch: Tensor) -> tuple[Tensor, Tensor]:
         image = [round((float(level) - 16) / 6) for level in batch[:, 0]]
         values, logits = batch.clone(), torch.zeros(len(batch), 7)
-        for row, k in enumerate(image):
-            values[row, 1] = self.values.get(k, 0.0)
-            logits[row, 3] = self.logits.get(k, 0.0)
+        for index, k in enumerate(image):
+            values[index, 1] = self.values.get(k, 0.0)
+            logits[index, 3] = self.logits.get(k, 0.0)
         return values, logits
 
 
@@ -84,7 +84,7 @@ def video(tmp_path: Path) -> Path:
 
 @pytest.mark.parametrize("batch_size", [1, 4])
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), float("-inf")])
-def test_error_lists_the_non_finite_rows(
+def test_error_lists_the_non_finite_steps(
     wrong: Wrong, video: Path, tmp_path: Path, value: float, batch_size: int
 ) -> None:
     wrong.values.update({3: value, 17: value})
@@ -95,7 +95,7 @@ def test_error_lists_the_non_finite_rows(
     assert not list((tmp_path / "out").rglob("*.npy"))
 
 
-def test_extraction_stops_after_five_non_finite_rows(wrong: Wrong, video: Path) -> None:
+def test_extraction_stops_after_five_non_finite_steps(wrong: Wrong, video: Path) -> None:
     wrong.values.update(dict.fromkeys(range(2, 30), float("nan")))
     with pytest.raises(MediaError, match=r"time steps 2, 3, 4, 5, 6 and perhaps more \(counted from 0\), at 0\.08, "):
         load("wrong", device="cpu").extract(video)
@@ -147,7 +147,7 @@ def test_error_suggests_precision_as_a_cause(wrong: Wrong, video: Path, precisio
         load("wrong", precision=precision, device="cpu").extract(video)
 
 
-def test_failures_in_different_rows_share_a_category() -> None:
+def test_failures_in_different_steps_share_a_category() -> None:
     reasons = [
         "NaN or infinity in the output of a, time steps 3, 17 (counted from 0), at 0.12, 0.68 s; check",
         "NaN or infinity in the output of a, time steps 1, 2, 3 (counted from 0), at 1.12, 10.68, 12.00 s; check",

@@ -114,14 +114,14 @@ def test_a_batch_that_does_not_fit_runs_before_it_is_full(
         build_network=lambda path: WithHead(Means(), head=None),
         row_shape=(3,),
     )
-    rows, count = [], window.rows(COUNT)
+    results, count = [], window.rows(COUNT)
     for limit in (None, "12MB"):
         (outcome,) = extract(frames, "colour", source_fps=25, device="cpu", batch_size=COUNT, memory_limit=limit)
         assert outcome.features is not None
-        rows.append(outcome.features.values["colour"])
+        results.append(outcome.features.values["colour"])
     assert sizes[0] == count and max(sizes[1:]) < count and sum(sizes[1:]) == count
-    np.testing.assert_allclose(rows[1], rows[0], rtol=1e-5)
-    np.testing.assert_allclose(rows[0][:, 0], 16 + 6 * window.step * np.arange(count), rtol=1e-5)
+    np.testing.assert_allclose(results[1], results[0], rtol=1e-5)
+    np.testing.assert_allclose(results[0][:, 0], 16 + 6 * window.step * np.arange(count), rtol=1e-5)
 
 
 @pytest.mark.parametrize("tail", ["drop", "pad"])

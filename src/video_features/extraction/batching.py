@@ -44,7 +44,8 @@ class PreprocessingChunk:
     """
 
     def __init__(self, stream: Stream, items: Sequence[InputItem], runner: StreamRunner | None = None) -> None:
-        self._stream, self._runner = stream, runner
+        self._stream = stream
+        self._runner = runner
         self._reservations: list[MemoryReservation] = []  # for the results; released with the chunk
         reservation = get_memory_budget().reserve_frames(estimate_frame_bytes(items))
         self.preprocessed = get_thread_pools().preprocessing.submit(self._preprocess, deque(items), reservation)
@@ -52,7 +53,8 @@ class PreprocessingChunk:
 
     def encode(self, positions: Iterable[int], batch_size: int) -> None:
         """Start the model's `encode` on those of these items that have not been encoded yet."""
-        if new := [position for position in positions if position not in self._encoded]:
+        new = [position for position in positions if position not in self._encoded]
+        if new:
             encodings = get_thread_pools().inference.submit(self._encode, new, batch_size)
             self._encoded |= {position: (encodings, index) for index, position in enumerate(new)}
 
@@ -78,10 +80,12 @@ class PreprocessingChunk:
         return results
 
     def _encode(self, positions: Sequence[int], batch_size: int) -> list[Any]:
+        """Run the model's `encode` on the items at these positions, in batches of one shape."""
         assert self._runner is not None
         results: list[Any] = []
         preprocessed = self.preprocessed.result()
-        for _, same_shape in groupby((preprocessed[position] for position in positions), key=lambda array: array.shape):
+        selected = [preprocessed[position] for position in positions]
+        for _, same_shape in groupby(selected, key=lambda array: array.shape):
             arrays = list(same_shape)
             for start in range(0, len(arrays), batch_size):
                 encodings, num_bytes = self._runner.model.encode(arrays[start : start + batch_size], batch_size)
@@ -102,7 +106,8 @@ def _preprocess_item(stream: Stream, item: InputItem) -> Array:
 
 def estimate_frame_bytes(items: Sequence[InputItem]) -> int:
     """Return the peak memory of the frames among the items. Raises MediaError if a single one exceeds the limit."""
-    total, limit = 0, get_memory_budget().limit
+    limit = get_memory_budget().limit
+    total = 0
     for item in items:
         if not isinstance(item, Frame) or item.size is None:
             continue
@@ -148,6 +153,7 @@ class PendingWindow:
         return expected
 
     def to_embedding(self, stream: Stream, value: Array, classes: tuple[ClassScore, ...]) -> TimedEmbedding:
+        """Attach the window's time range, padding and predicted classes to the model's output for it."""
         spans = [item.span for item in self.items]
         padding = self.padding + sum(span.padding for span in spans)
         steps = () if stream.steps is None else stream.steps.spans(spans, self.padding, len(value))
@@ -164,22 +170,29 @@ class Batch:
         self.windows: list[PendingWindow | None] = []  # None replaces a canceled window
         self.results: Future[list[TimedEmbedding | Exception | None]] = Future()  # one per window
         self._pool = pool
-        self._stream, self._model, self._size = stream, model, size
+        self._stream = stream
+        self._model = model
+        self._size = size
 
     def submit(self) -> None:
         """Start the batch. It waits only for its own chunks, which were submitted earlier."""
         if self._stream.encodes:
             positions: dict[PreprocessingChunk, dict[int, None]] = {}  # ordered sets
-            for item in (item for window in filter(None, self.windows) for item in window.items):
-                positions.setdefault(item.chunk, {})[item.position] = None
+            for window in self._list_uncanceled():
+                for item in window.items:
+                    positions.setdefault(item.chunk, {})[item.position] = None
             for chunk, needed in positions.items():
                 chunk.encode(needed, self._size)
         self._pool.submit(self._run)
 
+    def _list_uncanceled(self) -> list[PendingWindow]:
+        return [window for window in self.windows if window is not None]
+
     def _run(self) -> None:
+        """Compute the windows, grouped by shape, and publish each one's embedding or error in `results`."""
         results: WindowResults = {}
         by_shape: dict[tuple[int, ...], list[PendingWindow]] = {}
-        for window in list(filter(None, self.windows)):
+        for window in self._list_uncanceled():
             try:
                 by_shape.setdefault(window.check_shape(self._stream.model), []).append(window)
             except Exception as error:  # fails this window only, not the rest of the batch
@@ -219,7 +232,9 @@ class Batcher:
         """Return each window's batch and its index there. A batch starts as soon as it has `size` windows."""
         slots = []
         for window in windows:
-            batch = self._open[id(stream)] = self._open.get(id(stream)) or Batch(stream, model, size, self._pool)
+            if id(stream) not in self._open:
+                self._open[id(stream)] = Batch(stream, model, size, self._pool)
+            batch = self._open[id(stream)]
             slots.append((batch, len(batch.windows)))
             batch.windows.append(window)
             if len(batch.windows) >= size:  # greater if the size was reduced to fit in memory
@@ -259,8 +274,8 @@ def compute_embeddings(
         logits = None if logits is None else logits.reshape(len(windows), stream.crops, -1).mean(axis=1)
     classes: Iterable[tuple[ClassScore, ...]] = [()] * len(windows)
     if logits is not None and stream.labels is not None:
-        head = model.head
-        classes = top_classes(logits, stream.labels, sigmoid=isinstance(head, ZeroShotHead) and head.bias is not None)
+        uses_sigmoid = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
+        classes = top_classes(logits, stream.labels, sigmoid=uses_sigmoid)
     results = zip(windows, values, classes, strict=True)
     return [window.to_embedding(stream, value, top) for window, value, top in results]
 
@@ -283,6 +298,7 @@ def top_classes(logits: Array, labels: Sequence[str], *, sigmoid: bool = False) 
     """Yield the `TOP_K` classes of each row of logits (B, classes), with softmax or sigmoid probabilities."""
     for row in logits.astype(np.float64):
         with np.errstate(invalid="ignore"):  # `FiniteCheck` reports infinities
-            probabilities = np.exp(row - (np.logaddexp(0, row) if sigmoid else np.logaddexp.reduce(row)))
+            log_denominator = np.logaddexp(0, row) if sigmoid else np.logaddexp.reduce(row)
+            probabilities = np.exp(row - log_denominator)
         best = np.argsort(-row, kind="stable")[:TOP_K]
         yield tuple(ClassScore(labels[index], float(row[index]), float(probabilities[index])) for index in best)

@@ -47,7 +47,7 @@ from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.keyframe_sampler import KeyframeSampler
 from .segment_processor import Inference
-from .segmentation import Segmentation, to_segment, warn_if_beyond_end
+from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
 from .stream import ModelIdentity, Stream, flatten_streams
 from .stream_runner import StreamRunner, choose_batch_size
@@ -132,7 +132,8 @@ class Extractor:
 
     def load_on(self, device: Device) -> Extractor:
         """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails."""
-        self._placement = placement = self.placement(device)
+        placement = self.placement(device)
+        self._placement = placement
         if is_fast(self.settings):
             log.info("%s: %s", self.name, self._describe_fast_choice())
         if device.type != "cpu":
@@ -145,9 +146,8 @@ class Extractor:
         for stream in self.all_streams():
             if not stream.is_frame_sized:  # the input size is fixed, so warm up while the first frames are decoded
                 model = self.get_runner(stream).model
-                get_thread_pools().warm_up(
-                    model.runtime.prepare, choose_batch_size(stream, model, self.settings.batch_size)
-                )
+                batch_size = choose_batch_size(stream, model, self.settings.batch_size)
+                get_thread_pools().warm_up(model.runtime.prepare, batch_size)
         self.deferred_load = None
         return self
 
@@ -187,7 +187,8 @@ class Extractor:
 
     def list_first_runs(self, device: Device) -> list[ModelSpec]:
         """Return the models that have never run, and would therefore start in PyTorch instead of OpenVINO."""
-        placement, key = self.placement(device), model_cache_key(self.settings)
+        placement = self.placement(device)
+        key = model_cache_key(self.settings)
         specs = [self.get_runner(stream).describe_model(key) for stream in self.all_streams()]
         return [spec for spec in specs if spec.first_run_inputs and starts_in_pytorch(spec.key, placement)]
 
@@ -223,22 +224,27 @@ class Extractor:
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
         fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
-        segment, name = make_segment(start_seconds, end_seconds), "array"
-        video_id = source.id if isinstance(source, Video) else None
+        segment = make_segment(start_seconds, end_seconds)
+        name = "array"
+        video_id = None
         if isinstance(source, Video):
             if segment is not None and source.segment is not None:
                 raise SettingsError(
                     f"the Video already has a time range ({source.segment.describe()}); "
                     "leave out start_seconds and end_seconds"
                 )
-            segment, name, source = segment or source.segment, source.path, source.source
+            segment = segment or source.segment
+            name = source.path
+            video_id = source.id
+            source = source.source
         video: Source = as_source(source)
         _check_single_input(video, has_fps=fps is not None)
         with open_source(video, fps=fps, segment=segment, array_name=name) as opened:
             (result,) = run_extractors(opened, [self])
         if isinstance(result, Exception):
             raise result
-        start, end = (None, None) if segment is None else (float(segment.start), float(segment.end or 0) or None)
+        start = None if segment is None else float(segment.start)
+        end = float(segment.end) if segment is not None and segment.end else None
         return result.with_name(Video(video, start, end, video_id).named(opened.identity.name), self.name)
 
     def create_pipeline(
@@ -247,8 +253,9 @@ class Extractor:
         """Return the pipeline for one source. `shots` is the result of `segmenter`, or will supply it."""
         sampler = self.sampler(source)
         fps = getattr(sampler.track, "fps", None)  # audio has none
+        streams = self.streams if fps is None else [stream.for_frame_rate(fps) for stream in self.streams]
         return FeaturePipeline(
-            self.streams if fps is None else [stream.for_frame_rate(fps) for stream in self.streams],
+            streams,
             sampler,
             source,
             Inference(self.get_runner, batcher, self.settings.batch_size),
@@ -268,22 +275,25 @@ class Extractor:
         """
         if source.segment is not None:
             warn_if_beyond_end(source, self.track(source), [source.segment])
-        read_frame_times, per = cache(source.read_frame_times), get_segmentation_settings(self.settings)[1]
+        _, per = get_segmentation_settings(self.settings)
+        read_frame_times = cache(source.read_frame_times)
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
         if isinstance(shots, ShotFollower):
             return Segmentation(shots.segments, create_sampler, per)
-        bounds, texts = source.segment or Segment(), None
+        bounds = source.segment or Segment()
+        texts = None
         if shots is not None and shots.texts is not None:
             texts = _find_sentence_segments(shots, bounds)
             segments: Sequence[Segment | None] = list(texts)
         elif shots is not None:
             segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
         elif self.table is not None:
-            segments = listed = self.table.get_segments(source)
+            listed = self.table.get_segments(source)
             warn_if_beyond_end(source, self.track(source), listed)
+            segments = listed
         else:
             return None
-        within = list(filter(None, (intersect_segments(segment, bounds) for segment in segments if segment)))
+        within = clip_segments(segments, bounds)
         if not within and texts is None:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
         if getattr(self.settings, "extraction_total", None):
@@ -292,7 +302,7 @@ class Extractor:
 
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
         """Return whether this feature can process a shot's frames before the shot's end is known."""
-        per = get_segmentation_settings(self.settings)[1]
+        _, per = get_segmentation_settings(self.settings)
         needs_middle = per == "shot-middle" or (per is not None and self.predicts)
         if needs_middle or getattr(self.settings, "extraction_total", None):
             return False
@@ -313,16 +323,17 @@ class Extractor:
                 settings["configuration"] = stream.configuration
         if self.table is not None:
             settings["segments"] = self.table.name
-        if (segmenter := self.segmenter) is not None:
+        if self.segmenter is not None:
             settings["segments"], per = get_segmentation_settings(self.settings)
             if per is not None:
                 settings["per"] = per
-            compared = segmenter.provenance().get_compared_settings()
-            settings |= {f"{segmenter.feature}.{name}": value for name, value in compared.items()}
-        return Provenance(self.feature, settings, weights, get_library_versions(), self._find_replaced(settings))
+            compared = self.segmenter.provenance().get_compared_settings()
+            settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
+        fast = self._find_defaults_replaced_by_fast(settings)
+        return Provenance(self.feature, settings, weights, get_library_versions(), fast)
 
-    def _find_replaced(self, recorded: dict[str, Any]) -> dict[str, Any] | None:
-        """Return the value of `Provenance.fast`."""
+    def _find_defaults_replaced_by_fast(self, recorded: dict[str, Any]) -> dict[str, Any] | None:
+        """Return what the metadata would have without `fast` for each setting that it changed. None if it is off."""
         if not is_fast(self.settings):
             return None
         replaced = {}
@@ -357,14 +368,15 @@ class Extractor:
         *,
         has_own_grid: bool,
     ) -> Sampler:
-        """Return a sampler for one segment of the source. See `FrameSampler` for the arguments."""
+        """Return a sampler for one segment. With `has_own_grid`, it is sampled as if it were a separate file."""
         options = self._read_options
         if self.audio is not None and self.splitting is not None:
             return AdaptiveAudioSampler(self.splitting, self.audio, source.sound_track(options), segment, self.settings)
         if self.audio is not None:
             return AudioSampler(self.audio, source.sound_track(options), segment, self.settings)
         assert isinstance(self.settings, VisualSettings)
-        arguments = self.settings, source.frame_track(options), segment, lambda: read_frame_times(options), has_own_grid
+        track = source.frame_track(options)
+        arguments = (self.settings, track, segment, partial(read_frame_times, options), has_own_grid)
         if isinstance(self.settings, FirstClipSettings) and self.settings.first_clip:
             return FrameSampler(*arguments, limit=max(stream.frames_per_embedding for stream in self.streams))
         if get_keyframe_gaps(self.settings) is not None:
@@ -385,10 +397,12 @@ class Extractor:
 
 def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list[Features | Exception]:
     """Return each extractor's features or error. Raises MediaError if the source is unreadable or lacks a track."""
-    batcher, pipelines, unfed = Batcher(), [], []
+    batcher = Batcher()
+    pipelines = []
+    unfed = []  # those that did not get their frames from a shot detector's pass
     for extractor in extractors:
-        if (load := extractor.deferred_load) is not None:
-            load()
+        if extractor.deferred_load is not None:
+            extractor.deferred_load()
         shots = None
         if extractor.segmenter is not None:
             detector = extractor.segmenter.create_pipeline(source, Staging(), batcher)
@@ -396,15 +410,17 @@ def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list
             if extractor.can_follow(follower, source):
                 follower.add(extractor.create_pipeline(source, Staging(), batcher, follower))
             feed_pipelines(source, [detector])
-            if isinstance(result := detector.finish(), Exception):
+            result = detector.finish()
+            if isinstance(result, Exception):
                 raise result
             shots = result
             if follower.pipelines:
                 follower.finish(shots)
                 pipelines += follower.pipelines
                 continue
-        pipelines.append(extractor.create_pipeline(source, Staging(), batcher, shots))
-        unfed.append(pipelines[-1])
+        pipeline = extractor.create_pipeline(source, Staging(), batcher, shots)
+        pipelines.append(pipeline)
+        unfed.append(pipeline)
     if unfed:
         feed_pipelines(source, unfed)
     return [pipeline.finish() for pipeline in pipelines]
@@ -415,7 +431,8 @@ def _find_sentence_segments(speech: Features, bounds: Segment) -> dict[Segment, 
     texts = {}
     for sentence in split_sentences(speech):
         segment = to_segment(sentence.start_seconds, sentence.end_seconds)
-        if segment and (within := intersect_segments(segment, bounds)):
+        within = intersect_segments(segment, bounds) if segment else None
+        if within:
             texts[within] = sentence.text
     return texts
 

@@ -31,7 +31,8 @@ class Paper:
         published = {"booktitle": self.venue} if self.venue else {}
         fields = {"title": f"{{{self.title}}}", "author": self.authors, **published, "year": self.year, "url": self.url}
         lines = [f"  {name} = {{{value}}}" for name, value in fields.items()]
-        return f"@{'inproceedings' if self.venue else 'misc'}{{{self.key},\n" + ",\n".join(lines) + "\n}"
+        entry_type = "inproceedings" if self.venue else "misc"
+        return f"@{entry_type}{{{self.key},\n" + ",\n".join(lines) + "\n}"
 
 
 @dataclass(frozen=True, kw_only=True)

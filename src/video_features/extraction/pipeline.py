@@ -102,7 +102,8 @@ class FeaturePipeline:
                 raise sample
             self._last_end = sample.end_seconds
             if self._first_frame_size is None and isinstance(sample, Frame):
-                self._first_frame_size, self._is_transposed = sample.size, sample.is_transposed
+                self._first_frame_size = sample.size
+                self._is_transposed = sample.is_transposed
             if self.on_frame is not None and isinstance(sample, Frame):
                 self.on_frame(sample)
             self._append(self._processor.push(sample))
@@ -168,21 +169,27 @@ class FeaturePipeline:
             self.error = self.error or self._fail(error)
 
     def _check_length(self) -> None:
-        feature, streams, sampler = self._name, self._streams, self.sampler
+        """Raise MediaError if the input is too short for any embedding, and warn about segments that yield none."""
+        streams = self._streams
+        sampler = self.sampler
         if isinstance(self._processor, SegmentProcessor):
-            return check_min_length(feature, streams, sampler, sampler.num_selected)
+            check_min_length(self._name, streams, sampler, sampler.num_selected)
+            return
         assert self.segmentation is not None
-        counts, total = self._processor.sample_counts, len(self.segmentation.segments)
+        counts = self._processor.sample_counts
+        total = len(self.segmentation.segments)
         if total:  # a video without speech has no sentences
-            check_min_length(feature, streams, sampler, max(counts, default=0), " in the longest segment")
+            check_min_length(self._name, streams, sampler, max(counts, default=0), " in the longest segment")
         warn = self._source.warnings.add
         for warning in self._processor.warnings:
             warn(warning)
-        if too_short := sum(not count_embeddings(streams, sampler, count) for count in counts):
+        too_short = sum(count_embeddings(streams, sampler, count) == 0 for count in counts)
+        if too_short:
             drops_tail = self._provenance.settings.get("tail") == "drop"
             hint = f"; tail=pad (--tail pad) {sampler.padding_hint}" if drops_tail else ""
-            warn(f"too short for {feature}: {too_short} of {total} segments{hint}")
-        if too_late := total - len(counts):
+            warn(f"too short for {self._name}: {too_short} of {total} segments{hint}")
+        too_late = total - len(counts)
+        if too_late:
             warn(f"after the end of the {sampler.media_type}: {too_late} of {total} segments")
 
     def _append(self, embeddings: KeyedEmbeddings) -> None:
@@ -206,14 +213,13 @@ class FeaturePipeline:
         assert self._source_metadata is not None
         streams = self._streams
         values = LazyArrays({stream.key: self._finish_values(stream) for stream in streams})
-        spans, steps = self._spans[streams[0].key], streams[0].steps
+        spans = self._spans[streams[0].key]  # all streams have the same timestamps
+        steps = streams[0].steps
+        fps = 1 / steps.seconds if steps is not None and steps.seconds else self._fps
         pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
         shapes = {key: list(array.shape) for key, array in values.items()}
         runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
-        predictions = {
-            key: [Prediction(float(span.seconds), float(span.end_seconds), span.classes) for span in self._spans[key]]
-            for key in (stream.key for stream in streams if stream.labels is not None)
-        }
+        predictions = {stream.key: self._list_predictions(stream) for stream in streams if stream.labels is not None}
         scales = {
             key: np.array(buffer.scales[: len(spans)], np.float32)
             for key, buffer in self._buffers.items()
@@ -226,7 +232,7 @@ class FeaturePipeline:
             values=values,
             start_seconds=np.array([float(span.seconds) for span in spans]),
             end_seconds=np.array([float(span.end_seconds) for span in spans]),
-            fps=float(1 / steps.seconds if steps is not None and steps.seconds else self._fps),
+            fps=float(fps),
             padded_frames=np.array([span.padding for span in spans], np.int64) if pads else None,
             predictions=predictions or None,
             record=OutputMetadata(self._provenance, source, shapes, runtimes).as_json(),
@@ -234,11 +240,18 @@ class FeaturePipeline:
             texts=[span.text for span in spans] if has_texts else None,
         )
 
+    def _list_predictions(self, stream: Stream) -> list[Prediction]:
+        spans = self._spans[stream.key]
+        return [Prediction(float(span.seconds), float(span.end_seconds), span.classes) for span in spans]
+
     def _finish_values(self, stream: Stream) -> Array | Path:
-        buffer, count = self._buffers[stream.key], len(self._spans[stream.key])
+        """Return a stream's embeddings, or the file that holds them if they are too large for memory."""
+        buffer = self._buffers[stream.key]
+        count = len(self._spans[stream.key])
         if count:
             return buffer.finish(count)
-        return stream.make_empty_values().astype(np.int8 if isinstance(buffer, QuantizingBuffer) else stream.dtype)
+        dtype = np.int8 if isinstance(buffer, QuantizingBuffer) else stream.dtype
+        return stream.make_empty_values().astype(dtype)
 
 
 class FiniteCheck:
@@ -273,8 +286,9 @@ class FiniteCheck:
     def _error(self, more: str = "") -> MediaError:
         steps = ", ".join(str(index) for index, _ in self._bad)
         seconds = ", ".join(f"{start:.2f}" for _, start in self._bad)
+        noun = "time steps" if len(self._bad) > 1 else "time step"
         return MediaError(
-            f"NaN or infinity in the output of {self._stream.key}, time step{'s' * (len(self._bad) > 1)} {steps}{more} "
+            f"NaN or infinity in the output of {self._stream.key}, {noun} {steps}{more} "
             f"(counted from 0), at {seconds} s; {self._hint()}"
         )
 
@@ -291,6 +305,7 @@ class FiniteCheck:
 
 
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:
+    """Return the buffer for a stream's embeddings: on disk if they may be large, or else in memory."""
     dtype = np.int8 if quantize else stream.dtype
     buffer = staging.rows(stream.key, dtype) if stream.has_large_output else MemoryBuffer(dtype)
     return QuantizingBuffer(buffer) if quantize else buffer
@@ -312,7 +327,9 @@ def feed_pipelines(
     samplers = [pipeline.sampler for pipeline in active]
     share_resamplers(samplers)
     interleave = any(sampler.needs_interleaving for sampler in samplers)
-    needed_tracks, position, decoding_seconds = set(consumers), 0.0, 0.0
+    needed_tracks = set(consumers)  # the source stops decoding a track that is removed from this set
+    position = 0.0
+    decoding_seconds = 0.0
     now = last_report = last_release = time.monotonic()
     try:
         frame_filter = _choose_frame_filter(active)
@@ -333,7 +350,7 @@ def feed_pipelines(
                 on_progress(position)
                 last_report = now
             if now - last_release > RELEASE_EVERY_SECONDS:
-                release_free_memory()
+                _release_free_memory()
                 last_release = now
         add_timing("decoding", decoding_seconds + time.monotonic() - now)
         on_progress(position)
@@ -347,7 +364,8 @@ def feed_pipelines(
 
 def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate | None:
     """Return a filter of the frames that the pipelines need, or None if every frame has to be decoded."""
-    if (keyframe_filter := build_keyframe_filter(_iter_segment_samplers(pipelines))) is not None:
+    keyframe_filter = build_keyframe_filter(_iter_segment_samplers(pipelines))
+    if keyframe_filter is not None:
         return keyframe_filter
     if any(pipeline.segmentation for pipeline in pipelines):  # each segment has its own sampling grid
         return build_segmented_frame_filter(_iter_segment_samplers(pipelines))
@@ -356,13 +374,16 @@ def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate
 
 def _iter_segment_samplers(pipelines: Sequence[FeaturePipeline]) -> Iterator[Sampler]:
     for pipeline in pipelines:
-        if (segmentation := pipeline.segmentation) is None:
+        segmentation = pipeline.segmentation
+        if segmentation is None:
             yield pipeline.sampler
         else:
             yield from map(segmentation.create_sampler, segmentation.segments)
 
 
-def release_free_memory() -> None:
+def _release_free_memory() -> None:
     """Return unused heap to the system on glibc: decoding fragments the heap, which then grows over a long video."""
-    if sys.platform == "linux" and (trim := getattr(ctypes.CDLL(None), "malloc_trim", None)) is not None:
-        trim(0)
+    if sys.platform == "linux":
+        libc = ctypes.CDLL(None)
+        if hasattr(libc, "malloc_trim"):
+            libc.malloc_trim(0)

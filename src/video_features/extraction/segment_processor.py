@@ -71,10 +71,11 @@ class SegmentProcessor:
         self._on_frame = on_frame
         self._items: list[InputItem] = []  # selected, but too few for a chunk
         self._frame_size: tuple[int, int] | None = None
-        first_runners = [inference.get_runner(link) for stream in streams for link in stream.chain()[:1]]
+        first_runners = [inference.get_runner(stream.chain()[0]) for stream in streams]
         chunk_size = max((runner.chunk_size for runner in first_runners), default=1)
         # Sparse frames arrive slowly, so each is sent on without waiting for the next.
-        self._chunk_size = self._max_chunk_size = 1 if build_frame_filter([sampler]) else chunk_size
+        self._max_chunk_size = 1 if build_frame_filter([sampler]) else chunk_size
+        self._chunk_size = self._max_chunk_size
 
     @property
     def is_done(self) -> bool:
@@ -117,7 +118,8 @@ class SegmentProcessor:
     def _choose_chunk_size(self, frame: Frame) -> None:
         """Use smaller chunks for large frames: a chunk is decoded before its memory is reserved."""
         self._frame_size = frame.size
-        max_frames = get_memory_budget().limit // (CHUNKS_PER_MEMORY_LIMIT * max(1, estimate_frame_bytes([frame])))
+        frame_bytes = max(1, estimate_frame_bytes([frame]))
+        max_frames = get_memory_budget().limit // (CHUNKS_PER_MEMORY_LIMIT * frame_bytes)
         self._chunk_size = max(1, min(self._max_chunk_size, max_frames))
 
     def _push_items(self, items: list[InputItem], *, is_last: bool = False) -> KeyedEmbeddings:
@@ -126,14 +128,17 @@ class SegmentProcessor:
             for item in items:
                 self._on_frame(item)
         for key, chain in self._chains.items():
-            yield from self._join_steps(key, chain.end(items) if is_last else chain.push(items))
+            embeddings = chain.end(items) if is_last else chain.push(items)
+            yield from self._join_steps(key, embeddings)
 
     def _join_steps(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
+        """Turn a stream's outputs per window into its time steps, if it has several per window."""
         if key in self.joiners:
             embeddings = (step for embedding in embeddings for step in self.joiners[key].push(embedding))
         return self._defer_padded(key, embeddings)
 
     def _defer_padded(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
+        """Yield the embeddings, but hold back a padded one until the next arrives: `drain` may drop the last one."""
         for embedding in embeddings:
             self._counts[key] += 1
             if key in self._padded:
@@ -150,8 +155,9 @@ class StreamChain:
     def __init__(self, stream: Stream, inference: Inference) -> None:
         links = stream.chain()
         # A window of one item does not constrain the stage before it, which can then run in full batches.
-        next_windows = [*(None if link.window == Window() else link.window for link in links[1:]), None]
-        self._stages = [_Stage(*pair, inference) for pair in zip(links, next_windows, strict=True)]
+        next_windows = [None if link.window == Window() else link.window for link in links[1:]]
+        next_windows.append(None)
+        self._stages = [_Stage(link, window, inference) for link, window in zip(links, next_windows, strict=True)]
         self._stream = stream
         self._margin = stream.get_margin()
         self._last: list[InputItem] = []  # the latest item, to repeat as the margin
@@ -163,7 +169,8 @@ class StreamChain:
         raise_if_stopped()  # checked here, because a single decoded frame may be pushed many thousand times
         if self._margin and items:
             before = [] if self._last else [items[0]] * self._margin
-            items, self._last = [*before, *items], [items[-1]]
+            self._last = [items[-1]]
+            items = [*before, *items]
         for stage in self._stages:
             stage.push(items)
             items = list(stage.pop_ready())
@@ -171,14 +178,16 @@ class StreamChain:
 
     def end(self, items: Sequence[InputItem]) -> Iterator[TimedEmbedding]:
         """Add the last items, and yield the embeddings that are ready."""
-        first, last, stream = self._stages[0], self._stages[-1], self._stream
+        stream = self._stream
+        first, last = self._stages[0], self._stages[-1]
         before = first.planner.num_offered
         completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
         if completes_window or stream.window.tail != "drop" or stream.window.spare:
             yield from self.push(items)
         if self._last:
             yield from self.push(self._last * self._margin)
-        if count := stream.cycled(first.planner.num_offered):
+        count = stream.cycled(first.planner.num_offered)
+        if count:
             first.repeat(count, stream.frames_per_embedding - count)
         for stage, next_stage in pairwise(self._stages):
             stage.end()
@@ -188,6 +197,7 @@ class StreamChain:
         last.end()
 
     def _count_windows(self, items: int) -> int:
+        """Return how many windows the last model gets from this many frames or excerpts."""
         for stream in self._stream.chain():
             items = stream.window.rows(items)
         return items
@@ -215,7 +225,8 @@ class _Stage:
         self.num_retained = 0  # how many of the latest items to keep for `repeat`
         self._stream = stream
         self._next_window = next_window
-        self._batcher, self._runner = inference.batcher, inference.get_runner(stream)
+        self._batcher = inference.batcher
+        self._runner = inference.get_runner(stream)
         self._batch_size = choose_batch_size(stream, self._runner.model, inference.batch_size)
         self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
         self._first_chunk: Future[Sequence[Any]] | None = None
@@ -228,9 +239,9 @@ class _Stage:
         needed = self.planner.select_needed(items)
         size = self._runner.chunk_size
         for start in range(0, len(needed), size):
-            self._push(needed[start : start + size])
+            self._push_chunk(needed[start : start + size])
 
-    def _push(self, items: Sequence[InputItem]) -> None:
+    def _push_chunk(self, items: Sequence[InputItem]) -> None:
         while self._pending_chunks and self._pending_chunks[0].done():
             self._pending_chunks.popleft()
         if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
@@ -246,11 +257,16 @@ class _Stage:
         """Fill the last window with `missing` more items, by cycling through the last `count` ones."""
         tail = list(self._items)[-count:]
         # No time passes. The last item carries all the padding, because flow uses each of the others twice.
-        spans = [replace(tail[-1].span, padding=padding) for padding in [*[0] * (missing - 1), missing]]
-        self._add([tail[index % count]._replace(span=span) for index, span in enumerate(spans)])
+        repeats = []
+        for index in range(missing):
+            padding = missing if index == missing - 1 else 0
+            span = replace(tail[-1].span, padding=padding)
+            repeats.append(tail[index % count]._replace(span=span))
+        self._add(repeats)
 
     def end(self) -> None:
-        if remaining := self.planner.end():
+        remaining = self.planner.end()
+        if remaining:
             self._check_memory(wait=True)
             self._submit(remaining)
         # Frame-sized outputs cannot share a batch with other videos, whose frames may have another size.
@@ -264,8 +280,9 @@ class _Stage:
         """Yield the finished embeddings in order, or raise a window's error. Blocks if too many are in flight."""
         excess = self._count_excess()
         if excess > 0:
+            last_excess_batch, _ = self._running[excess - 1]
             with timed("waiting for the model"):
-                wait_for_result(self._running[excess - 1][0].results)  # the earlier passes have started, too
+                wait_for_result(last_excess_batch.results)  # the earlier passes have started, too
         while self._running and (excess > 0 or self._running[0][0].results.done()):
             batch, index = self._running.popleft()
             result = batch.results.result()[index]
@@ -290,8 +307,10 @@ class _Stage:
         self._running.clear()
 
     def _add(self, items: Sequence[ItemRef]) -> None:
+        """Buffer items, submit the windows that they complete, and drop the items that no later window needs."""
         self._items += items
-        if complete := self.planner.add(len(items)):
+        complete = self.planner.add(len(items))
+        if complete:
             self._submit(complete)
             if self._next_window is not None:
                 self.flush()
@@ -300,8 +319,10 @@ class _Stage:
             self._items.popleft()
 
     def _submit(self, windows: Sequence[range]) -> None:
+        """Pad these windows, which are ranges of item indices, and hand them to the batcher."""
         assert self._first_chunk is not None
-        first, size = self.planner.num_items - len(self._items), self._stream.window.size  # the oldest item's index
+        first = self.planner.num_items - len(self._items)  # the index of the oldest buffered item
+        size = self._stream.window.size
         pending = []
         for window in windows:
             items = list(islice(self._items, window.start - first, window.stop - first))
@@ -318,7 +339,8 @@ class _Stage:
         if get_memory_budget().is_exceeded:
             self.flush()  # an incomplete batch must not wait for more windows
             return len(self._running)
-        pools, new_items = get_thread_pools(), min(self._stream.window.step, self._stream.window.size)
+        pools = get_thread_pools()
+        new_items = min(self._stream.window.step, self._stream.window.size)  # per window
         in_chunks = pools.num_preprocessing_threads * self._runner.chunk_size // new_items
         limit = (pools.num_inference_threads + 1) * self._batch_size + in_chunks
         if self._next_window is not None:  # flow starts a clip at a time, and must stay busy until the next is read
@@ -334,21 +356,22 @@ class _Stage:
             first = self._first_chunk.result()[0]
         except Exception:  # the chunk's windows report the error
             return
-        window, next_window = self._stream.window, self._next_window or Window()
-        self._stream.check_memory((next_window.size - 1) * window.step + window.size, first.nbytes)
-        if (max_batch_size := self._stream.get_max_batch_size(window.size * first.nbytes)) < self._batch_size:
+        window = self._stream.window
+        next_window = self._next_window or Window()
+        frames_per_embedding = (next_window.size - 1) * window.step + window.size
+        self._stream.check_memory(frames_per_embedding, first.nbytes)
+        max_batch_size = self._stream.get_max_batch_size(window.size * first.nbytes)
+        if max_batch_size < self._batch_size:
             self._batch_size = max_batch_size
             self.flush()  # the windows that were waiting for a batch of the old size
 
 
 def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> ItemRef:
-    return ItemRef(_get_span(item), chunk, position, item if isinstance(item, AdaptiveExcerpt) else None)
-
-
-def _get_span(item: InputItem) -> EmbeddingSpan:
     if isinstance(item, TimedEmbedding):
-        return item.span
-    return EmbeddingSpan(item.seconds, item.end_seconds, getattr(item, "padding", 0))
+        return ItemRef(item.span, chunk, position)
+    span = EmbeddingSpan(item.seconds, item.end_seconds, getattr(item, "padding", 0))
+    excerpt = item if isinstance(item, AdaptiveExcerpt) else None
+    return ItemRef(span, chunk, position, excerpt)
 
 
 class WindowPlanner:
@@ -371,18 +394,20 @@ class WindowPlanner:
 
     def select_needed(self, items: Sequence[T]) -> list[T]:
         """Return those of the next items that lie in a window."""
-        first, self.num_offered = self.num_offered, self.num_offered + len(items)
+        first = self.num_offered
+        self.num_offered += len(items)
         return [item for index, item in enumerate(items, first) if self._requested.holds(index)]
 
     def add(self, count: int) -> list[range]:
         """Count more items, and return the windows to compute now."""
         self.num_items += count
         complete: list[range] = []
-        while (start := self._num_windows * self._window.step) + self._window.size <= self.num_items:
+        for start in range(self._next_start, self.num_items - self._window.size + 1, self._window.step):
             if self._next_window is None or self._next_window.holds(self._num_windows):
                 self._held_back.append(range(start, start + self._window.size))
             if self._next_window is None or self._next_window.completes(self._num_windows):
-                complete, self._held_back = complete + self._held_back, []
+                complete += self._held_back
+                self._held_back = []
             self._num_windows += 1
         return complete
 
@@ -391,9 +416,14 @@ class WindowPlanner:
         if self._next_window is not None:
             return self._held_back if self._next_window.tail == "pad" else []
         is_padded = self._window.rows(self.num_items) > self._num_windows
-        return [range(self._num_windows * self._window.step, self.num_items)] if is_padded else []
+        return [range(self._next_start, self.num_items)] if is_padded else []
 
     @property
     def oldest_needed(self) -> int:
         """The index of the first item that a window may still need."""
-        return self._held_back[0].start if self._held_back else self._num_windows * self._window.step
+        return self._held_back[0].start if self._held_back else self._next_start
+
+    @property
+    def _next_start(self) -> int:
+        """The index of the first item of the next window."""
+        return self._num_windows * self._window.step

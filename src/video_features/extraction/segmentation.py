@@ -18,7 +18,7 @@ import numpy as np
 
 from ..errors import MediaError
 from ..media import AudioChunk, Frame, FramePredicate, MediaSource, Track
-from ..media.timeline.frame_ranges import ROUNDING_SECONDS
+from ..media.timeline.frame_ranges import ROUNDING_SECONDS, intersect_segments
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import MAX_SECONDS, Segment, format_seconds
 from ..runtimes.base import Array
@@ -50,14 +50,22 @@ class Segmentation:
 
 def to_segment(start: float, end: float | None) -> Segment | None:
     """Return the part of a time range from 0 s on, or None if it is empty."""
+    start = max(0, start)
     if end is None:
-        return Segment(as_fraction(max(0, start)))
-    return Segment(as_fraction(max(0, start)), as_fraction(end)) if max(0, start) < end else None
+        return Segment(as_fraction(start))
+    return Segment(as_fraction(start), as_fraction(end)) if start < end else None
+
+
+def clip_segments(segments: Iterable[Segment | None], bounds: Segment) -> list[Segment]:
+    """Return the part of each segment that lies within `bounds`, omitting empty ones."""
+    clipped = (intersect_segments(segment, bounds) for segment in segments if segment)
+    return [segment for segment in clipped if segment]
 
 
 def warn_if_beyond_end(source: MediaSource, track: Track, segments: Sequence[Segment]) -> None:
     """Warn once if segments end after more than twice the duration, and so are probably not in seconds."""
-    if not (duration := track.end_seconds):
+    duration = track.end_seconds
+    if not duration:
         return
     far = [segment for segment in segments if (segment.end or segment.start) > 2 * duration + 1]
     if not far or (2 * len(far) < len(segments) and all(segment.start >= duration for segment in far)):
@@ -77,9 +85,8 @@ def warn_if_beyond_end(source: MediaSource, track: Track, segments: Sequence[Seg
 
 def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:
     """Like `build_frame_filter`, but for thousands of segments: a time range is tested only against those near it."""
-    ordered = sorted(
-        (sampler for sampler in samplers if isinstance(sampler, FrameSampler)), key=lambda each: each.segment.start
-    )
+    ordered = [sampler for sampler in samplers if isinstance(sampler, FrameSampler)]
+    ordered.sort(key=lambda sampler: sampler.segment.start)
     if build_frame_filter(ordered) is None:
         return None
     starts = [sampler.segment.start for sampler in ordered]
@@ -110,8 +117,9 @@ class MultiSegmentProcessor:
         return len(self.sample_counts) == len(self._segmentation.segments)
 
     def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
+        """Start the segments that a sample reaches, feed it to all active ones, and yield the ready embeddings."""
         segments = self._segmentation.segments
-        if self._active and segments[self._num_started - 1] != self._latest:
+        if self._active and segments[self._num_started - 1] != self._latest:  # a `ShotFollower` has found its end
             self._latest = segments[self._num_started - 1]
             self._active[-1].shorten(self._latest)
         while self._num_started < len(segments) and _reaches(sample, segments[self._num_started]):
@@ -123,8 +131,8 @@ class MultiSegmentProcessor:
         for active in self._active:
             if not active.has_ended and not active.push(sample):
                 self._end(active)
-        while self._active and (first := self._active[0]).has_ended:
-            if not first.processor.is_ready:
+        while self._active and self._active[0].has_ended:
+            if not self._active[0].processor.is_ready:
                 if len(self._active) <= MAX_PENDING_SEGMENTS:
                     break
                 self._inference.batcher.flush_all()
@@ -160,6 +168,7 @@ class MultiSegmentProcessor:
         return self._pop_embeddings(self._active.popleft())
 
     def _pop_embeddings(self, active: _ActiveSegment) -> KeyedEmbeddings:
+        """Yield a segment's finished embeddings, with its text. Raises MediaError if their shape changes."""
         while active.embeddings:
             key, embedding = active.embeddings.popleft()
             if self._shapes.setdefault(key, embedding.value.shape) != embedding.value.shape:
@@ -167,8 +176,8 @@ class MultiSegmentProcessor:
                     f"the frame size changes at {format_seconds(embedding.span.seconds)}, and all embeddings of {key} "
                     "need one size; split the video there"
                 )
-            if (texts := self._segmentation.texts) is not None:
-                span = replace(embedding.span, text=texts[active.segment])
+            if self._segmentation.texts is not None:
+                span = replace(embedding.span, text=self._segmentation.texts[active.segment])
                 embedding = replace(embedding, span=span)
             yield key, embedding
 
@@ -177,16 +186,21 @@ class _ActiveSegment:
     """A segment in progress. Trims its audio, and clips or pools its embeddings; the sampler selects its frames."""
 
     def __init__(self, processor: SegmentProcessor, streams: Sequence[Stream], per: str | None) -> None:
-        self.processor, self.segment = processor, processor.sampler.segment
+        sampler = processor.sampler
+        self.processor = processor
+        self.segment = sampler.segment
         self.embeddings: deque[tuple[str, TimedEmbedding]] = deque()
         self.has_ended = False
         self._unclipped: deque[tuple[str, TimedEmbedding]] = deque()  # these extend beyond the samples so far
         self._has_samples = False
-        self._ended_types: set[type] = set()
-        self._end = start = self.segment.start  # the end of the samples received so far
-        end = min(filter(None, (self.segment.end, processor.sampler.track.end_seconds)), default=0)
-        middle, is_uneven = (start + end) / 2, processor.sampler.has_uneven_steps
-        self._poolers = {stream.key: _SegmentPooler(stream, middle, per, is_uneven) for stream in streams if per}
+        self._ended_types: set[type] = set()  # `Frame` or `AudioChunk`, once that track has passed the segment's end
+        self._end = self.segment.start  # the end of the samples received so far
+        known_ends = [end for end in (self.segment.end, sampler.track.end_seconds) if end]
+        middle = (self.segment.start + min(known_ends, default=0)) / 2
+        self._poolers: dict[str, _SegmentPooler] = {}
+        if per:
+            for stream in streams:
+                self._poolers[stream.key] = _SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
 
     def shorten(self, segment: Segment) -> None:
         """Replace the segment with one that has the same start, and whose last frame is still to come."""
@@ -216,7 +230,8 @@ class _ActiveSegment:
     def finish(self) -> None:
         self._add(self.processor.drain())
         for key, pooler in self._poolers.items():
-            if (pooled := pooler.result(self.segment.start, self._end)) is not None:
+            pooled = pooler.result(self.segment.start, self._end)
+            if pooled is not None:
                 self.embeddings.append((key, pooled))
 
     def _add(self, embeddings: KeyedEmbeddings) -> None:
@@ -238,10 +253,12 @@ def _reaches(sample: Frame | AudioChunk, segment: Segment) -> bool:
 
 
 def _trim_audio(sample: AudioChunk, segment: Segment) -> AudioChunk | None:
+    """Return the part of a chunk that lies in the segment, or None if there is none."""
     start, end = segment.overlap(sample.seconds, sample.end_seconds)
     if (start, end) == (sample.seconds, sample.end_seconds):
         return sample
-    if not (within := segment.select_ticks(range(len(sample.waveform)), sample.rate, sample.seconds)):
+    within = segment.select_ticks(range(len(sample.waveform)), sample.rate, sample.seconds)
+    if not within:
         return None
     waveform = sample.waveform[within.start : within.stop]
     return AudioChunk(start, end, sample.rate, waveform=waveform, layout=sample.layout, warnings=sample.warnings)
@@ -256,10 +273,13 @@ class _SegmentPooler:
 
     def __init__(self, stream: Stream, middle: Fraction, per: str, is_uneven: bool) -> None:
         self._is_uneven = is_uneven
-        self._stream, self._middle, self._takes_mean = stream, middle, per == "shot"
+        self._stream = stream
+        self._middle = middle
+        self._takes_mean = per == "shot"
         self._nearest: TimedEmbedding | None = None
         self._sum: Array = np.zeros(())
-        self._total_weight, self._padding = 0.0, 0
+        self._total_weight = 0.0
+        self._padding = 0
 
     def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
         self._nearest = min(self._nearest or embedding, embedding, key=self._distance_from_middle)
@@ -280,9 +300,11 @@ class _SegmentPooler:
     def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
         if self._nearest is None:
             return None
-        value, padding = self._nearest.value, self._nearest.span.padding
+        value = self._nearest.value
+        padding = self._nearest.span.padding
         if self._takes_mean:
-            value, padding = (self._sum / self._total_weight).astype(np.float32), self._padding
+            value = (self._sum / self._total_weight).astype(np.float32)
+            padding = self._padding
             if self._stream.is_normalized:
                 value = to_unit_length(value)
         return TimedEmbedding(EmbeddingSpan(start, end, padding, self._nearest.span.classes), value)

@@ -18,7 +18,6 @@ from functools import cached_property
 
 from ..errors import MediaError
 from ..media import AudioChunk, Frame, MediaSource
-from ..media.timeline.frame_ranges import intersect_segments
 from ..media.timeline.segments import Segment
 from ..media.timeline.shot_boundaries import ShotTracker
 from ..media.video.video_track import VideoFileTrack
@@ -26,7 +25,7 @@ from ..results import Features
 from ..results.vectors import SHOTS
 from ..runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
 from .pipeline import FeaturePipeline
-from .segmentation import to_segment
+from .segmentation import clip_segments, to_segment
 
 log = logging.getLogger(__name__)
 
@@ -47,8 +46,10 @@ class ShotFollower:
     def __init__(self, source: MediaSource, detector: FeaturePipeline | None) -> None:
         self.segments: list[Segment] = []
         self.pipelines: list[FeaturePipeline] = []
-        self._source, self._detector = source, detector
-        self._tracker: ShotTracker | None = getattr(detector and detector.get_joiner(SHOTS), "tracker", None)
+        self._source = source
+        self._detector = detector
+        joiner = None if detector is None else detector.get_joiner(SHOTS)
+        self._tracker: ShotTracker | None = getattr(joiner, "tracker", None)
         self._held: deque[tuple[Frame, MemoryReservation]] = deque()
         self._num_final = 0  # segments
         self._released_until = Fraction(0)  # frames that end before this time have been pushed
@@ -76,13 +77,15 @@ class ShotFollower:
             pipeline.end()
 
     def _hold(self, frame: Frame) -> None:
+        """Push the held frames whose shot is now certain, and hold this one. If too many are held, drop them all."""
         if self._has_overflowed:
             return
         self._update_segments()
         while self._held and self._held[0][0].end_seconds < self._released_until:
             self._push(self._held.popleft()[0])
         height, width = frame.size or (0, 0)
-        size, budget = height * width * BYTES_PER_PIXEL, get_memory_budget()
+        size = height * width * BYTES_PER_PIXEL
+        budget = get_memory_budget()
         if len(self._held) < MAX_HELD_FRAMES and len(self._held) * size < budget.limit:
             # A copy, because the detector's frame is about to cache its much larger RGB conversion.
             self._held.append((copy.copy(frame), budget.reserve(size)))
@@ -92,11 +95,13 @@ class ShotFollower:
             self._held.clear()
 
     def _update_segments(self) -> None:
+        """Append the shots that the detector has confirmed, and the one that is still open, to `segments`."""
         tracker = self._tracker
         assert tracker is not None
         final = self._to_segments(*tracker.advance())
         is_open = tracker.start_seconds < tracker.settled_seconds
-        self.segments[self._num_final :] = final + (self._to_segments((tracker.start_seconds, None)) if is_open else [])
+        still_open = self._to_segments((tracker.start_seconds, None)) if is_open else []
+        self.segments[self._num_final :] = final + still_open
         self._num_final += len(final)
         self._released_until = max(tracker.settled_seconds, self._bounds.start)
 
@@ -105,11 +110,12 @@ class ShotFollower:
         return self._source.segment or Segment()
 
     def _to_segments(self, *times: tuple[Fraction | float, Fraction | float | None]) -> list[Segment]:
-        """Convert shots as `Extractor.create_segmentation` does: rounded to floats, and clipped to the source's time range."""
+        """Convert shots as `Extractor.create_segmentation` does: rounded to floats, and clipped to the time range."""
         segments = (to_segment(float(start), None if end is None else float(end)) for start, end in times)
-        return list(filter(None, (intersect_segments(segment, self._bounds) for segment in segments if segment)))
+        return clip_segments(segments, self._bounds)
 
     def _decode_remainder(self, on_progress: Callable[[float], object]) -> None:
+        """Decode the video again, and push the frames that were not pushed before the held ones were dropped."""
         assert self.track is not None
         reported = 0
         for _, sample in self._source.samples([self.track]):
@@ -118,7 +124,8 @@ class ShotFollower:
             if isinstance(sample, MediaError) or (self.segments and self.segments[-1].ends_by(sample.end_seconds)):
                 return
             if sample.seconds >= reported + 1:
-                on_progress(reported := int(sample.seconds))
+                reported = int(sample.seconds)
+                on_progress(reported)
 
     def _push(self, sample: Frame | AudioChunk | MediaError) -> None:
         for pipeline in self.pipelines:
@@ -133,7 +140,8 @@ def _get_holdable_track(detector: FeaturePipeline) -> VideoFileTrack | None:
     if not isinstance(track, VideoFileTrack) or track.options.gpu is not None or track.options.bit_depth is not None:
         return None
     pixels = track.stream.codec_context.width * track.stream.codec_context.height
-    if (needed := MAX_HELD_FRAMES * pixels * BYTES_PER_PIXEL) > get_memory_budget().limit:
+    needed = MAX_HELD_FRAMES * pixels * BYTES_PER_PIXEL
+    if needed > get_memory_budget().limit:
         log.info(
             "Decoding twice, for shots and for features: one pass needs a memory_limit (--memory-limit) of %s",
             format_gigabytes(needed * 1.01),  # so that rounding cannot suggest too little

@@ -172,11 +172,12 @@ class Stream:
 
     def make_empty_values(self) -> Array:
         """Return the array of a video without time steps, (0, *output_shape)."""
-        return np.zeros((0, *(() if callable(self.output_shape) else self.output_shape)), self.dtype)
+        shape = () if callable(self.output_shape) else self.output_shape
+        return np.zeros((0, *shape), self.dtype)
 
     def chain(self) -> list[Stream]:
         """Return the streams that this one depends on in the order of computation, followed by this one."""
-        return [*(self.over.chain() if self.over else []), self]
+        return [*self.over.chain(), self] if self.over else [self]
 
     @property
     def frames_per_embedding(self) -> int:
@@ -225,7 +226,8 @@ class Stream:
 
     def check_memory(self, frames: int, frame_bytes: int) -> None:
         """Raise SettingsError if the preprocessed frames of one embedding exceed the memory limit."""
-        needed, limit = int(frames * frame_bytes * self._memory_factor), get_memory_budget().limit
+        needed = int(frames * frame_bytes * self._memory_factor)
+        limit = get_memory_budget().limit
         if frames > 2 and needed > limit:  # no setting could shrink a pair of frames, as for flow
             raise SettingsError(
                 f"stack_size does not fit in memory: one embedding of {self.key} takes {frames} frames of "
@@ -253,12 +255,14 @@ class Stream:
         """Return the number of embeddings for this many frames or excerpts; with `join`, a lower bound."""
         if self.join is not None:
             return min(items, 1)
-        if cycled := self.cycled(items):
+        cycled = self.cycled(items)
+        if cycled:
             items += self.frames_per_embedding - cycled
         for stream in self.chain():
-            items = (
-                stream.window.rows(items) if stream.steps is None else stream.steps.count_steps(stream.window, items)
-            )
+            if stream.steps is None:
+                items = stream.window.rows(items)
+            else:
+                items = stream.steps.count_steps(stream.window, items)
         return items
 
     def required_items(self, *, padded: bool = False) -> int:
@@ -272,7 +276,8 @@ class Stream:
 
 def flatten_streams(streams: Sequence[Stream]) -> list[Stream]:
     """Return the streams and their dependencies, each once, in the order of computation."""
-    return list({id(link): link for stream in streams for link in stream.chain()}.values())
+    by_id = {id(link): link for stream in streams for link in stream.chain()}  # a subclass may be unhashable
+    return list(by_id.values())
 
 
 def count_embeddings(streams: Sequence[Stream], sampler: Sampler, count: int) -> int:

@@ -39,14 +39,16 @@ class StreamRunner:
     @cached_property
     def local_weights(self) -> LocalWeights:
         """The verified local weights, downloaded if missing. Raises WeightsError."""
-        weights, name, setting = self.stream.weights, self.stream.model, self.stream.weights_setting
-        return resolve_weights(weights, model=name, setting=setting, command=self.fetch_command)
+        stream = self.stream
+        return resolve_weights(
+            stream.weights, model=stream.model, setting=stream.weights_setting, command=self.fetch_command
+        )
 
     def describe_model(self, cache_key: str) -> ModelSpec:
-        """`cache_key` and the weights together identify the model in the cache of converted models."""
-        stream, weights = self.stream, self.local_weights
+        """Describe the model without building it. `cache_key` and the weights identify it among converted models."""
+        stream = self.stream
         classes = "zero-shot" if stream.prompts else stream.labels
-        key = f"{stream.key} {stream.model} {weights.sha256}{stream.configuration} {classes} {cache_key}"
+        key = f"{stream.key} {stream.model} {self.local_weights.sha256}{stream.configuration} {classes} {cache_key}"
         passes_are_long = stream.window != Window() or stream.steps is not None or stream.is_autoregressive
         first_run_inputs = FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
         if stream.encodes:  # one runtime cannot use the encodings of another
@@ -56,10 +58,12 @@ class StreamRunner:
 
     def load(self, placement: Placement, cache_key: str) -> None:
         """Load the model. See `describe_model` for `cache_key`."""
-        stream, spec = self.stream, self.describe_model(cache_key)
+        stream = self.stream
+        spec = self.describe_model(cache_key)
         head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
         self.model = ModelRunner(spec, placement, head)
-        if (device := getattr(self.model.runtime, "preprocessing_device", None)) is not None:
+        device = getattr(self.model.runtime, "preprocessing_device", None)
+        if device is not None:
             from .preprocessing.device_transform import DeviceTransform, can_transform_on_device
 
             transform: Any = stream.preprocess

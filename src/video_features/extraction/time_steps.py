@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -54,10 +55,11 @@ class TimeSteps:
         """
         if self.frames is not None:
             frames = len(items) - padding
-            return tuple(
-                EmbeddingSpan(items[start].seconds, items[end - 1].end_seconds, max(0, end - frames))
-                for start, end in ((start, start + self.frames) for start in range(0, frames, self.frames))
-            )
+            spans = []
+            for first in range(0, frames, self.frames):
+                stop = first + self.frames
+                spans.append(EmbeddingSpan(items[first].seconds, items[stop - 1].end_seconds, max(0, stop - frames)))
+            return tuple(spans)
         assert self.seconds is not None
         (audio,) = items
         starts = [audio.seconds + step * self.seconds for step in range(count - audio.padding)]
@@ -66,10 +68,12 @@ class TimeSteps:
     def count_steps(self, window: Window, frames: int) -> int:
         """Return the number of steps in a video of this many frames, after overlapping windows are joined."""
         assert self.frames is not None
-        if not (windows := window.rows(frames)):
+        windows = window.rows(frames)
+        if not windows:
             return 0
         last = min(window.size, frames - (windows - 1) * window.step)  # frames in the last window
-        return (windows - 1) * min(window.step, window.size) // self.frames + -(-last // self.frames)
+        before_last = (windows - 1) * min(window.step, window.size)
+        return before_last // self.frames + math.ceil(last / self.frames)
 
 
 class StepJoiner(Protocol):

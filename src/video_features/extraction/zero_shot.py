@@ -84,9 +84,11 @@ def load_or_compute(key: Any, compute: Callable[[], Any]) -> Any:
     """Return a JSON value from the text encoders' disk cache, computing it if it is missing or damaged."""
     name = json.dumps(key)
     path = cache_entry_path(TEXT_CACHE_FOLDER, name)
-    if (text := read_cache_entry(path, name)) is not None:
+    text = read_cache_entry(path, name)
+    if text is not None:
         mark_used(path)
     else:
-        write_cache_entry(path, name, text := json.dumps(compute()))
+        text = json.dumps(compute())
+        write_cache_entry(path, name, text)
         evict_cache_entries(keep=path)
     return json.loads(text)

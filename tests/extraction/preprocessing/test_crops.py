@@ -71,12 +71,12 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
     weights = {"rgb": pwc, "flow": pwc, "pwc": pwc}
     monkeypatch.setattr(i3d.I3D, "build_model", lambda self, path, channels=3: WithHead(Means(1024), head=None))
     video = write_video(tmp_path / "a.mp4", [np.roll(random_image(256, 300), 4 * k, axis=1) for k in range(11)])
-    rows: dict[int, Counter[str]] = {}
+    num_inputs: dict[int, Counter[str]] = {}
     for crops in (1, 10):
         extractor = load("i3d", weights=weights, flow_type="pwc", stack_size=10, crops=crops, device="cpu")
-        rows[crops] = Counter()
+        num_inputs[crops] = Counter()
         for stream in extractor.all_streams():
-            _count(extractor.get_runner(stream), rows[crops], monkeypatch)
+            _count(extractor.get_runner(stream), num_inputs[crops], monkeypatch)
         features = extractor.extract(video)
         if crops == 10:
             assert {key: array.shape for key, array in features.values.items()} == dict.fromkeys(
@@ -86,14 +86,14 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
             assert planned.shapes["i3d"] == {"rgb": (1, 10, 1024), "flow": (1, 10, 1024)}
         else:
             center = features.values
-    assert rows[1] == {"pwc": 10, "rgb": 1, "flow": 1}
-    assert rows[10] == {"pwc": 10, "rgb": 10, "flow": 10}
+    assert num_inputs[1] == {"pwc": 10, "rgb": 1, "flow": 1}
+    assert num_inputs[10] == {"pwc": 10, "rgb": 10, "flow": 10}
     for key, array in center.items():  # torchvision's order: the fifth is the center
         errors = np.abs(features.values[key] - array[:, None]).max(axis=(0, 2)) / np.abs(array).max()
         assert errors[4] < 1e-5 < np.delete(errors, 4).min()
 
 
-def _count(runner: Any, rows: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def _count(runner: Any, num_inputs: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Count the inputs that a stream's model receives."""
     stream, run = runner.stream, runner.model
 
@@ -102,7 +102,7 @@ def _count(runner: Any, rows: Counter[str], monkeypatch: pytest.MonkeyPatch) -> 
             return getattr(run, name)
 
         def __call__(self, inputs: Any, size: int | None = None) -> Any:
-            rows[stream.key] += len(inputs)
+            num_inputs[stream.key] += len(inputs)
             return run(inputs, size)
 
     monkeypatch.setattr(runner, "model", Counted())

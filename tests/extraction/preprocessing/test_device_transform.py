@@ -131,13 +131,13 @@ def test_embeddings_do_not_depend_on_the_preprocessing_device(
         "r21d": {"weights": small_r21d, "stack_size": 4},
         "raft": {"weights": synthetic_checkpoint("raft", "raft"), "side_size": 128, "num_flow_updates": 1},
     }[feature]
-    rows = []
+    results = []
     for devices in ([], ["cpu"]):
         monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", devices)
         extractor = load(feature, device="cpu", **settings)
         assert (extractor.get_runner(extractor.streams[0]).device_transform is not None) == bool(devices)
-        rows.append(extractor.extract(bikes, end_seconds=0.2).values[feature])
-    assert len(rows[0]) and rows[0].any() and np.array_equal(*rows)
+        results.append(extractor.extract(bikes, end_seconds=0.2).values[feature])
+    assert len(results[0]) and results[0].any() and np.array_equal(*results)
 
 
 @pytest.mark.parametrize("name", TRANSFORMS)

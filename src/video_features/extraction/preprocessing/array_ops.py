@@ -34,6 +34,7 @@ def channels_first(rgb: RGB) -> npt.NDArray[np.uint8]:
 
 
 def single_item(window: Sequence[Any]) -> Any:
+    """The default `Stream.collate`, for windows of one item."""
     (item,) = window
     return item
 
@@ -62,12 +63,17 @@ def take_crops(picture: Any, size: Size, count: int, centre: Callable[[Size, Siz
     middle = centre((height, width), size)
     if count == 1:
         return crop_region(picture, middle, size)
-    library, is_mirrored = get_array_module(picture), count % 2 == 0
-    views = (picture, library.flip(picture, (-1,))) if is_mirrored else (picture,)
+    library = get_array_module(picture)
+    views = [picture]
+    if count % 2 == 0:
+        views.append(library.flip(picture, (-1,)))
     bottom, right = height - size[0], width - size[1]
-    ends = [(0, middle[1]), (bottom, middle[1])] if bottom > right else [(middle[0], 0), (middle[0], right)]
-    corners = [(0, 0), (0, right), (bottom, 0), (bottom, right)]
-    starts = {1: [middle], 3: [ends[0], middle, ends[1]], 5: [*corners, middle]}[count // len(views)]
+    three = [(0, middle[1]), middle, (bottom, middle[1])]
+    if bottom <= right:
+        three = [(middle[0], 0), middle, (middle[0], right)]
+    five = [(0, 0), (0, right), (bottom, 0), (bottom, right), middle]
+    starts_by_count = {1: [middle], 3: three, 5: five}
+    starts = starts_by_count[count // len(views)]
     return library.stack([crop_region(view, start, size) for view in views for start in starts])
 
 

@@ -35,24 +35,30 @@ YUV_COEFFICIENTS = {
     "smpte240m": (117579, -16907, -35559, 136230),
     "bt2020": (110013, -12277, -42626, 140363),
 }
+YUV_BITS = 13  # FFmpeg's x86 code rounds the coefficients to this many fractional bits
+LUMA_LEVELS, CHROMA_LEVELS = 219, 224  # that limited-range video spans, instead of 255
 
 
 class DeviceTransform:
     """Maps n frames to n preprocessed tensors on the device."""
 
     def __init__(self, transform: ImageTransform, device: torch.device) -> None:
-        self._transform, self._device = transform, device
+        self._transform = transform
+        self._device = device
 
     def __call__(self, frames: Iterable[Frame]) -> list[Tensor]:
         use_yuv = retry_on_oom(partial(matches_ffmpeg_colors, self._device))
         images = [(frame.planes() if use_yuv else None) or frame.rgb for frame in frames]
-        batches = (list(batch) for _, batch in groupby(images, key=_batch_key))
-        return [tensor for batch in batches for tensor in retry_on_oom(partial(self._transform_batch, batch))]
+        tensors: list[Tensor] = []
+        for _, batch in groupby(images, key=_batch_key):
+            tensors.extend(retry_on_oom(partial(self._transform_batch, list(batch))))
+        return tensors
 
     def _transform_batch(self, images: Sequence[Any]) -> Tensor:
         """Transform images together or, if the device runs out of memory, in halves."""
         try:
-            rgb = (yuv_to_rgb if isinstance(images[0], YuvPlanes) else _upload_rgb)(images, self._device)
+            to_rgb = yuv_to_rgb if isinstance(images[0], YuvPlanes) else _upload_rgb
+            rgb = to_rgb(images, self._device)
             result: Tensor = self._transform.prepared(rgb)
             return result
         except RuntimeError as error:
@@ -79,7 +85,8 @@ def can_transform_on_device(transform: Any, device: torch.device) -> bool:
 @lru_cache(maxsize=64)
 def _matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
     side = min(transform.resize, default=128) + 30
-    for height, width in ((side, 2 * side + 1), (5 * side // 2, side), (20, 31)):  # covers both of PIL's axis orders
+    # A wide and a tall image to shrink, which cover both of PIL's axis orders, and a tiny one to enlarge.
+    for height, width in ((side, 2 * side + 1), (5 * side // 2, side), (20, 31)):
         rgb = np.random.default_rng(0).integers(0, 256, (height, width, 3), np.uint8)
         try:
             expected = transform(rgb)
@@ -98,16 +105,21 @@ def yuv_to_rgb(frames: Sequence[YuvPlanes], device: torch.device) -> Tensor:
     y, u, v = (
         stack_on_device(device, [getattr(frame, name) for frame in frames]).int() - offsets[name] for name in "yuv"
     )
-    luma, red, green_u, green_v, blue = _get_coefficients(layout)
+    luma, red_v, green_u, green_v, blue_u = _get_coefficients(layout)
     y *= luma
-    y >>= 13
+    y >>= YUV_BITS
     count, height, width = y.shape
     channels = []
-    for chroma in (v * red >> 13, (u * green_u >> 13) + (v * green_v >> 13), u * blue >> 13):
+    red = (v * red_v) >> YUV_BITS
+    green = ((u * green_u) >> YUV_BITS) + ((v * green_v) >> YUV_BITS)
+    blue = (u * blue_u) >> YUV_BITS
+    for chroma in (red, green, blue):
         upsampled = chroma.repeat_interleave(2, dim=-1)[..., None, :width]  # broadcast over pairs of rows
         channels.append((y.view(count, -1, 2, width) + upsampled).clamp_(0, 255).to(torch.uint8))
     rgb = torch.stack(channels, dim=1).view(count, 3, height, width)
-    return (rgb.transpose(-1, -2) if layout.is_transposed else rgb).flip([axis - 2 for axis in layout.mirrored])
+    if layout.is_transposed:
+        rgb = rgb.transpose(-1, -2)
+    return rgb.flip([axis - 2 for axis in layout.mirrored])
 
 
 @lru_cache(maxsize=8)
@@ -127,7 +139,11 @@ def matches_ffmpeg_colors(device: torch.device) -> bool:
 
 def _get_coefficients(layout: YuvLayout) -> list[int]:
     """Return the luma coefficient, then those of `YUV_COEFFICIENTS`, in units of 2^-13."""
-    chroma = YUV_COEFFICIENTS[layout.matrix]
+    luma = 1 << 16
+    chroma = list(YUV_COEFFICIENTS[layout.matrix])  # for limited range
     if layout.is_full_range:
-        return [1 << 13, *((int(factor * 224 / 255) + 4) >> 3 for factor in chroma)]
-    return [((1 << 16) * 255 // 219 + 4) >> 3, *((factor + 4) >> 3 for factor in chroma)]
+        chroma = [int(factor * CHROMA_LEVELS / 255) for factor in chroma]
+    else:
+        luma = luma * 255 // LUMA_LEVELS
+    divisor = 1 << (16 - YUV_BITS)
+    return [(factor + divisor // 2) // divisor for factor in (luma, *chroma)]

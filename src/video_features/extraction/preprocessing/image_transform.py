@@ -1,5 +1,4 @@
-"""`ImageTransform`: a declarative description of how a frame is resized, cropped and normalized."""
-# MERGED functional: Frame transforms as plain functions, for preprocessing that `ImageTransform` cannot express.
+"""Resizes, crops and normalizes frames: the declarative `ImageTransform`, and functions for what it cannot express."""
 
 from __future__ import annotations
 
@@ -86,7 +85,8 @@ class ImageTransform:
             transform = replace(transform, resize=resize, longest=None)
         if side is not None and self.crop != (side, side):
             transform = replace(transform, crop=(side, side))
-            if not resize and len(set(self.resize)) == 1 and self.resize[0] < side:
+            is_side_or_square = len(set(self.resize)) == 1
+            if not resize and is_side_or_square and self.resize[0] < side:
                 transform = replace(transform, resize=(side,) * len(self.resize), is_enlarged=True)
         if transform != self and transform.crop:
             if transform.resize:
@@ -142,7 +142,8 @@ class ImageTransform:
     def _resize(self, images: Any) -> Any:
         """Resize images. For a single crop, only its region is computed."""
         height, width = images.shape[-2:]
-        region = size = self.size(height, width)
+        size = self.size(height, width)
+        region = size
         if self.crop and self.crops == 1:
             region = min(self.crop[0], size[0]), min(self.crop[1], size[1])
         start = self.centre(size, region)
@@ -155,9 +156,12 @@ class ImageTransform:
         return pixels.round() if self.rounds_levels else pixels
 
     def _crop(self, images: Any) -> Any:
+        """Take the crops of images (…, 3, H, W), after padding them with `fill` if they are too small."""
         if not self.crop:
             return images
-        library, (height, width), size = get_array_module(images), self.crop, images.shape[-2:]
+        library = get_array_module(images)
+        height, width = self.crop
+        size = images.shape[-2:]
         padded = max(height, size[0]), max(width, size[1])
         if padded != size:
             if not self.fill:

@@ -24,14 +24,26 @@ import PIL.Image
 from .array_ops import Size, channels_first, crop_region, get_array_module
 
 ResizeBackend = Literal["pil", "pytorch"]
-
-PIL_MAY_RESIZE_HEIGHT_FIRST = int(PIL.__version__.partition(".")[0]) >= 13
-# The size of one matrix product. BLAS computes small ones in the calling thread, and would otherwise start its own
-# threads, which busy-wait and compete with decoding and inference.
-TILE_LINES, TILE_PIXELS = 64, 8
 Floats = npt.NDArray[np.float64]
 
-WEIGHT_BITS = 22  # the precision of PIL's fixed-point weights, and the highest of PyTorch's
+WEIGHT_BITS = 22  # fractional bits of PIL's fixed-point weights, and the most that PyTorch's have
+INT16_LIMIT = 2**15  # PyTorch uses as many fractional bits as keep its largest weight below this
+LANCZOS_RADIUS = 3  # in source pixels, unless shrinking widens it; no other filter is as wide
+
+# The order of the axes matters, because pixels are rounded in between. PIL resizes the width first, except that since
+# version 13 it starts with the height if that loses more than `HEIGHT_FIRST_RATIO` times as many pixels.
+PIL_MAY_RESIZE_HEIGHT_FIRST = int(PIL.__version__.partition(".")[0]) >= 13
+HEIGHT_FIRST_RATIO = 2
+
+# PIL is faster per pixel, but resizes the whole image. Computing only a region wins if the image is large and the
+# region narrow: by a third for a square in 1080p. These limits affect only speed.
+MIN_REGION_SOURCE_SIDE = 720  # pixels
+MAX_REGION_WIDTH_FRACTION = 2 / 3  # of the resized image
+
+# One matrix product computes `TILE_PIXELS` output pixels in each of `TILE_LINES` rows or columns. BLAS computes such
+# small ones in the calling thread. Its own threads would busy-wait and compete with decoding and inference.
+TILE_LINES = 64
+TILE_PIXELS = 8
 
 
 def resize_region(
@@ -52,13 +64,11 @@ def resize_region(
         backend: The library whose antialiased filter to reproduce.
         scale: The factor from which PyTorch computes sample positions. By default, the ratio of the sizes.
     """
-    library, source = get_array_module(images), images.shape[-2:]
+    library = get_array_module(images)
+    source = images.shape[-2:]
     is_pil = bool(interpolation) and backend == "pil"
-    lost_rows, lost_columns = source[0] - size[0], source[1] - size[1]
-    is_height_first = not interpolation or (
-        is_pil and PIL_MAY_RESIZE_HEIGHT_FIRST and lost_rows > max(0, 2 * lost_columns)
-    )
-    if is_pil and library is np and (is_height_first or not _is_narrow_region(source, size, region)):
+    is_height_first = not interpolation or (is_pil and _pil_resizes_height_first(source, size))
+    if is_pil and library is np and (is_height_first or not _is_region_faster(source, size, region)):
         image = PIL.Image.fromarray(images.transpose(1, 2, 0))
         resized = np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()]))
         return crop_region(channels_first(resized), start, region)
@@ -68,18 +78,27 @@ def resize_region(
     )
     images = images[..., vertical.needed, horizontal.needed]
     if interpolation and library is np:
-        return vertical.multiply(horizontal.multiply(images).swapaxes(-1, -2)).swapaxes(-1, -2)
-    steps = [(-2, vertical), (-1, horizontal)]
-    for axis, axis_filter in steps if is_height_first else reversed(steps):
+        transposed = horizontal.multiply(images).swapaxes(-1, -2)
+        return vertical.multiply(transposed).swapaxes(-1, -2)
+    steps = [(-1, horizontal), (-2, vertical)]
+    if is_height_first:
+        steps.reverse()
+    for axis, axis_filter in steps:
         images = axis_filter.accumulate(images, axis)
-        if interpolation:  # both libraries round after each axis
-            images = (images + (1 << (WEIGHT_BITS - 1)) >> WEIGHT_BITS).clamp_(0, 255).byte()
+        if interpolation:  # both libraries round the fixed-point sums after each axis
+            half = 1 << (WEIGHT_BITS - 1)
+            images = ((images + half) >> WEIGHT_BITS).clamp_(0, 255).byte()
     return images
 
 
-def _is_narrow_region(source: Size, size: Size, region: Size) -> bool:
-    """Whether computing only the region beats PIL, which resizes the whole image. For a square in 1080p, by a third."""
-    return min(source) >= 720 and 3 * region[1] <= 2 * size[1]
+def _pil_resizes_height_first(source: Size, size: Size) -> bool:
+    lost_rows, lost_columns = source[0] - size[0], source[1] - size[1]
+    return PIL_MAY_RESIZE_HEIGHT_FIRST and lost_rows > max(0, HEIGHT_FIRST_RATIO * lost_columns)
+
+
+def _is_region_faster(source: Size, size: Size, region: Size) -> bool:
+    """Whether computing only the region beats PIL, which resizes the whole image."""
+    return min(source) >= MIN_REGION_SOURCE_SIDE and region[1] / size[1] <= MAX_REGION_WIDTH_FRACTION
 
 
 class Taps(NamedTuple):
@@ -89,12 +108,12 @@ class Taps(NamedTuple):
     weights: Any  # (taps, output pixels): float32, or int32 in units of 2^-22
 
 
-def compute_pil_taps(source: int, size: int, interpolation: str) -> Taps:
+def _compute_pil_taps(source: int, size: int, interpolation: str) -> Taps:
     """Recover PIL's weights by resizing impulse trains whose impulses are too far apart to overlap.
 
     With 5 taps, the first row is 1 0 0 0 0 1 0 0 0 0 1, and the second 0 1 0 0 0 0 1 0 0 0 0.
     """
-    taps = 2 * math.ceil(3 * max(1, source / size)) + 1  # of the widest filter, Lanczos
+    taps = 2 * math.ceil(LANCZOS_RADIUS * max(1, source / size)) + 1  # enough for every filter
     rows = np.zeros((taps, source), np.int32)
     rows[np.arange(source) % taps, np.arange(source)] = 1 << WEIGHT_BITS
     resized = np.asarray(PIL.Image.fromarray(rows).resize((size, taps), PIL.Image.Resampling[interpolation.upper()]))
@@ -105,7 +124,7 @@ def compute_pil_taps(source: int, size: int, interpolation: str) -> Taps:
     return Taps(indices[used].clip(0, source - 1), weights[used])
 
 
-def compute_pytorch_float_taps(source: int, size: int, scale: float | None) -> Taps:
+def _compute_pytorch_float_taps(source: int, size: int, scale: float | None) -> Taps:
     """Return the taps of `interpolate(mode="bilinear", antialias=False)` on floats."""
     positions = _sample_positions(source, size, scale)
     before = np.minimum(positions.astype(np.int64), source - 1)
@@ -113,7 +132,7 @@ def compute_pytorch_float_taps(source: int, size: int, scale: float | None) -> T
     return Taps(np.stack([before, np.minimum(before + 1, source - 1)]), np.stack([1 - weight, weight]))
 
 
-def compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> Taps:
+def _compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> Taps:
     """Return the taps of `interpolate(antialias=True)` on uint8, or for "nearest" those of its "nearest-exact"."""
     if interpolation == "nearest":
         nearest = np.minimum((_sample_positions(source, size, None) + 0.5).astype(np.int64), source - 1)
@@ -122,11 +141,13 @@ def compute_pytorch_uint8_taps(source: int, size: int, interpolation: str) -> Ta
     step = source / size
     filter_scale = max(1.0, step)  # widening the filter is what antialiases
     centers = (np.arange(size) + 0.5) * step
-    first, end = ((centers + side * radius * filter_scale + 0.5).astype(np.int64).clip(0, source) for side in (-1, 1))
+    reach = radius * filter_scale
+    first = (centers - reach + 0.5).astype(np.int64).clip(0, source)
+    end = (centers + reach + 0.5).astype(np.int64).clip(0, source)
     indices = first + np.arange((end - first).max())[:, None]
     weights = kernel(np.abs((indices - centers + 0.5) * (1 / filter_scale))) * (indices < end)
     weights /= weights.sum(axis=0)
-    bits = max(bits for bits in range(WEIGHT_BITS + 1) if int(weights.max() * 2**bits + 0.5) < 2**15)
+    bits = max(bits for bits in range(WEIGHT_BITS + 1) if int(weights.max() * 2**bits + 0.5) < INT16_LIMIT)
     rounded = (weights * 2**bits + np.copysign(0.5, weights)).astype(np.int32)  # halves round away from zero
     return Taps(np.minimum(indices, end - 1), rounded << (WEIGHT_BITS - bits))
 
@@ -149,7 +170,7 @@ def _cubic(x: Floats) -> Floats:
 FILTERS: dict[str, tuple[int, Callable[[Floats], Floats]]] = {
     "bilinear": (1, lambda x: np.maximum(1 - x, 0)),
     "bicubic": (2, _cubic),
-    "lanczos": (3, lambda x: np.sinc(x) * np.sinc(x / 3) * (x < 3)),
+    "lanczos": (LANCZOS_RADIUS, lambda x: np.sinc(x) * np.sinc(x / LANCZOS_RADIUS) * (x < LANCZOS_RADIUS)),
 }
 
 
@@ -171,9 +192,11 @@ class AxisFilter:
 
     def accumulate(self, images: Any, axis: int) -> Any:
         """Return the weighted sums of an array or a tensor, computed tap by tap."""
-        library, taps = get_array_module(images), self._taps
+        library = get_array_module(images)
+        taps = self._taps
         if library is not np:
-            if (device := images.device) not in self._device_taps:
+            device = images.device
+            if device not in self._device_taps:
                 self._device_taps[device] = Taps(*(library.as_tensor(array, device=device) for array in taps))
             taps = self._device_taps[device]
         weights = taps.weights if axis == -1 else taps.weights[..., None]
@@ -185,22 +208,25 @@ class AxisFilter:
 
         The fixed-point sums have up to 31 bits, so they are exact in float64, in any order.
         """
-        count, length = images.size // images.shape[-1], images.shape[-1]
-        tiles = np.empty((-(-count // TILE_LINES), TILE_LINES, length), np.uint8)  # the last one has unused lines
+        length = images.shape[-1]
+        count = images.size // length  # of lines
+        tiles = np.empty((math.ceil(count / TILE_LINES), TILE_LINES, length), np.uint8)  # the last has unused lines
         tiles.reshape(-1)[: images.size].reshape(images.shape)[...] = images
         sums = np.empty((*tiles.shape[:2], self._bands[-1].output.stop))
         for band in self._bands:
             np.matmul(tiles[..., band.source].astype(np.float64), band.weights, out=sums[..., band.output])
-        sums += 0.5
+        sums += 0.5  # the cast rounds down
         resized = sums.clip(0, 255, out=sums).astype(np.uint8)
         return resized.reshape(-1, resized.shape[-1])[:count].reshape(*images.shape[:-1], -1)
 
     @cached_property
     def _bands(self) -> list[Band]:
+        """The resize matrix, as one block for every `TILE_PIXELS` output pixels."""
         bands = []
         for start in range(0, self._taps.indices.shape[1], TILE_PIXELS):
             indices, weights = (array[:, start : start + TILE_PIXELS] for array in self._taps)
-            first, end, count = indices.min(), indices.max() + 1, indices.shape[1]
+            first, end = indices.min(), indices.max() + 1
+            count = indices.shape[1]
             matrix = np.zeros((end - first, count))
             np.add.at(matrix, (indices - first, np.arange(count)), weights / (1 << WEIGHT_BITS))
             bands.append(Band(slice(first, end), slice(start, start + count), matrix))
@@ -213,15 +239,16 @@ def _get_axis_filter(
 ) -> AxisFilter:
     """Return the filter that computes `count` output pixels from `start` on."""
     if not interpolation:
-        taps = compute_pytorch_float_taps(source, size, scale)
+        taps = _compute_pytorch_float_taps(source, size, scale)
     elif backend == "pil":
-        taps = compute_pil_taps(source, size, interpolation)
+        taps = _compute_pil_taps(source, size, interpolation)
     else:
-        taps = compute_pytorch_uint8_taps(source, size, interpolation)
+        taps = _compute_pytorch_uint8_taps(source, size, interpolation)
     return AxisFilter(Taps(*(array[:, start : start + count] for array in taps)))
 
 
 def _apply_tap(images: Any, axis: int, indices: Any, weights: Any) -> Any:
+    """Select one source pixel per output pixel along `axis` (-1 or -2), and multiply it by its weight."""
     if get_array_module(images) is not np:
         return images.index_select(axis, indices) * weights
     if axis == -1:

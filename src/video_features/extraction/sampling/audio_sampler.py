@@ -84,37 +84,48 @@ class AudioSampler(Sampler):
             super().check_start(end)
 
     def _cut_to_segment(self, samples: MonoSamples) -> MonoSamples:
+        """Return those of the next resampled samples that lie in the segment, and set `is_done` at its end."""
         assert self._start_seconds is not None
-        before, self._resampled = self._resampled, self._resampled + len(samples)
+        before = self._resampled
+        self._resampled += len(samples)
         within = self.segment.select_ticks(range(before, self._resampled), self._window.rate, self._start_seconds)
         self.is_done = self.segment.ends_by(self._start_seconds + Fraction(self._resampled, self._window.rate))
         return samples[within.start - before : within.stop - before]
 
     def _cut_windows(self, samples: MonoSamples) -> Iterator[AudioExcerpt]:
+        """Buffer the next resampled samples, and yield the windows that they complete."""
         samples = self._cut_to_segment(samples)
         self.num_selected += len(samples)
         self._buffer = np.concatenate([self._buffer, samples])
         while True:
-            start, size = self._window.start(self._window_index), self._window.size
-            # A shifted last window starts on a frame boundary, up to one frame earlier than its size implies.
-            earliest = self.num_selected - size - self._window.frame.step
-            self._buffer = self._samples_from(min(start, earliest) if self._window.tail == "shift" else start)
+            start = self._window.start(self._window_index)
+            size = self._window.size
+            keep_from = start
+            if self._window.tail == "shift":
+                # A shifted last window starts on a frame boundary, up to one frame earlier than its size implies.
+                keep_from = min(start, self.num_selected - size - self._window.frame.step)
+            self._buffer = self._samples_from(keep_from)
             if start + size > self.num_selected:
                 return
             yield self._next_excerpt(self._samples_from(start), start)
 
     def _samples_from(self, start: int) -> MonoSamples:
         """Return the buffered samples from `start` on, which counts from the first selected sample."""
-        return self._buffer[max(0, start - (self.num_selected - len(self._buffer))) :]
+        buffer_start = self.num_selected - len(self._buffer)
+        return self._buffer[max(0, start - buffer_start) :]
 
     def _next_excerpt(self, samples: MonoSamples, start: int) -> AudioExcerpt:
         """Return the next window, given the samples from index `start` on. The last window ends with the audio."""
         assert self._start_seconds is not None
-        window, index = self._window, self._window_index
+        window = self._window
+        index = self._window_index
         self._window_index += 1
         origin = self.segment.clamp_start(self._start_seconds)
-        shifts = window.tail == "shift"
-        seconds = origin + (Fraction(start, window.rate) if shifts else index * window.step_seconds)
+        if window.tail == "shift":
+            seconds = origin + Fraction(start, window.rate)
+            padding = 0
+        else:
+            seconds = origin + index * window.step_seconds
+            padding = window.padding(index, self.num_selected)
         end = min(seconds + window.seconds, origin + Fraction(self.num_selected, window.rate))
-        padding = 0 if shifts else window.padding(index, self.num_selected)
         return AudioExcerpt(seconds, end, samples[: window.size], padding)

@@ -74,6 +74,7 @@ class AudioVisualSampler(FrameSampler):
 
     @property
     def _end(self) -> int:
+        """The position of the buffer's end, in samples from second 0."""
         return (self._start or 0) + len(self._buffer)
 
     def _append_audio(self, samples: MonoSamples) -> None:
@@ -81,7 +82,8 @@ class AudioVisualSampler(FrameSampler):
         late = samples[: max(0, self._consumed - self._end)]
         if len(late) and np.abs(late).max() > SILENCE_THRESHOLD:
             raise _interleaving_error()
-        start, self._buffer = self._start or 0, np.concatenate([self._buffer, samples])
+        start = self._start or 0
+        self._buffer = np.concatenate([self._buffer, samples])
         oldest = self._end - MAX_AUDIO_BUFFER_SECONDS * self.resampler.rate
         if oldest > max(start, self._consumed):
             self._dropped = oldest
@@ -97,7 +99,8 @@ class AudioVisualSampler(FrameSampler):
     def _pop_frame(self) -> Frame:
         """Return the next frame with its audio. Raises MediaError if that audio was discarded."""
         frame = self._waiting.popleft()
-        first, start = self._first_sample(frame), self._start or 0
+        first = self._first_sample(frame)
+        start = self._start or 0
         if first < self._dropped:
             raise _interleaving_error()
         samples = np.zeros(self._samples_per_frame, np.float32)

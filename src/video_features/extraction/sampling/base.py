@@ -76,6 +76,7 @@ class Sampler:
         return self.track.is_length_stated
 
     def count_items(self, count: int) -> int:
+        """Return the number of frames or excerpts that this many selected samples yield."""
         return count
 
     def min_samples(self, items: int, *, padded: bool) -> int:

@@ -59,9 +59,11 @@ class ChangeFilter:
             self._end = frame.end_seconds
 
     def finish(self) -> Iterator[Frame]:
-        kept, self._kept = self._kept, None
-        if kept is not None:
-            yield kept[0].retimed(kept[0].seconds, self._end)
+        """Yield the kept frame, extended to the end of the latest one."""
+        if self._kept is not None:
+            frame, _ = self._kept
+            self._kept = None
+            yield frame.retimed(frame.seconds, self._end)
 
     def has_changed(self, before: FrameSummary, after: FrameSummary) -> bool:
         if before.cells.shape != after.cells.shape or measure_cell_change(before.cells, after.cells) >= self.min_change:
@@ -88,8 +90,9 @@ def measure_cell_change(before: CellMeans, after: CellMeans) -> float:
 
 
 def summarize_frame(frame: Frame) -> FrameSummary:
-    """Most videos need no conversion to RGB for this."""
-    if (planes := frame.planes()) is not None:
+    """Return a frame's cell means and brightness, from its YUV planes if possible: that saves converting it to RGB."""
+    planes = frame.planes()
+    if planes is not None:
         return _summarize_planes(planes)
     image = Image.fromarray(frame.rgb)
     cells = _reduce(image, _choose_grid(image.height, image.width)) @ RGB_TO_YCBCR.T / np.float32(255)
@@ -97,15 +100,19 @@ def summarize_frame(frame: Frame) -> FrameSummary:
 
 
 def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
-    layout, grid = planes.layout, _choose_grid(*planes.y.shape)
+    layout = planes.layout
+    grid = _choose_grid(*planes.y.shape)
     y, u, v = (_to_array(plane) for plane in (planes.y, planes.u, planes.v))
     ranges = (255, 255, 255) if layout.is_full_range else LIMITED_RANGES
     cells = np.stack([_reduce(Image.fromarray(plane), grid) for plane in (y, u, v)], axis=-1)
-    cells -= (0 if layout.is_full_range else 16, 128, 128)
+    black = 0 if layout.is_full_range else 16
+    cells -= (black, 128, 128)  # 128 is neutral in Cb and Cr
     cells /= ranges
 
     def orient(array: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        return np.flip(array.swapaxes(0, 1) if layout.is_transposed else array, layout.mirrored)
+        if layout.is_transposed:
+            array = array.swapaxes(0, 1)
+        return np.flip(array, layout.mirrored)
 
     return FrameSummary(orient(cells), orient(y.copy()), ranges[0])  # the decoder may reuse the plane's memory
 

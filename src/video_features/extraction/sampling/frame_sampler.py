@@ -117,7 +117,8 @@ class FrameSampler(Sampler):
         """Return the grid that spreads `total` frames evenly over the time in which the video has frames."""
         track = self.track
         count = track.frame_count()
-        if (times := self._try_frame_times()) is not None:
+        times = self._try_frame_times()
+        if times is not None:
             within = [self.segment.overlap(*covered) for covered in self._covered_ranges(times)]
             seconds = sum((end - start for start, end in within), Fraction(0))
             if seconds and (len(within) > 1 or not times.matches_header(count, track.fps, total)):
@@ -133,6 +134,7 @@ class FrameSampler(Sampler):
             return None
 
     def _covered_ranges(self, times: FrameTimes) -> list[tuple[Fraction, Fraction]]:
+        """Return the (start, end) of each time range that has frames: several if timestamp gaps are skipped."""
         gap_finder = self._new_gap_finder()
         if gap_finder is None or self._gaps == "hold":
             return [(times.starts[0], times.end)]
@@ -145,15 +147,16 @@ class FrameSampler(Sampler):
 
     def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
         """Whether any frame displayed in this time range may be selected. If not, the decoder can skip them all."""
-        if (rate := self._rate) is None:
+        if self._rate is None:
             return True
-        has_tick = bool(_intersect_ticks(rate.all_ticks(seconds, end_seconds), self._ticks))
+        has_tick = bool(_intersect_ticks(self._rate.all_ticks(seconds, end_seconds), self._ticks))
         return has_tick or any(seconds <= start < end_seconds for start in self._edge_frames)
 
     @cached_property
     def _edge_frames(self) -> list[Fraction]:
         """The start times of the segment's first and last frames, which may replace frames outside it."""
-        if self._is_full_video or (times := self._try_frame_times()) is None:
+        times = None if self._is_full_video else self._try_frame_times()
+        if times is None:
             return []
         inside = self.frame_range.indices(len(times.starts), times.start_of)
         return [times.starts[inside[0]], times.starts[inside[-1]]] if inside else []
@@ -162,7 +165,10 @@ class FrameSampler(Sampler):
         """Yield the frame once per tick that selects it, with the tick's time; without a grid, once."""
         yield from self._filter(self._select(sample))
         is_over = self.segment.ends_by(sample.end_seconds)
-        self.is_done = is_over if self._rate is None else self._has_all_ticks and (is_over or self.num_selected > 0)
+        if self._rate is None:
+            self.is_done = is_over
+        else:
+            self.is_done = self._has_all_ticks and (is_over or self.num_selected > 0)
         if self.is_done:
             yield from self._filter(self._select_remaining())
         self.is_done |= self.num_selected == self._limit
@@ -177,6 +183,7 @@ class FrameSampler(Sampler):
         return frames if self.change_filter is None else self.change_filter.push(frames)
 
     def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:
+        """Count the frames in `num_selected`, and stop at the limit or at `extraction_total`."""
         for frame in islice(frames, self._limit - self.num_selected):
             if self.num_selected == self._total:
                 return
@@ -184,15 +191,19 @@ class FrameSampler(Sampler):
             yield frame
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        end = sample.end_seconds if self._gap_finder is None else self._effective_end(sample, self._gap_finder)
+        """Yield a frame for each tick of the segment that falls on this one; without a grid, itself if it is inside."""
+        end = self._effective_end(sample)
         position = self._locate(sample, end)
-        if (rate := self._rate) is None:
+        rate = self._rate
+        if rate is None:
             if position == RangePosition.INSIDE:
                 start = self.frame_range.effective_start(sample.seconds, end)
                 yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
             return
-        filled, grid = rate.ticks(sample.seconds, end), ConstantRate(rate.fps, rate.origin)
-        ticks, self._has_all_ticks = _intersect_ticks(filled, self._ticks), filled.stop >= self._ticks.stop
+        filled = rate.ticks(sample.seconds, end)
+        ticks = _intersect_ticks(filled, self._ticks)
+        self._has_all_ticks = filled.stop >= self._ticks.stop
+        grid = ConstantRate(rate.fps, rate.origin)  # a copy, because a gap moves the origin for the later frames
         if rate.origin < end < sample.end_seconds and self._total is not None:  # the gap gets no frames
             rate.origin += sample.end_seconds - end
             del self._ticks
@@ -200,8 +211,10 @@ class FrameSampler(Sampler):
             # On its own grid, a segment is like a file whose first frame is late. A total must still be reached.
             if ticks and (self._total is not None or not self._has_own_grid):
                 self._early_ticks = ticks
-        elif (frame := sample if position == RangePosition.INSIDE else self._last) is not None:
-            yield from self._repeat_at_ticks(frame, ticks, grid)
+        elif position == RangePosition.INSIDE:
+            yield from self._repeat_at_ticks(sample, ticks, grid)
+        elif self._last is not None:
+            yield from self._repeat_at_ticks(self._last, ticks, grid)
 
     def _locate(self, sample: Frame, end: Fraction) -> RangePosition:
         """Return the position of a frame that ends at `end`, and remember the frame if the segment displays it."""
@@ -214,32 +227,38 @@ class FrameSampler(Sampler):
 
     def _select_remaining(self) -> Iterator[Frame]:
         """Yield the last frame for the remaining ticks, or once if the segment has no tick."""
-        if (last := self._last) is None:
+        last = self._last
+        if last is None:
             return
-        if (rate := self._rate) is not None:
+        rate = self._rate
+        if rate is not None:
             ticks = range(0)
             if self._has_own_grid:  # every tick before the end of the frame, also one that rounds to a later frame
-                ticks = rate.ticks(last.end_seconds, rate.tick_time(rate.first_tick_from(last.end_seconds)))
+                next_tick_seconds = rate.tick_time(rate.first_tick_from(last.end_seconds))
+                ticks = rate.ticks(last.end_seconds, next_tick_seconds)
             yield from self._repeat_at_ticks(last, _intersect_ticks(ticks, self._ticks), rate)
         if not self.num_selected:
             yield last
 
     def _repeat_at_ticks(self, frame: Frame, ticks: range, grid: ConstantRate) -> Iterator[Frame]:
         """Yield a frame for these and any early ticks. Lazy, as one frame may be displayed for an hour."""
-        early, self._early_ticks = self._early_ticks, range(0)
+        early = self._early_ticks
+        self._early_ticks = range(0)
         return (frame.retimed(grid.tick_time(tick), grid.tick_time(tick + 1)) for tick in chain(early, ticks))
 
     def expected_count(self) -> int:
         return min(self._expected_without_limit(), self._limit)
 
     def _expected_without_limit(self) -> int:
+        """Return how many frames the header implies will be selected."""
         track = self.track
         if self._total is not None:  # needs no scan of the file
             return self._total if self.segment.coverage(track.start_seconds, _get_track_end(track)) else 0
         rate = self._rate
         count = track.frame_count() if rate is None or self._has_own_grid else None
         start, end = track.start_seconds, _get_track_end(track, count)
-        coverage, inside = self.segment.coverage(start, end), None
+        coverage = self.segment.coverage(start, end)  # the fraction of the track that lies in the segment
+        inside = None  # the indices of the segment's frames, if they can be computed
         if count is not None and track.has_constant_rate:
             inside = self.frame_range.indices(count, lambda k: track.start_seconds + k / track.fps)
         if rate is None:
@@ -259,7 +278,8 @@ class FrameSampler(Sampler):
         return self.track.is_length_stated and (takes_all or self._total is not None or self.track.has_constant_rate)
 
     def describe(self, count: int) -> str:
-        return pluralize(count, "frame") + ("" if self.fps == self.track.fps else f" at {float(self.fps):g} fps")
+        frames = pluralize(count, "frame")
+        return frames if self.fps == self.track.fps else f"{frames} at {float(self.fps):g} fps"
 
     def warnings(self) -> Iterator[str]:
         if not self._gaps_found.count:
@@ -271,9 +291,11 @@ class FrameSampler(Sampler):
             repair = "the frame before it is repeated"
         yield self._gaps_found.describe("video", repair)
 
-    def _effective_end(self, frame: Frame, gap_finder: GapFinder) -> Fraction:
+    def _effective_end(self, frame: Frame) -> Fraction:
         """Return the time until which a frame is repeated. Raises MediaError if a gap follows and gaps=fail."""
-        end = gap_finder.frame_end(frame.seconds, frame.end_seconds)
+        if self._gap_finder is None:
+            return frame.end_seconds
+        end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
         if end == frame.end_seconds:
             return end
         if self._gaps == "fail":

@@ -1,11 +1,11 @@
-"""Selects the keyframes of a video."""
-# MERGED keyframe_selection: Selects keyframes, skipping those that are too close and adding frames where they are too far apart.
-#
-# Frames are added at intervals of the maximum gap. If that leaves only a short step before the next keyframe, the last of
-# them moves back by half an interval, which also saves decoding. With gaps of 2 to 6 frames:
-#
-#     frames      K K . . K . . . . . . . . . K . . . . . . K . .      K: keyframe
-#     selected    x       x           x       x     x       x
+"""Selects keyframes, skipping those that are too close and adding frames where they are too far apart.
+
+Frames are added at intervals of the maximum gap. If that leaves only a short step before the next keyframe, the last of
+them moves back by half an interval, which also saves decoding. With gaps of 2 to 6 frames:
+
+    frames      K K . . K . . . . . . . . . K . . . . . . K . .      K: keyframe
+    selected    x       x           x       x     x       x
+"""
 
 from __future__ import annotations
 
@@ -103,7 +103,8 @@ class KeyframeSampler(FrameSampler):
 
     def _make_plan(self, times: FrameTimes) -> _Plan:
         """Run another sampler over frames without pixels."""
-        planner, plan = KeyframeSampler(self._settings, self.track, self.segment), _Plan()
+        planner = KeyframeSampler(self._settings, self.track, self.segment)
+        plan = _Plan()
         try:
             for frame in planner._select_from_times(times):
                 plan.starts.append(frame.seconds)
@@ -114,6 +115,7 @@ class KeyframeSampler(FrameSampler):
         return plan
 
     def _select_from_times(self, times: FrameTimes) -> Iterator[Frame]:
+        """Run the selection on timestamps alone, from shortly before the segment, whose start may snap to a frame."""
         first = max(0, bisect_left(times.starts, self.segment.start) - 2) if self.segment.start else 0
         for index in range(first, len(times.starts)):
             start, end = times.start_of(index), times.start_of(index + 1)
@@ -123,7 +125,8 @@ class KeyframeSampler(FrameSampler):
         yield from self._select_last()
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
-        if (plan := self._followed_plan) is None:
+        plan = self._followed_plan
+        if plan is None:
             return self._select_next(sample)
         if plan.error is not None:
             raise plan.error
@@ -134,10 +137,12 @@ class KeyframeSampler(FrameSampler):
         return self._select_last() if self._followed_plan is None else iter(())
 
     def _select_next(self, sample: Frame) -> Iterator[Frame]:
-        end = sample.end_seconds if self._gap_finder is None else self._effective_end(sample, self._gap_finder)
+        """Pass a frame to the selector if it lies in the segment, and yield what that selects."""
+        end = self._effective_end(sample)
         if self._locate(sample, end) == RangePosition.INSIDE:
             self._last = None
-            yield from self._selector.push(sample.retimed(self.frame_range.effective_start(sample.seconds, end), end))
+            start = self.frame_range.effective_start(sample.seconds, end)
+            yield from self._selector.push(sample.retimed(start, end))
             if end < sample.end_seconds:  # start over after a gap in the timestamps
                 yield from self._selector.finish()
 
@@ -158,11 +163,16 @@ def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | No
 
     @cache  # the plans are merged, as there is one for each of a video's segments
     def get_starts() -> list[Fraction] | None:
-        plans = [sampler._plan for sampler in keyframe_samplers]
-        return None if None in plans else sorted(start for plan in plans if plan for start in plan.starts)
+        starts = []
+        for plan in [sampler._plan for sampler in keyframe_samplers]:
+            if plan is None:
+                return None
+            starts += plan.starts
+        return sorted(starts)
 
     def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
-        return (starts := get_starts()) is None or bisect_left(starts, seconds) < bisect_left(starts, end_seconds)
+        starts = get_starts()
+        return starts is None or bisect_left(starts, seconds) < bisect_left(starts, end_seconds)
 
     return KeyframePredicate(wants)
 
@@ -179,7 +189,8 @@ class KeyframeSelector:
     """
 
     def __init__(self, min_gap: Fraction, max_gap: Fraction) -> None:
-        self._min_gap, self._max_gap = min_gap - ROUNDING_SECONDS, max_gap + ROUNDING_SECONDS
+        self._min_gap = min_gap - ROUNDING_SECONDS
+        self._max_gap = max_gap + ROUNDING_SECONDS
         self._selected: Frame | None = None  # the latest one
         # The two candidates for an added frame: those displayed half of `max_gap` and `max_gap` after the selected one.
         self._halfway: Frame | None = None
@@ -198,7 +209,8 @@ class KeyframeSelector:
     def finish(self) -> Iterator[Frame]:
         """Yield the remaining frames. A frame that is pushed afterward counts as the first."""
         yield from self._fill_gap()
-        last, self._selected, self._halfway = self._selected, None, None
+        last = self._selected
+        self._selected = self._halfway = None
         if last is not None:
             yield last.retimed(last.seconds, self._end)
 
@@ -216,10 +228,14 @@ class KeyframeSelector:
         return self._overdue
 
     def _fill_gap(self) -> Iterator[Frame]:
+        """Select the halfway frame if the gap since the selected one has become too long."""
         if self._overdue is not None and self._halfway is not None:
             yield from self._select(self._halfway)
 
     def _select(self, frame: Frame) -> Iterator[Frame]:
-        previous, self._selected, self._halfway, self._overdue = self._selected, frame, None, None
+        """Make this the selected frame, and yield the previous one, which ends where it starts."""
+        previous = self._selected
+        self._selected = frame
+        self._halfway = self._overdue = None
         if previous is not None:
             yield previous.retimed(previous.seconds, frame.seconds)
