@@ -4,12 +4,15 @@ import re
 import unicodedata
 from collections.abc import Iterator
 
+MAX_MESSAGE_CHARACTERS = 300  # of another library's error
+MAX_REPR_CHARACTERS = 100
+
 
 class VideoFeaturesError(Exception):
     """Base class of this package's errors. The message needs no traceback, and has its URLs redacted."""
 
-    def __init__(self, *given: object) -> None:
-        super().__init__(*(redact_urls(arg) if isinstance(arg, str) else arg for arg in given))
+    def __init__(self, *args: object) -> None:
+        super().__init__(*(redact_urls(arg) if isinstance(arg, str) else arg for arg in args))
 
 
 class SettingsError(VideoFeaturesError, ValueError):
@@ -73,7 +76,11 @@ def missing_dependency_error(feature: str, error: ImportError) -> SettingsError:
 def one_line_message(error: BaseException) -> str:
     """Return an exception's message as one redacted line of at most 300 characters, or its type if it is empty."""
     text = redact_urls(" ".join(str(error).split())) or type(error).__name__
-    return text if len(text) <= 300 else f"{text[:300]} …"
+    return _shorten(text, MAX_MESSAGE_CHARACTERS)
+
+
+def _shorten(text: str, length: int) -> str:
+    return text if len(text) <= length else f"{text[:length]} …"
 
 
 def iter_causes(error: BaseException | None) -> Iterator[BaseException]:
@@ -95,7 +102,8 @@ def failure_reason(error: BaseException, location: str) -> str:
     reason = str(error) if isinstance(error, VideoFeaturesError) else format_exception(error)
     prefix = next((text for text in (location, escape_unprintable(location)) if reason.startswith(text)), None)
     rest = escape_unprintable(" ".join(reason.removeprefix(prefix or "").split()))
-    return f"{escape_unprintable(location)}{'' if prefix else ': '}{rest}"
+    separator = "" if prefix else ": "  # a reason that starts with the location has its own
+    return f"{escape_unprintable(location)}{separator}{rest}"
 
 
 def redact_urls(text: str) -> str:
@@ -112,7 +120,10 @@ def redact_urls(text: str) -> str:
 def redact_location(location: str) -> str:
     """Like `redact_urls`, for a string that is a single path or URL, which may contain spaces."""
     match = FULL_URL.fullmatch(location)
-    return redact_urls(f"{match[1]}{_redact_url(*match.groups())}" if match else location)
+    if match:
+        scheme, rest = match.groups()
+        location = scheme + _redact_url(scheme, rest)
+    return redact_urls(location)
 
 
 # pathlib turns `https://` into `https:/`. URLs may be chained: `zip://a.mp4::https://host/b.zip`.
@@ -130,9 +141,12 @@ def _redact_match(match: re.Match[str]) -> str:
 
 
 def _redact_url(scheme: str, rest: str) -> str:
+    """Return the part of a URL after its scheme, without credentials, query and (for HTTP) fragment."""
     if scheme.lower().startswith("http"):
-        return re.split("[?#]", re.sub(r"^([^/?#@]*:[^/]*|[^/?#]*)@", "", rest), maxsplit=1)[0]
-    return OBJECT_STORAGE_QUERY.sub("", re.sub(r"^[^/?#@]*:[^/]*@", "", rest))
+        without_credentials = re.sub(r"^([^/?#@]*:[^/]*|[^/?#]*)@", "", rest)
+        return re.split("[?#]", without_credentials, maxsplit=1)[0]
+    without_credentials = re.sub(r"^[^/?#@]*:[^/]*@", "", rest)
+    return OBJECT_STORAGE_QUERY.sub("", without_credentials)
 
 
 def escape_unprintable(text: str) -> str:
@@ -153,11 +167,13 @@ UNPRINTABLE_CATEGORIES = {"Cc", "Cs", "Zl", "Zp"}  # control characters, surroga
 FORMAT_CATEGORY = "Cf"  # mostly invisible: bidirectional marks, zero-width spaces, soft hyphens
 VISIBLE_FORMAT = re.compile("[\u0600-\u0605\u06dd\u070f\u0890\u0891\u08e2\U000110bd\U000110cd\U00013430-\U0001343f]")
 JOINERS = "\u200c\u200d"
-FLAG, FLAG_TAGS = "\U0001f3f4", "".join(map(chr, range(0xE0020, 0xE0080)))
+FLAG = "\U0001f3f4"  # an emoji that invisible tags turn into the flag of a region, such as Scotland
+FLAG_TAGS = "".join(map(chr, range(0xE0020, 0xE0080)))
 
 
 def _is_printable(text: str, index: int) -> bool:
-    character, category = text[index], unicodedata.category(text[index])
+    character = text[index]
+    category = unicodedata.category(character)
     if category != FORMAT_CATEGORY:
         return category not in UNPRINTABLE_CATEGORIES
     if character in JOINERS:  # legitimate within a word or an emoji sequence
@@ -178,7 +194,7 @@ def short_repr(value: object) -> str:
         text = repr(value)
     except ValueError:  # Python refuses to format integers with thousands of digits
         return f"a {type(value).__name__} that is too long to show"
-    return text if len(text) <= 100 else f"{text[:100]} …"
+    return _shorten(text, MAX_REPR_CHARACTERS)
 
 
 def failure_category(reason: str, location: str) -> str:

@@ -72,8 +72,8 @@ def test_preprocessing_is_retried_after_a_pass_frees_memory(step: str, monkeypat
     with ThreadPoolExecutor(1) as thread:
         other = thread.submit(make_runtime(greedy).forward, ROWS)
         assert is_full.wait(TIMEOUT_SECONDS)
-        rows = extractor.extract(frames, source_fps=1).values["colour"]
-    assert other.result() and np.array_equal(rows, frames[:, 0, 0])
+        embeddings = extractor.extract(frames, source_fps=1).values["colour"]
+    assert other.result() and np.array_equal(embeddings, frames[:, 0, 0])
 
 
 @pytest.mark.parametrize("is_thread_safe", [True, False])

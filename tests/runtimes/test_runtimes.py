@@ -131,7 +131,7 @@ def test_conversion_cached_for_one_precision_is_exact_in_the_other(runtime: str)
     model, batch = nn.Linear(512, 64), torch.randn(4, 512)
     builds: list[str] = []
 
-    def rows(precision: str, key: str) -> np.ndarray[Any, Any]:
+    def embed(precision: str, key: str) -> np.ndarray[Any, Any]:
         def build() -> nn.Module:
             builds.append(key)
             return WithHead(model, None)
@@ -139,10 +139,10 @@ def test_conversion_cached_for_one_precision_is_exact_in_the_other(runtime: str)
         run = ModelRunner(spec(build, key), replace(CPU, precision=precision))
         return run(list(batch.numpy()))[0]
 
-    exact, rounded = rows("fp32", "converted in fp32"), rows("bf16", "converted in bf16")
+    exact, rounded = embed("fp32", "converted in fp32"), embed("bf16", "converted in bf16")
     assert not np.allclose(exact, rounded, rtol=1e-4)
-    assert np.array_equal(rows("bf16", "converted in fp32"), rounded)
-    assert np.array_equal(rows("fp32", "converted in bf16"), exact)
+    assert np.array_equal(embed("bf16", "converted in fp32"), rounded)
+    assert np.array_equal(embed("fp32", "converted in bf16"), exact)
     assert builds == ["converted in fp32", "converted in bf16"], "the others came from the cache"
 
 
@@ -192,9 +192,9 @@ def test_all_runtimes_match_torch(
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_openvino_takes_inputs_of_several_types_also_unused_ones(runtime: str) -> None:
-    rows = [[np.full(3, 5 + k, np.uint8), np.zeros(3, np.float32), np.full(3, k, np.float32)] for k in range(2)]
+    inputs = [[np.full(3, 5 + k, np.uint8), np.zeros(3, np.float32), np.full(3, k, np.float32)] for k in range(2)]
     model = create_runtime(spec(FirstAndLast), CPU)
-    found, _ = model.forward(rows)
+    found, _ = model.forward(inputs)
     assert found.tolist() == [[2.5] * 3, [4] * 3]
     assert model.name.startswith("openvino")
 
@@ -306,13 +306,13 @@ def test_conversion_with_wrong_results_is_not_used(
 ) -> None:
     convert = openvino_export.export_to_openvino
 
-    def convert_another_network(model: Any, *batch: Any, **options: Any) -> Any:
+    def convert_another_model(model: Any, *batch: Any, **options: Any) -> Any:
         other = copy.deepcopy(model)
         with torch.no_grad():
             other.weights.weight *= 1.05
         return convert(other, *batch, **options)[0], convert(model, *batch, **options)[1]
 
-    monkeypatch.setattr(openvino_export, "export_to_openvino", convert_another_network)
+    monkeypatch.setattr(openvino_export, "export_to_openvino", convert_another_model)
     model, batch = UnequalSides(), np.ones((1, 3), np.float32)
     model.weights.weight.data.fill_(1)  # random numbers may cancel each other out
     run = ModelRunner(spec(lambda: model, "converted wrongly"), replace(CPU, precision=precision))
@@ -408,13 +408,13 @@ def test_openvino_caps_the_batch_size(runtime: str, tmp_path: Path, monkeypatch:
     sizes: list[int] = []
     run = OpenVinoRuntime.forward
 
-    def noting(self: OpenVinoRuntime, rows: Sequence[Any]) -> object:
-        sizes.append(len(rows))
-        return run(self, rows)
+    def noting(self: OpenVinoRuntime, inputs: Sequence[Any]) -> object:
+        sizes.append(len(inputs))
+        return run(self, inputs)
 
     monkeypatch.setattr(OpenVinoRuntime, "forward", noting)
     many = load("timm", **LITE0, batch_size=16).extract(video).values["timm"]
-    assert sizes == [4, 4, 4], "nine rows, with the last pass padded"
+    assert sizes == [4, 4, 4], "nine inputs, with the last pass padded"
     single = load("timm", **LITE0, batch_size=1).extract(video).values["timm"]
     assert sizes[3:] == [1] * 9
     assert len(single) == 9 and np.abs(many - single).max() <= 1e-4 * np.abs(single).max()
@@ -503,8 +503,8 @@ def test_modifying_a_copy_in_place_leaves_the_original_unchanged(
         def forward(self, batch: Tensor) -> tuple[Tensor, None]:
             return copy_of(batch).mul_(2).sum() + batch, None
 
-    rows, run = np.arange(6, dtype=np.float32).reshape(2, 3), ModelRunner(spec(Changing, f"{copy_of}"), CPU)
-    assert run(list(rows))[0].tolist() == (30 + rows).tolist()
+    inputs, run = np.arange(6, dtype=np.float32).reshape(2, 3), ModelRunner(spec(Changing, f"{copy_of}"), CPU)
+    assert run(list(inputs))[0].tolist() == (30 + inputs).tolist()
     assert run.runtime.name.startswith("openvino") or is_older("torch", "2.7")  # which falls back for some
 
 

@@ -22,7 +22,8 @@ def with_entry_points(builtin: dict[str, str], group: str) -> dict[str, str]:
 
     A plug-in wins over a built-in of the same name, so an upgrade cannot change what its users' outputs mean.
     """
-    return {**builtin, **{point.name: point.module for point in importlib.metadata.entry_points(group=group)}}
+    plugins = {point.name: point.module for point in importlib.metadata.entry_points(group=group)}
+    return builtin | plugins
 
 
 @cache  # warn only once

@@ -1,5 +1,4 @@
-"""The `Runtime` interface, its arguments, and helpers for nested batches."""
-# MERGED session: `Session`: a series of calls to a model that depend on each other, as in autoregressive decoding.
+"""The interfaces `Runtime` and `Session`, their arguments, and helpers for nested batches."""
 
 from __future__ import annotations
 
@@ -122,11 +121,44 @@ class Runtime(Protocol):
         """Open a session, in which the outputs of the model's methods can be the inputs of further calls."""
 
 
-def stack_inputs(rows: Sequence[Any], stack: Callable[[Sequence[Any]], Any]) -> Any:
+class Session(Protocol):
+    """A series of calls to a model that depend on each other, as in autoregressive decoding.
+
+    Outputs are the runtime's own arrays or tensors, and stay on the device. They can be indexed, assigned to and passed
+    to further calls, so a key-value cache is never copied.
+    """
+
+    def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
+        """Run a method that maps a list of tensors to a list of tensors. Inputs are NumPy arrays or earlier outputs."""
+
+    def zeros(self, shape: Sequence[int], like: Any) -> Any:
+        """Allocate zeros with the dtype and the device of an output."""
+
+    def to_numpy(self, output: Any) -> npt.NDArray[np.float32]:
+        """Return an output on the host."""
+
+
+class NumpySession:
+    """The `Session` of a runtime whose outputs are NumPy arrays."""
+
+    def __init__(self, call: Callable[[str, Sequence[Any]], list[Any]]) -> None:
+        self._call = call
+
+    def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
+        return self._call(method, inputs)
+
+    def zeros(self, shape: Sequence[int], like: Any) -> Any:
+        return np.zeros(shape, like.dtype)
+
+    def to_numpy(self, output: Any) -> npt.NDArray[np.float32]:
+        return output
+
+
+def stack_inputs(inputs: Sequence[Any], stack: Callable[[Sequence[Any]], Any]) -> Any:
     """Collate inputs of the same nested structure into one batch, by calling `stack` on corresponding leaves."""
-    if isinstance(rows[0], (list, tuple)):
-        return [stack_inputs(parts, stack) for parts in zip(*rows, strict=True)]
-    return stack(rows)
+    if isinstance(inputs[0], (list, tuple)):
+        return [stack_inputs(parts, stack) for parts in zip(*inputs, strict=True)]
+    return stack(inputs)
 
 
 def stack_arrays(arrays: Sequence[Array]) -> Array:
@@ -157,36 +189,3 @@ def retained_bytes(array: Any) -> int:
     while isinstance(getattr(array, "base", None), np.ndarray):
         array = array.base
     return int(array.nbytes)
-
-
-class Session(Protocol):
-    """Calls methods of a model, whose outputs stay on the device.
-
-    Outputs are the runtime's own arrays or tensors. They can be indexed, assigned to and passed to further calls, so a
-    key-value cache is never copied.
-    """
-
-    def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
-        """Run a method that maps a list of tensors to a list of tensors. Inputs are NumPy arrays or earlier outputs."""
-
-    def zeros(self, shape: Sequence[int], like: Any) -> Any:
-        """Allocate zeros with the dtype and the device of an output."""
-
-    def to_numpy(self, output: Any) -> npt.NDArray[np.float32]:
-        """Return an output on the host."""
-
-
-class NumpySession:
-    """The `Session` of a runtime whose outputs are NumPy arrays."""
-
-    def __init__(self, call: Callable[[str, Sequence[Any]], list[Any]]) -> None:
-        self._call = call
-
-    def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
-        return self._call(method, inputs)
-
-    def zeros(self, shape: Sequence[int], like: Any) -> Any:
-        return np.zeros(shape, like.dtype)
-
-    def to_numpy(self, output: Any) -> npt.NDArray[np.float32]:
-        return output

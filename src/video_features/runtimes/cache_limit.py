@@ -63,7 +63,8 @@ def evict_cache_entries(*, keep: Path) -> None:
 def remove_cache_entry(path: Path) -> None:
     """Remove a file or folder. A folder is renamed first, so that no process sees it partly deleted."""
     if path.is_dir():
-        atomic_replace(path, hidden := temporary_path(path))
+        hidden = temporary_path(path)
+        atomic_replace(path, hidden)
         shutil.rmtree(hidden)
     else:
         remove_file(path)

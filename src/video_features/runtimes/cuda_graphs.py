@@ -25,6 +25,7 @@ log = logging.getLogger(__name__)
 ForwardFunction = Callable[[Any], Any]  # a batch of nested tensors → nested tensors
 MIN_LAUNCH_FRACTION = 0.7  # a graph pays off if launching takes more than this fraction of a pass
 MAX_GRAPHS = 8  # per model; each graph holds the memory of its pass
+REPLAY_TOLERANCE = 1e-3  # relative to each value, plus the same fraction of the largest one
 
 
 class CudaGraphRunner:
@@ -50,12 +51,14 @@ class CudaGraphRunner:
         self._passes: dict[Any, ForwardFunction | None] = {}  # by method and shapes; None until it is timed
 
     def run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
+        """Return `function(batch)`, perhaps from a graph. If memory runs out, give up graphs for good."""
         try:
             return self._run(method, function, batch)
         except RuntimeError as error:
             if not self._max_graphs or not is_out_of_memory(error):
                 raise
-        self._max_graphs, self._passes = 0, {}  # free the graphs' memory for this pass
+        self._max_graphs = 0
+        self._passes = {}  # free the graphs' memory for this pass
         return function(batch)
 
     def _run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
@@ -63,7 +66,8 @@ class CudaGraphRunner:
         if key not in self._passes:  # the first pass selects algorithms, so its timing is not representative
             self._passes[key] = None if len(self._passes) < self._max_graphs else function
             return function(batch)
-        if (chosen := self._passes[key]) is not None:
+        chosen = self._passes[key]
+        if chosen is not None:
             if chosen != function:
                 self.num_replays += 1
             return chosen(batch)
@@ -82,16 +86,22 @@ class CudaGraphRunner:
         return result, launched / (time.perf_counter() - start)
 
     def _try_capture(self, function: ForwardFunction, batch: Any, expected: Any) -> ForwardFunction:
+        """Return a function that replays the pass, or `function` if capturing fails or does not give `expected`."""
         try:
             replay = self._capture(function, batch)
             pairs = zip(iter_leaves(replay(batch)), iter_leaves(expected), strict=True)
-            if all(torch.allclose(new, old, rtol=1e-3, atol=1e-3 * float(old.abs().max())) for new, old in pairs):
+            if all(_is_close(replayed, original) for replayed, original in pairs):
                 return replay
             self.failure = "a replay gives different values"
         except Exception as error:  # a model that reads a value back from the GPU cannot be captured
             self.failure = one_line_message(error)
         log.info("Running a model without CUDA graphs (%s)", self.failure)
         return function
+
+
+def _is_close(actual: torch.Tensor, expected: torch.Tensor) -> bool:
+    largest = float(expected.abs().max())
+    return torch.allclose(actual, expected, rtol=REPLAY_TOLERANCE, atol=REPLAY_TOLERANCE * largest)
 
 
 def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction:
@@ -101,7 +111,8 @@ def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction
     end_capture = torch._C._cuda_endAllocateToPool
     inputs = map_leaves(batch, torch.zeros_like)  # not the values that the replay is verified with
     # By default, PyTorch would capture in a stream of the first GPU that it captured on.
-    side, pool = torch.cuda.Stream(), torch.cuda.graph_pool_handle()  # type: ignore[no-untyped-call]
+    side = torch.cuda.Stream()  # type: ignore[no-untyped-call]
+    pool = torch.cuda.graph_pool_handle()
     side.wait_stream(torch.cuda.current_stream())
     graph = torch.cuda.CUDAGraph()
     try:

@@ -67,13 +67,15 @@ def choose_device(requested: str | None) -> Device:
     available = {str(device): device for device in available_devices()}
     if requested is None:
         default = next(iter(available.values()))
-        if default == CPU and (reasons := list(unusable_gpus().values())):
+        reasons = list(unusable_gpus().values()) if default == CPU else []
+        if reasons:
             _warn_once(f"using the CPU: {reasons[0]}")
         return default
-    name = {"cuda": "cuda:0", "gpu": "cuda:0"}.get(requested, requested)
+    name = "cuda:0" if requested in ("cuda", "gpu") else requested
     if name in available:
         return available[name]
-    if reason := unusable_gpus().get(name):
+    reason = unusable_gpus().get(name)
+    if reason:
         raise SettingsError(f"device {requested!r} cannot be used (available: {', '.join(available)}): {reason}")
     raise SettingsError(f"device {requested!r} is not available on this machine; available: {', '.join(available)}")
 
@@ -127,7 +129,8 @@ def unusable_gpus() -> dict[str, str]:
             )
             reasons = {f"cuda:{index}": failure for index in range(torch.cuda.device_count())}
     for index, gpu in enumerate(query_gpus()):
-        if reason := explain_unusable(gpu, torch.version.cuda, torch.cuda.get_arch_list()):
+        reason = explain_unusable(gpu, torch.version.cuda, torch.cuda.get_arch_list())
+        if reason:
             reasons[f"cuda:{index}"] = reason
     return reasons
 
@@ -139,13 +142,15 @@ def may_have_gpu(root: Path | None = None) -> bool:
     # PyTorch for AMD reads CUDA_VISIBLE_DEVICES only if AMD's variables are unset.
     if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1") and not AMD_VARIABLES & os.environ.keys():
         return False
-    if sys.platform == "linux":
-        if _has_nvidia(root or Path("/")):
-            return True
-        folder, names = (root or Path("/")) / "dev", LINUX_GPU_FILES
-    else:
-        folder, names = (root or Path(os.environ.get("SYSTEMROOT", "C:/Windows"))) / "System32", WINDOWS_DRIVERS
-    return any(True for name in names for _ in folder.glob(name))
+    if sys.platform == "win32":
+        root = root or Path(os.environ.get("SYSTEMROOT", "C:/Windows"))
+        return _has_file(root / "System32", WINDOWS_DRIVERS)
+    root = root or Path("/")
+    return _has_nvidia(root) or _has_file(root / "dev", LINUX_GPU_FILES)
+
+
+def _has_file(folder: Path, patterns: tuple[str, ...]) -> bool:
+    return any(list(folder.glob(pattern)) for pattern in patterns)
 
 
 def _has_nvidia(root: Path) -> bool:
@@ -169,6 +174,7 @@ _openvino_runtimes: WeakSet[object] = WeakSet()
 
 
 def mark_openvino_used(runtime: object) -> None:
+    """Remember that this process has started OpenVINO's threads, which a forked process will lack."""
     global _openvino_pid
     _openvino_pid = os.getpid()
     _openvino_runtimes.add(runtime)
@@ -243,8 +249,10 @@ def assign_gpu_processes(*, are_small: bool) -> list[str]:
     needed = BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS
     exclusive = {f"cuda:{index}" for index, gpu in enumerate(query_gpus()) if gpu.compute_mode == EXCLUSIVE_PROCESS}
     shared = {name: size for name, size in gpus.items() if name not in exclusive}
-    extra = [name for count in range(2, per_gpu + 1) for name, size in shared.items() if count * needed <= size]
-    return [*gpus, *extra]
+    assigned = list(gpus)
+    for count in range(2, per_gpu + 1):
+        assigned += [name for name, size in shared.items() if count * needed <= size]
+    return assigned
 
 
 def _usable_bytes(gpu: Device) -> int:

@@ -56,7 +56,8 @@ def report_fallback(message: str) -> None:
 @contextmanager
 def record_fallbacks() -> Iterator[list[str]]:
     """Collect the messages that any thread reports inside the block."""
-    _recordings[token := object()] = []
+    token = object()
+    _recordings[token] = []
     try:
         yield _recordings[token]
     finally:

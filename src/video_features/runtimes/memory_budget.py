@@ -35,7 +35,8 @@ class MemoryReservation:
         self._freed: SimpleQueue[MemoryReservation] | None = freed
 
     def release(self) -> None:
-        if (freed := self._freed) is not None:
+        freed = self._freed
+        if freed is not None:
             self._freed = None
             freed.put(self)  # a queue, because `__del__` may run at any moment, even while the lock is held
 
@@ -72,19 +73,22 @@ class MemoryBudget:
         """
         if not self._try_reserve_frames(size):
             with timed("waiting for memory"):
-                waited = 0
-                while not self._try_reserve_frames(size):
-                    raise_if_stopped()
-                    try:
-                        freed = self._freed.get(timeout=POLL_SECONDS)
-                    except Empty:
-                        waited += 1
-                        if waited % COLLECT_AFTER_WAITS == 0:
-                            gc.collect()  # a previous video's error and its frames may form a reference cycle
-                        continue
-                    with self._lock:
-                        self._subtract(freed)
+                self._wait_and_reserve_frames(size)
         return MemoryReservation(self._freed, size, is_frame=True)
+
+    def _wait_and_reserve_frames(self, size: int) -> None:
+        waited = 0
+        while not self._try_reserve_frames(size):
+            raise_if_stopped()
+            try:
+                freed = self._freed.get(timeout=POLL_SECONDS)
+            except Empty:
+                waited += 1
+                if waited % COLLECT_AFTER_WAITS == 0:
+                    gc.collect()  # a previous video's error and its frames may form a reference cycle
+                continue
+            with self._lock:
+                self._subtract(freed)
 
     def _try_reserve_frames(self, size: int) -> bool:
         with self._lock:
@@ -130,6 +134,7 @@ on_fork(in_child=_forget_reservations)
 
 
 def set_memory_limit(run: RunSettings) -> None:
+    """Set this process's limit to `memory_limit`, or else to its share of the default among the run's processes."""
     if run.engine == "ray":
         per_worker = run.cpus_per_worker or DEFAULT_CPUS_PER_WORKER
         processes = max(1, int(available_cpus() / per_worker))
@@ -145,7 +150,7 @@ def default_memory_limit(processes: int) -> int:
 
 def machine_memory(root: Path = Path("/")) -> int:
     """Return the machine's memory in bytes, or the cgroup's limit if lower. `root` replaces the file system root."""
-    sizes = [*_cgroup_limits(root)]
+    sizes = _cgroup_limits(root)
     with suppress(ValueError, OSError):
         sizes.append(_physical_memory())
     return min((size for size in sizes if size > 0), default=FALLBACK_BYTES)

@@ -53,15 +53,17 @@ def query_gpus() -> list[NvidiaGpu]:
     if driver.cuInit(0) != 0:
         return []
     version = query("cuDriverGetVersion")  # 12040 for 12.4
+    driver_cuda = (version // 1000, version % 1000 // 10)
     gpus = []
     for index in range(query("cuDeviceGetCount")):
-        device, name = query("cuDeviceGet", index), ctypes.create_string_buffer(256)
+        device = query("cuDeviceGet", index)
+        name = ctypes.create_string_buffer(256)
         driver.cuDeviceGetName(name, len(name), device)
         major, minor, mode = (
             query("cuDeviceGetAttribute", attribute, device)
             for attribute in (CAPABILITY_MAJOR, CAPABILITY_MINOR, COMPUTE_MODE)
         )
-        gpus.append(NvidiaGpu(name.value.decode(), 10 * major + minor, mode, divmod(version // 10, 100)))
+        gpus.append(NvidiaGpu(name.value.decode(), 10 * major + minor, mode, driver_cuda))
     return gpus
 
 

@@ -1,8 +1,4 @@
 """Runs models in PyTorch, with or without torch.compile."""
-# MERGED device_transfer: Copies batches to a device. On NVIDIA GPUs, a separate CUDA stream overlaps copies with computation.
-#
-# copy stream       ▏batch 2   ▏batch 3
-# compute stream    ▏batch 1   ▏batch 2   ▏batch 3
 
 from __future__ import annotations
 
@@ -68,7 +64,8 @@ class TorchRuntime:
             output = self._run("encode", items)
         tensors = [output] if isinstance(output, Tensor) else output
         num_bytes = sum(tensor.untyped_storage().nbytes() for tensor in tensors if tensor.device.type == "cpu")
-        return list(output) if isinstance(output, Tensor) else list(zip(*output, strict=True)), num_bytes
+        encodings = list(output) if isinstance(output, Tensor) else list(zip(*output, strict=True))
+        return encodings, num_bytes
 
     @contextmanager
     def session(self) -> Iterator[Session]:
@@ -99,7 +96,8 @@ class TorchRuntime:
 
 class _TorchSession:
     def __init__(self, device: torch.device, call_model: Callable[[str, Any], Any]) -> None:
-        self._device, self._call_model = device, call_model
+        self._device = device
+        self._call_model = call_model
 
     def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
         batch = [leaf if isinstance(leaf, Tensor) else stack_on_device(self._device, [leaf])[0] for leaf in inputs]
@@ -122,9 +120,11 @@ def _use_device(device: torch.device, *, tf32: bool) -> Iterator[None]:
     if device.type == "cuda":
         with torch.cuda.device(device), allow_tf32(tf32):
             yield
-    else:
-        with limit_torch_threads() if device.type == "cpu" else nullcontext():
+    elif device.type == "cpu":
+        with limit_torch_threads():
             yield
+    else:
+        yield
 
 
 @contextmanager
@@ -139,7 +139,8 @@ def allow_tf32(allowed: bool) -> Iterator[None]:
     if hasattr(backends, "fp32_precision"):
         operations = [backends.cuda.matmul, backends.mkldnn.matmul, backends.cudnn.conv, backends.cudnn.rnn]
     precisions = [operation.fp32_precision for operation in operations]
-    matmul_precision, cudnn_tf32 = "highest", True
+    matmul_precision = "highest"
+    cudnn_tf32 = True
     with suppress(RuntimeError):
         matmul_precision = torch.get_float32_matmul_precision()
     with suppress(RuntimeError):
@@ -194,7 +195,13 @@ class CompiledTorchRuntime(TorchRuntime):
 
 
 def stack_on_device(device: torch.device, arrays: Sequence[Any]) -> Tensor:
-    """Stack arrays or tensors of one shape on a device: n of (…) → (n, …)"""
+    """Stack arrays or tensors of one shape on a device: n of (…) → (n, …).
+
+    On NVIDIA GPUs, a separate CUDA stream overlaps the copy with computation:
+
+        copy stream       ▏batch 2   ▏batch 3
+        compute stream    ▏batch 1   ▏batch 2   ▏batch 3
+    """
     if any(isinstance(array, Tensor) for array in arrays):
         return torch.stack([torch.as_tensor(array, device=device) for array in arrays])
     if device.type != "cuda":

@@ -70,7 +70,8 @@ def get_thread_pools() -> ThreadPools:
 def _create_preprocessing_pool(size: int) -> ThreadPoolExecutor:
     """Create a pool whose threads each use one PyTorch thread, to avoid oversubscribing the cores."""
     pool = ThreadPoolExecutor(size, "prepare")
-    if (torch := _imported_torch()) is None:
+    torch = _imported_torch()
+    if torch is None:
         return pool
     before = torch.get_num_threads()
     barrier = threading.Barrier(size)  # makes each thread of the pool run `initialize` once
@@ -93,7 +94,8 @@ def set_num_cores(number: int) -> None:
     """Set the number of cores that this process uses, before its thread pools are created."""
     global _cores
     _cores = number
-    if (torch := _imported_torch()) is not None:
+    torch = _imported_torch()
+    if torch is not None:
         torch.set_num_threads(number)
 
 
@@ -183,7 +185,9 @@ def _forget_pools() -> None:
     global _pools, _pools_lock, _cores
     if _pools is not None:
         gc.freeze()  # freeing a decoder or a model among the parent's garbage would wait forever for its threads
-    _pools, _pools_lock, _cores = None, threading.Lock(), None
+    _pools = None
+    _pools_lock = threading.Lock()
+    _cores = None
 
 
 on_fork(before=_finish_warm_ups, in_child=_forget_pools)

@@ -68,8 +68,10 @@ def _describe_yaml_error(error: Exception) -> str:
 
 def _duplicate_keys(node: Any, name: str = "") -> Iterator[str]:
     """Yield duplicate keys at any depth. PyYAML would silently keep the last value."""
+    if node.id != "mapping":
+        return
     seen = set[str]()
-    for key, value in node.value if node.id == "mapping" else ():
+    for key, value in node.value:
         inner = f"{name}{key.value}"
         if inner in seen:
             yield inner
@@ -78,6 +80,7 @@ def _duplicate_keys(node: Any, name: str = "") -> Iterator[str]:
 
 
 def _flatten(document: dict[Any, Any], where: str) -> Iterator[tuple[str, Any]]:
+    """Yield the values of nested mappings with dotted keys. Raises SettingsError for an empty `output_path`."""
     for key, value in document.items():
         if isinstance(value, dict):
             yield from ((f"{key}.{part}", inner) for part, inner in _flatten(value, where))
@@ -93,7 +96,9 @@ def split_setting_name(key: str, names: Iterable[str]) -> tuple[str, str]:
     Names may contain dots, so the longest one counts: `resnet18.a1_in1k.layer` does not address `resnet18`.
     """
     name = max((name for name in names if key.startswith(f"{name}.")), key=len, default="")
-    return name, key.removeprefix(f"{name}.") if name else key
+    if not name:
+        return "", key
+    return name, key.removeprefix(f"{name}.")
 
 
 def normalize_setting_name(key: str, names: Collection[str]) -> str:
@@ -137,6 +142,7 @@ def render_config_template(
 def _template_lines(
     cls: type, field: dataclasses.Field[Any], default: Any, *, indent: str, value: Any = None
 ) -> Iterator[str]:
+    """Yield a setting's help and choices as comments, then its `value`, or else its default, commented out."""
     yield ""
     prefix = f"{indent}# "
     yield from textwrap.wrap(field.metadata["help"], LINE_WIDTH, initial_indent=prefix, subsequent_indent=prefix)
@@ -147,7 +153,8 @@ def _template_lines(
     elif field.name == "model_name" and not default:
         yield f"{indent}{field.name}: null  # must be set"
     elif parts := field.metadata["parts"]:
-        yield f"{indent}#{field.name}: {{{', '.join(f'{part}: null' for part in parts)}}}"
+        entries = ", ".join(f"{part}: null" for part in parts)
+        yield f"{indent}#{field.name}: {{{entries}}}"
     else:
         yield f"{indent}#{field.name}: {_to_inline_yaml(default)}"
 
@@ -175,15 +182,18 @@ class ConfigSnapshot:
     def __init__(self, run: RunSettings, by_name: Mapping[str, Any], features: Sequence[str] = ()) -> None:
         self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
         for name in SAVED_RUN_SETTINGS:
-            if (value := getattr(run, name)) not in (None, False):
-                is_file = name == "recipe" and str(value).lower().endswith(YAML_SUFFIXES)
-                self._settings[name] = _to_yaml_value(Path(value).expanduser() if is_file else value)
+            value = getattr(run, name)
+            if value in (None, False):
+                continue
+            if name == "recipe" and str(value).lower().endswith(YAML_SUFFIXES):
+                value = Path(value).expanduser()
+            self._settings[name] = _to_yaml_value(value)
         for name, settings in by_name.items():
-            self._settings[name] = {
-                field.name: _to_yaml_value(value)
-                for field in dataclasses.fields(settings)
-                if _is_saved(field, value := getattr(settings, field.name))
-            }
+            self._settings[name] = {}
+            for field in dataclasses.fields(settings):
+                value = getattr(settings, field.name)
+                if _is_saved(field, value):
+                    self._settings[name][field.name] = _to_yaml_value(value)
         digest = short_hash(json.dumps(self._settings, sort_keys=True), 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 

@@ -149,6 +149,7 @@ def _get_base_setting(settings: FeatureSettings, name: str) -> Any:
 
 
 def is_fast(settings: FeatureSettings) -> bool:
+    """Whether the setting `fast` is on."""
     return bool(_get_base_setting(settings, "fast"))
 
 
@@ -166,7 +167,9 @@ def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, st
     segments, per = _get_base_setting(settings, "segments"), _get_base_setting(settings, "per")
     if per and per.startswith("sentence"):
         return segments or "sentences", per.replace("sentence", "shot")
-    return segments or (per and "shots"), per
+    if per and not segments:
+        return "shots", per
+    return segments or None, per
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

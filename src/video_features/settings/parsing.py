@@ -1,5 +1,4 @@
 """Converts command-line strings and Python values to the annotated types of settings."""
-# MERGED raw_values: Types that preserve how a YAML value was written. Separate from `yaml_loader`, so that PyYAML is imported lazily.
 
 from __future__ import annotations
 
@@ -31,6 +30,21 @@ class ByteSize(int):
     """A number of bytes, which users may write as "4GB"."""
 
 
+# `yaml_loader` creates these two. They are defined here, so that PyYAML is imported only when it is needed.
+class QuotedString(str):
+    """A string that was written in quotes. Quoted, "null" is a string; unquoted, it means None."""
+
+
+class RawMapping(dict[str, Any]):
+    """A mapping that keeps its source text, because in a list of prompts `note: a dog` is meant as a string.
+
+    Attributes:
+        text: The source text, if the mapping has exactly one entry.
+    """
+
+    text: str = ""
+
+
 def coerce(name: str, value: Any, annotation: Any) -> Any:
     """Convert the value of the setting `name` to its annotated type, or raise SettingsError.
 
@@ -42,7 +56,10 @@ def coerce(name: str, value: Any, annotation: Any) -> Any:
         check_not_empty(name, value)
         if "\0" in value:
             raise SettingsError(f"{name} contains a NUL character: {short_repr(value)}")
-    target = Location if {Path, str} <= set(options) else next(option for option in options if option is not type(None))
+    if Path in options and str in options:
+        target: Any = Location
+    else:
+        target = next(option for option in options if option is not type(None))
     is_quoted = isinstance(value, QuotedString) and target in STRING_TYPES
     if value is None or (isinstance(value, str) and value.strip().lower() in NULL_WORDS and not is_quoted):
         if type(None) in options:
@@ -109,16 +126,22 @@ def _to_fraction(value: Any) -> Fraction:
 def _parse_time(value: Any) -> Any:
     """Convert a time such as "1:30" or "01:02:03.5" to seconds. Other values are returned unchanged."""
     if isinstance(value, str) and re.fullmatch(r"\d+(:[0-5]?\d){1,2}(\.\d*)?", value.strip(), re.ASCII):
-        return sum(60**place * Fraction(part) for place, part in enumerate(reversed(value.split(":"))))
+        seconds = Fraction(0)
+        for part in value.split(":"):
+            seconds = 60 * seconds + Fraction(part)
+        return seconds
     return value
 
 
 def _to_bytes(value: Any) -> ByteSize:
+    """Parse a size such as 4G, 4GB, 4GiB or a plain number of bytes."""
     match = re.fullmatch(r"(.*?)\s*([kmgt]?)(i?)(b?)", str(value).strip(), re.IGNORECASE)
-    if match is not None and (match[2] or match[4]):  # 4G, 4GB or 4GiB
-        number, prefix, binary, _ = match.groups()
-        unit = (1024 if binary else 1000) ** " kmgt".index(prefix.lower() or " ")
-        return ByteSize(_to_fraction(number) * unit)
+    if match is not None:
+        number, prefix, binary, letter_b = match.groups()
+        if prefix or letter_b:
+            base = 1024 if binary else 1000
+            exponent = ("", "k", "m", "g", "t").index(prefix.lower())
+            return ByteSize(_to_fraction(number) * base**exponent)
     return ByteSize(_to_int(value))
 
 
@@ -241,7 +264,10 @@ def get_ordered_fields(cls: type[Any]) -> list[dataclasses.Field[Any]]:
 def get_setting_names(cls: type) -> list[str]:
     """Return every name that a user can set in a settings class, including those of the form `field.part`."""
     fields = dataclasses.fields(cls)
-    return [*(field.name for field in fields), *(f"{field.name}.{part}" for field in fields for part in _parts(field))]
+    names = [field.name for field in fields]
+    for field in fields:
+        names += [f"{field.name}.{part}" for part in _parts(field)]
+    return names
 
 
 def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
@@ -249,7 +275,7 @@ def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
 
 
 @functools.cache
-def _hints(cls: type) -> dict[str, Any]:
+def _get_type_hints(cls: type) -> dict[str, Any]:
     """Return {field: type}. Cached, because resolving annotations takes as long as decoding a small video."""
     return typing.get_type_hints(cls)
 
@@ -264,29 +290,33 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
     Raises:
         SettingsError: A name is unknown, or a value is invalid.
     """
-    names, hints = get_setting_names(cls), _hints(cls)  # type: ignore[arg-type]  # every class is hashable
-    with_parts = {
+    names = get_setting_names(cls)
+    hints = _get_type_hints(cls)  # type: ignore[arg-type]  # every class is hashable
+    main_parts = {  # of the settings that hold several files
         field.name: field.metadata["main_part"]
         for field in dataclasses.fields(cls)  # type: ignore[arg-type]
         if _parts(field)
     }
     parsed: dict[str, Any] = {}
-    for name, value in _flatten_parts(values, with_parts):
+    for name, value in _flatten_parts(values, main_parts):
         if name not in names:
             if name in FRAME_SKIPPING_SETTINGS:
                 raise SettingsError(explain_per_frame_setting(name, owner))
             see = f"video-features config {owner}"
             raise SettingsError(unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see))
         field, _, part = name.partition(".")
-        if field not in with_parts:
+        if field not in main_parts:
             parsed[field] = coerce(name, value, hints[field])
-        elif (path := coerce(name, value, Path | None)) is not None:
-            files = parsed.setdefault(field, {})
-            part = part or with_parts[field]
-            if part in files or (files and "" in (part, *files)):
-                other = part or next(iter(files)) or "PART"
-                raise SettingsError(f"{field} and {field}.{other} are mutually exclusive: give each file once")
-            files[part] = path
+            continue
+        path = coerce(name, value, Path | None)
+        if path is None:
+            continue
+        files = parsed.setdefault(field, {})
+        part = part or main_parts[field]  # "" stands for one file that holds all parts
+        if part in files or (files and "" in (part, *files)):
+            other = part or next(iter(files)) or "PART"
+            raise SettingsError(f"{field} and {field}.{other} are mutually exclusive: give each file once")
+        files[part] = path
     return cls(**parsed)
 
 
@@ -297,17 +327,3 @@ def _flatten_parts(values: Mapping[str, Any], with_parts: Iterable[str]) -> Iter
             yield from ((f"{name}.{part}", file) for part, file in value.items())
         else:
             yield name, value
-
-
-class QuotedString(str):
-    """A string that was written in quotes. Quoted, "null" is a string; unquoted, it means None."""
-
-
-class RawMapping(dict[str, Any]):
-    """A mapping that keeps its source text, because in a list of prompts `note: a dog` is meant as a string.
-
-    Attributes:
-        text: The source text, if the mapping has exactly one entry.
-    """
-
-    text: str = ""

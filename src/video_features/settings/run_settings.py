@@ -157,16 +157,17 @@ class RunSettings:
         _ = self.part  # raises SettingsError if shard is invalid
 
     def _check_engine(self) -> None:
-        if self.engine == "ray":
-            if self.devices is not None:
-                raise SettingsError(
-                    "devices applies to this machine only: with engine=ray, give workers, cpus_per_worker and "
-                    "gpus_per_worker instead"
-                )
-        elif ray_only := [name for name in RAY_SETTINGS if getattr(self, name) is not None]:
+        if self.engine == "ray" and self.devices is not None:
+            raise SettingsError(
+                "devices applies to this machine only: with engine=ray, give workers, cpus_per_worker and "
+                "gpus_per_worker instead"
+            )
+        ray_only = [name for name in RAY_SETTINGS if getattr(self, name) is not None]
+        if self.engine != "ray" and ray_only:
             raise SettingsError(f"{' and '.join(ray_only)} can only be given with engine=ray (--engine ray)")
         for name in ("cpus_per_worker", "gpus_per_worker"):
-            if (amount := getattr(self, name) or 0) > 1 and amount % 1:
+            amount = getattr(self, name) or 0
+            if amount > 1 and amount % 1:
                 raise SettingsError(f"{name} must be a whole number if greater than 1, as Ray requires, got {amount:g}")
 
     @property

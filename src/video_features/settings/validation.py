@@ -1,9 +1,9 @@
-"""Valid ranges of numeric settings."""
-# MERGED choices: Settings with a fixed set of values, which are declared as `Literal` types.
-#
-# Validation, `--help`, shell completion and config templates all read the choices from the annotation:
-#
-#     pool: Literal["cls", "mean"] | None = setting(None, "How tokens are pooled.")
+"""Checks values against their bounds and choices, and suggests names for misspelled ones.
+
+Choices are declared as `Literal` types, from which validation, `--help`, completion and config templates read them:
+
+    pool: Literal["cls", "mean"] | None = setting(None, "How tokens are pooled.")
+"""
 
 from __future__ import annotations
 
@@ -59,15 +59,16 @@ def get_bounds(cls: type, name: str) -> Bounds | None:
     """Return the bounds of a setting. A redeclared setting inherits them."""
     for base in cls.__mro__:
         field = base.__dict__.get("__dataclass_fields__", {}).get(name)
-        if field is not None and (bounds := field.metadata.get("bounds")) is not None:
-            return typing.cast(Bounds, bounds)
+        if field is not None and field.metadata.get("bounds") is not None:
+            return typing.cast(Bounds, field.metadata["bounds"])
     return None
 
 
 def check_bounds(settings: Any) -> None:
     """Raise SettingsError if a number is outside its bounds."""
     for field in dataclasses.fields(settings):
-        value, bounds = getattr(settings, field.name), get_bounds(type(settings), field.name)
+        value = getattr(settings, field.name)
+        bounds = get_bounds(type(settings), field.name)
         if value is None or bounds is None or bounds.minimum <= value <= bounds.maximum:
             continue
         if value <= 0 and bounds.minimum == 1:
@@ -111,7 +112,9 @@ def literal_values(annotation: Any) -> tuple[Any, ...]:
 @functools.cache
 def get_choices(cls: type) -> dict[str, tuple[Any, ...]]:
     """Return {setting: allowed values} for a settings class. A setting redeclared as `str` inherits its choices."""
-    choices = {name: values for base in reversed(cls.__bases__) for name, values in get_choices(base).items()}
+    choices: dict[str, tuple[Any, ...]] = {}
+    for base in reversed(cls.__bases__):
+        choices |= get_choices(base)
     for name, annotation in inspect.get_annotations(cls, eval_str=True).items():
         if values := literal_values(annotation):
             choices[name] = values
@@ -141,11 +144,12 @@ def check_known(settings: Any, **known: Iterable[Any]) -> None:
         SettingsError: A setting has another value.
     """
     for name, values in known.items():
-        if (value := getattr(settings, name)) in values:
+        value = getattr(settings, name)
+        if value in values:
             continue
         if any(isinstance(choice, int) for choice in values):
             raise SettingsError(f"{name} must be one of {', '.join(map(str, values))}, got {value}")
-        raise SettingsError(unknown_name_message(name, value, filter(None, values)))
+        raise SettingsError(unknown_name_message(name, value, [choice for choice in values if choice]))
 
 
 def check_tail(settings: Any) -> None:
@@ -172,7 +176,8 @@ def unknown_name_message(kind: str, given: object, known: Iterable[str], *, see:
         known: The valid names. Close ones are suggested; if none is close, a short list is shown in full.
         see: A command that lists the valid names, for when there are too many to show.
     """
-    names, message = list(known), f"unknown {kind} {short_repr(str(given))}"
+    names = list(known)
+    message = f"unknown {kind} {short_repr(str(given))}"
     if close := find_close_names(str(given), names):
         return f"{message}: did you mean {' or '.join(close)}?"
     if len(names) <= MAX_LISTED_NAMES or (not see and len(names) <= 2 * MAX_LISTED_NAMES):

@@ -171,7 +171,8 @@ class ResizeSettings(SizeSettings):
         Raises:
             SettingsError: The crop is larger than the resized frame.
         """
-        resize, crop = self.resized or resize, self.crop_size or crop
+        resize = self.resized or resize
+        crop = self.crop_size or crop
         check_covers(resize, (crop, crop))
         return resize, crop
 
@@ -190,7 +191,8 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
         covers = resize[0] >= crop[0] and resize[1] >= crop[1]
         larger = f"{max(resize[1], crop[1])}x{max(resize[0], crop[0])}"
     else:
-        covers, larger = resize[0] >= min(crop), str(max(crop))
+        covers = resize[0] >= min(crop)
+        larger = str(max(crop))
     if not covers:
         size = "x".join(map(str, reversed(resize)))
         raise SettingsError(
@@ -242,7 +244,8 @@ class FrameSettings(VisualSettings):
         super().__post_init__()
         if self.extraction_fps is not None and self.extraction_total is not None:
             raise SettingsError("extraction_fps and extraction_total are mutually exclusive: give only one of them")
-        if (gaps := get_keyframe_gaps(self)) is None:
+        gaps = get_keyframe_gaps(self)
+        if gaps is None:
             for name in ("min_gap_seconds", "max_gap_seconds"):
                 if _get_frame_setting(self, name) is not None:
                     raise SettingsError(f"{name} applies only to keyframes: add keyframes (--keyframes), or remove it")
@@ -259,10 +262,13 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
     """Return the minimum and maximum gap in seconds, or None without `keyframes`. Raises SettingsError on conflict."""
     if not _get_frame_setting(settings, "keyframes"):
         return None
-    shortest, longest = _get_frame_setting(settings, "min_gap_seconds"), _get_frame_setting(settings, "max_gap_seconds")
+    shortest = _get_frame_setting(settings, "min_gap_seconds")
+    longest = _get_frame_setting(settings, "max_gap_seconds")
     cause = f"min_gap_seconds={shortest or 0:g}"
-    if (fps := getattr(settings, "extraction_fps", None)) is not None and 1 / fps > (shortest or 0):
-        shortest, cause = 1 / fps, f"the {1 / fps:g} s between frames at extraction_fps={fps:g}"
+    fps = getattr(settings, "extraction_fps", None)
+    if fps is not None and 1 / fps > (shortest or 0):
+        shortest = 1 / fps
+        cause = f"the {1 / fps:g} s between frames at extraction_fps={fps:g}"
     if shortest is None:
         shortest = min(DEFAULT_MIN_GAP_SECONDS, (longest or DEFAULT_MAX_GAP_SECONDS) / 2)
     if longest is None:

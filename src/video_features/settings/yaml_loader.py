@@ -56,6 +56,7 @@ class StringLoader(yaml.SafeLoader):
         return root
 
     def fetch_more_tokens(self) -> None:
+        """Inside brackets, read an item as plain text even if it starts with a character that is special in YAML."""
         before = BEFORE_ITEM.match(self.buffer, self.pointer) if self.flow_level else None
         if before is not None and ITEM.match(self.buffer, before.end()):
             self.forward(len(before[0]))
@@ -64,6 +65,7 @@ class StringLoader(yaml.SafeLoader):
             super().fetch_more_tokens()
 
     def fetch_flow_scalar(self, style: str) -> None:
+        """Read a quoted string. If its closing quote does not end the item, read it as plain text with apostrophes."""
         if QUOTED_ITEM.match(self.buffer, self.pointer):
             super().fetch_flow_scalar(style)
             return
@@ -73,6 +75,7 @@ class StringLoader(yaml.SafeLoader):
             token.value = token.value[1:-1]
 
     def scan_plain(self) -> yaml.ScalarToken:
+        """Inside brackets, read unquoted text up to the end of the item, including `?`, `#` and inner brackets."""
         match = ITEM.match(self.buffer, self.pointer) if self.flow_level else None
         if match is None:
             return super().scan_plain()
@@ -102,9 +105,11 @@ def _construct_string(loader: StringLoader, node: yaml.ScalarNode) -> str:
 
 
 def _construct_mapping(loader: StringLoader, node: yaml.MappingNode) -> Iterator[RawMapping]:
+    """Build a mapping with its source text. PyYAML expects it to be yielded empty first, for recursive documents."""
     mapping = RawMapping()
     if len(node.value) == 1:
-        start, buffer = node.start_mark.pointer, str(node.start_mark.buffer)
+        start = node.start_mark.pointer
+        buffer = str(node.start_mark.buffer)
         in_braces = buffer[start] == "{"
         end = node.end_mark if in_braces else node.value[0][1].end_mark
         mapping.text = _join_lines(buffer[start : end.pointer].strip())

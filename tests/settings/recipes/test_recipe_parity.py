@@ -92,7 +92,7 @@ def test_thumos14_i3d(run_recipe: Callable[..., Path], i3d_weights: dict[str, Pa
     features = np.load(folder / f"{name}.npy")  # ActionFormer's libs/datasets/thumos14.py, and OpenTAD's LoadFeats
     assert features.shape == (2, 2048) and features.dtype == np.float32
     assert errors(features[:, :1024], f"thumos14-i3d/{name}/rgb").max() < 1e-4
-    assert errors(features[::-1, :1024], f"thumos14-i3d/{name}/rgb").min() > 1e-3  # a row is 4 frames later
+    assert errors(features[::-1, :1024], f"thumos14-i3d/{name}/rgb").min() > 1e-3  # an embedding is 4 frames later
 
 
 def test_thumos14_i3d_flow(run_recipe: Callable[..., Path], i3d_weights: dict[str, Path]) -> None:
@@ -133,7 +133,7 @@ def test_xdviolence(run_recipe: Callable[..., Path], synthetic_checkpoint: Stand
     rgb = synthetic_checkpoint("i3d", "i3d_rgb")
     settings = {"i3d": {"weights": {"rgb": rgb}}, "vggish": {"weights": vggish_weights}}
     folder = run_recipe("xdviolence-i3d", "bigbuckbunny", 1.64, **settings)
-    # XDVioDet's dataset.py: five RGB files per audio file, which may have one row fewer
+    # XDVioDet's dataset.py: five RGB files per audio file, which may have one time step fewer
     crops = [np.load(folder / "i3d-features" / "RGB" / f"bigbuckbunny__{crop}.npy") for crop in range(5)]
     audio = np.load(folder / "vggish-features" / "bigbuckbunny__vggish.npy")
     assert [crop.shape for crop in crops] == [(2, 1024)] * 5 and audio.shape == (1, 128)
@@ -158,12 +158,12 @@ def test_qvhighlights(run_recipe: Callable[..., Path], synthetic_checkpoint: Sta
     clip = synthetic_checkpoint("clip", "clip_ViT-B_32")
     settings = {"slowfast": {"weights": slowfast_weights}, "clip": {"weights": clip}}
     folder = run_recipe("qvhighlights", name, CASES["qvhighlights"][name], **settings)
-    # Moment-DETR's start_end_dataset.py joins the rows that both have
+    # Moment-DETR's start_end_dataset.py joins the time steps that both have
     folders = ("slowfast_features", "clip_features")
     both = [np.load(folder / part / f"{name}.npz")["features"] for part in folders]
     assert [array.dtype for array in both] == [np.float16] * 2
-    rows = min(map(len, both))
-    assert np.concatenate([array[:rows].astype(np.float32) for array in both], axis=1).shape[1] == 2304 + 512
+    length = min(map(len, both))
+    assert np.concatenate([array[:length].astype(np.float32) for array in both], axis=1).shape[1] == 2304 + 512
     assert errors(both[0], f"qvhighlights/{name}/slowfast").max() < ROUNDED
 
 
@@ -189,7 +189,7 @@ def test_mmaudio(run_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: p
     arrays["sync_features"] = arrays["sync_features"][:, ::EVERY]
     for key, found in arrays.items():
         expected = GOLDEN[f"mmaudio/{name}/{key}"][0]
-        own, other = (np.abs(found - rows).max(axis=1) for rows in (expected, np.roll(expected, 1, axis=0)))
+        own, other = (np.abs(found - embeddings).max(axis=1) for embeddings in (expected, np.roll(expected, 1, axis=0)))
         assert found.dtype == np.float32 and own.max() < 5e-3 * np.abs(expected).max()
         assert (own < other).all()
 
@@ -202,17 +202,17 @@ def test_activitynet_bmt(run_recipe: Callable[..., Path], synthetic_checkpoint: 
     folder = run_recipe("activitynet-bmt", name, REFERENCE_CASES["activitynet-bmt"][name], feature="i3d", **settings)
     # BMT's datasets/load_features.py, and the folders that its main.py names
     for key in ("rgb", "flow"):
-        rows = np.load(folder / "i3d_25fps_stack64step64_2stream_npy" / f"{name}_{key}.npy")
-        assert rows.dtype == np.float32
-        assert errors(rows, f"activitynet-bmt/{name}/{key}").max() < 1e-2  # the published code wrote JPEG files
+        embeddings = np.load(folder / "i3d_25fps_stack64step64_2stream_npy" / f"{name}_{key}.npy")
+        assert embeddings.dtype == np.float32
+        assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < 1e-2  # the published code wrote JPEG files
 
 
 def test_activitynet_bmt_audio(run_recipe: Callable[..., Path], vggish_weights: Path) -> None:
     folder = run_recipe("activitynet-bmt", "bigbuckbunny", feature="vggish", weights=vggish_weights)
-    rows = np.load(folder / "vggish_npy" / "bigbuckbunny.npy")
-    assert rows.dtype == np.float32
-    assert errors(rows, "activitynet-bmt/bigbuckbunny/vggish").max() < 1e-2  # resampled by another library
-    assert errors(rows[::-1], "activitynet-bmt/bigbuckbunny/vggish")[0] > 1e-2
+    embeddings = np.load(folder / "vggish_npy" / "bigbuckbunny.npy")
+    assert embeddings.dtype == np.float32
+    assert errors(embeddings, "activitynet-bmt/bigbuckbunny/vggish").max() < 1e-2  # resampled by another library
+    assert errors(embeddings[::-1], "activitynet-bmt/bigbuckbunny/vggish")[0] > 1e-2
 
 
 def test_specvqgan(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:

@@ -49,14 +49,16 @@ class BenchmarkArray:
     def from_yaml(cls, value: Any) -> BenchmarkArray:
         spec = value if isinstance(value, Mapping) else {"of": value}
         names = spec.get("of")
-        if not names or not all(isinstance(name, str) for name in (names if isinstance(names, list) else [names])):
+        listed = names if isinstance(names, list) else [names]
+        if not names or not all(isinstance(name, str) for name in listed):
             raise SettingsError(f"an array needs `of`, the name of a feature or a list of names, got {names!r}")
         return parse_settings(cls, spec, owner="an array")
 
     @property
     def outputs(self) -> list[tuple[str, str]]:
         """`of` as (feature, key) pairs."""
-        return [(feature, key or feature) for feature, _, key in (name.partition(".") for name in self.of)]
+        parts = [name.partition(".") for name in self.of]
+        return [(feature, key or feature) for feature, _, key in parts]
 
     def shape(self, shapes: Mapping[str, Mapping[str, tuple[int, ...]]]) -> tuple[int, ...]:
         """Return the array's shape, given {feature: {key: (N, …, D)}}. Raises ValueError if the shapes do not fit."""
@@ -67,7 +69,8 @@ class BenchmarkArray:
         if self.crops:
             middle = [len(self.crops), *middle[1:]]
         if self.vectors:
-            count, middle = count * math.prod(middle), []
+            count *= math.prod(middle)
+            middle = []
         if self.rows is not None and count < (1 if self.cycled else self.rows):
             raise ValueError(f"{count} rows of {self.of[0]}, and the benchmark needs {self.rows}")
         return (self.rows or count, *middle, sum(part[-1] for part in parts))
@@ -88,11 +91,7 @@ class BenchmarkFile:
     arrays: dict[str, BenchmarkArray]
 
     def __post_init__(self) -> None:
-        try:
-            braces = {(name, spec, conversion) for _, name, spec, conversion in Formatter().parse(self.path)}
-        except ValueError:
-            braces = {("", "", None)}
-        if not braces <= {("video", "", None), ("crop", "", None), (None, None, None)}:
+        if not _has_valid_placeholders(self.path):
             raise SettingsError(f"path: expected no braces but {{video}} and {{crop}}, got {self.path}")
         if "{video}" not in self.path or not self.path.endswith(SUFFIXES):
             raise SettingsError(
@@ -124,9 +123,12 @@ class BenchmarkFile:
         """Raise SettingsError unless the file can be built from `outputs`, {feature: {key: number of crops}}."""
         counts = set()
         for array in self.arrays.values():
-            needed = max([2, *(crop + 1 for crop in array.crops)]) if array.crops or self.has_crops else 1
+            needed = 1
+            if array.crops or self.has_crops:  # outputs have an axis for crops only if there are at least 2
+                needed = max(2, max(array.crops, default=0) + 1)
             for feature, key in array.outputs:
-                if (crops := outputs[feature].get(key)) is None:
+                crops = outputs[feature].get(key)
+                if crops is None:
                     available = ", ".join(outputs[feature])
                     raise SettingsError(f"needs {key} of {feature}, and these settings give only {available}")
                 if crops < needed:
@@ -146,3 +148,12 @@ class BenchmarkFile:
     def has_crops(self) -> bool:
         """Whether each crop gets its own file."""
         return "{crop}" in self.path
+
+
+def _has_valid_placeholders(template: str) -> bool:
+    """Whether a format string has no fields but a plain `{video}` or `{crop}`."""
+    try:
+        fields = list(Formatter().parse(template))
+    except ValueError:  # unbalanced braces
+        return False
+    return all(name in ("video", "crop", None) and not spec and not conversion for _, name, spec, conversion in fields)

@@ -60,8 +60,12 @@ class Recipe:
             if name not in self.features:
                 raise SettingsError(unknown_name_message(f"feature of the recipe {self.name}", name, self.features))
         others = set(self.features) - set(features)
-        items = self.settings.items()
-        return {key: value for key, value in items if split_setting_name(key, self.features)[0] not in others}
+        settings = {}
+        for key, value in self.settings.items():
+            feature, _ = split_setting_name(key, self.features)
+            if feature not in others:
+                settings[key] = value
+        return settings
 
     def check(self, outputs: Mapping[str, Mapping[str, int]]) -> None:
         """Raise SettingsError if overrides such as `streams=rgb` remove an output that one of the files needs.
@@ -69,7 +73,8 @@ class Recipe:
         `outputs` is {feature: {key: number of crops}}.
         """
         for file in self.files:
-            if missing := file.features - outputs.keys():
+            missing = file.features - outputs.keys()
+            if missing:
                 if missing != file.features:
                     needed = " and ".join(sorted(missing))
                     log.warning("%s/%s is not written: it needs %s, too", self.name, file.path, needed)
@@ -92,12 +97,15 @@ def find_recipe(recipe: str | PathLike[str]) -> Recipe:
     """Load a recipe by name or from a YAML file, or raise SettingsError."""
     if not isinstance(recipe, (str, PathLike)):
         raise SettingsError(f"recipe must be a name, or the path of a YAML file, got {short_repr(recipe)}")
-    if (name := fspath(recipe)).lower().endswith(YAML_SUFFIXES):
+    name = fspath(recipe)
+    if name.lower().endswith(YAML_SUFFIXES):
         return _read_recipe(Path(name).expanduser())
-    if (path := _recipe_paths().get(name)) is None:
+    path = _recipe_paths().get(name)
+    if path is None:
         message = unknown_name_message("recipe", name, list_recipes())
         raise SettingsError(f"{message} (`video-features recipes` lists them)")
-    if path != BUILTIN_RECIPES_FOLDER / path.name and (BUILTIN_RECIPES_FOLDER / path.name).exists():
+    builtin = BUILTIN_RECIPES_FOLDER / path.name
+    if path != builtin and builtin.exists():
         warn_shadowed_builtin("recipe", name, str(path))
     return _read_recipe(path)
 
@@ -134,14 +142,17 @@ def describe_recipe(recipe: Recipe) -> str:
 
 
 def _format_value(value: Any) -> str:
-    return "null" if value is None else f"[{', '.join(map(str, value))}]" if isinstance(value, list) else str(value)
+    if isinstance(value, list):
+        return f"[{', '.join(map(str, value))}]"
+    return "null" if value is None else str(value)
 
 
 def _describe_arrays(file: BenchmarkFile) -> str:
-    arrays = (
-        f"{name} = {' ‖ '.join(array.of)} {array.dtype}".removeprefix(" = ") for name, array in file.arrays.items()
-    )
-    return ", ".join(arrays)
+    texts = []
+    for name, array in file.arrays.items():
+        content = f"{' ‖ '.join(array.of)} {array.dtype}"
+        texts.append(f"{name} = {content}" if name else content)
+    return ", ".join(texts)
 
 
 def _wrap(text: str) -> str:
@@ -156,7 +167,7 @@ def _read_recipe(path: Path) -> Recipe:
     feature = values.pop(FEATURE_KEY, None)
     if not feature:
         raise SettingsError(f"{where}: names no feature; write feature: NAME")
-    names = tuple(str(name) for name in (feature if isinstance(feature, list) else [feature]))
+    names = tuple(map(str, feature)) if isinstance(feature, list) else (str(feature),)
     if "recipe" in values:
         raise SettingsError(f"{where}: a recipe cannot name another recipe")
     texts = {name: " ".join(str(values.pop(name, None) or "").split()) for name in PROSE_KEYS}
