@@ -69,7 +69,10 @@ def atomic_write(path: Path) -> Iterator[Path]:
         atomic_replace(temporary, path)
     finally:
         with suppress(OSError):
-            shutil.rmtree(temporary) if temporary.is_dir() else temporary.unlink(missing_ok=True)
+            if temporary.is_dir():
+                shutil.rmtree(temporary)
+            else:
+                temporary.unlink(missing_ok=True)
 
 
 def create_file(path: Path) -> IO[bytes]:

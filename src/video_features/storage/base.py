@@ -52,7 +52,8 @@ class Storage(ABC):
 
     def local_path(self, name: str) -> Path | None:
         """Return a file's local path, which can be memory-mapped, or None in object storage."""
-        return location if isinstance(location := self.location(name), Path) else None
+        location = self.location(name)
+        return location if isinstance(location, Path) else None
 
     @abstractmethod
     def list_folder(self, folder: str) -> dict[str, bool]:
@@ -108,7 +109,8 @@ class Storage(ABC):
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(path.parent))
                 yield path
             self.publish({name: path})
-            if packed_bytes and (local_folder := self.local_path(folder)) is not None:
+            local_folder = self.local_path(folder) if packed_bytes else None
+            if local_folder is not None:
                 fsync_path(local_folder)
         finally:
             with suppress(OSError):
@@ -141,11 +143,13 @@ class Storage(ABC):
 
     def open_claims(self, lease_seconds: float) -> ClaimManager | None:
         """Return a claim manager for this process, or None in object storage, which has no claims."""
-        return None if (root := self.local_path("")) is None else ClaimManager(root, lease_seconds)
+        root = self.local_path("")
+        return None if root is None else ClaimManager(root, lease_seconds)
 
     def get_claim_holder(self, name: str) -> ClaimHolder | None:
         """Return the process that has claimed a file, or None if it is unclaimed or that is unknown."""
-        return None if (root := self.local_path("")) is None else read_claim_holder(root, root / name)
+        root = self.local_path("")
+        return None if root is None else read_claim_holder(root, root / name)
 
     def map(self, function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
         """Map a function that does file I/O over the items, concurrently in object storage."""

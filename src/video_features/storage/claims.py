@@ -135,11 +135,13 @@ class ClaimManager:
         return True
 
     def _is_abandoned(self, path: Path) -> bool:
-        if (name := _read_claim(path)) != "":
-            self._empty_since.pop(path, None)
-            return name is not None and self._reap_if_expired(name)
-        # The file is empty: its process is about to write the lease name, or was killed before it could.
-        return time.monotonic() - self._empty_since.setdefault(path, time.monotonic()) >= self._lease_seconds
+        """Return whether the process that created a claim file has died."""
+        lease_name = _read_claim(path)
+        if lease_name == "":  # its process is about to write the name, or was killed before it could
+            empty_since = self._empty_since.setdefault(path, time.monotonic())
+            return time.monotonic() - empty_since >= self._lease_seconds
+        self._empty_since.pop(path, None)
+        return lease_name is not None and self._reap_if_expired(lease_name)
 
     def _reap_if_expired(self, name: str) -> bool:
         """Return whether a lease's process has died, and if so remove the lease."""
@@ -159,7 +161,8 @@ class ClaimManager:
 def hold_claim(root: Path, sidecar: Path, lease_seconds: float, *, blocking: bool = True) -> Iterator[bool]:
     """Claim any path under `root` for the duration of the block, and yield whether that succeeded."""
     with closing(ClaimManager(root, lease_seconds)) as claims:
-        if (claim := claims.claim([sidecar])) is None and blocking:
+        claim = claims.claim([sidecar])
+        if claim is None and blocking:
             log.info("Waiting for another process that is working on %s", sidecar)
         while claim is None and blocking:
             time.sleep(POLL_SECONDS)
@@ -235,6 +238,7 @@ def _remove(path: Path) -> None:
 
 
 def _link_target(lease: SoftFileLease) -> Path:
+    """Return the file that holds a lease's name, to which its process's claims are hard links."""
     return Path(lease.lock_file).with_suffix(".name")
 
 

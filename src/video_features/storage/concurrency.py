@@ -32,7 +32,10 @@ def map_concurrently(
 
     def work() -> None:
         set_stop_condition(stopped.is_set)
-        while not stopped.is_set() and (call := calls.get()) is not None:
+        while not stopped.is_set():
+            call = calls.get()
+            if call is None:
+                return
             future, item = call
             try:
                 future.set_result(function(item))

@@ -92,7 +92,8 @@ def disk_cached(
             if key not in in_memory:
                 path = cache_folder() / "facts" / f"{function.__name__.strip('_')}-{short_hash(key)}.json"
                 text = read_cache_entry(path, key)
-                if text is None and (handler := _miss_handler.get()) is not None:
+                handler = _miss_handler.get()
+                if text is None and handler is not None:
                     _miss_handler.set(None)
                     handler()
                     text = read_cache_entry(path, key)
@@ -149,14 +150,16 @@ def code_files(module: str) -> list[Path]:
     """Return the source files of this package and of the module, or of the module's entire package if it has one."""
     files = {*Path(__file__).parents[1].rglob("*.py"), Path(str(sys.modules[module].__file__))}
     package, dot, _ = module.partition(".")
-    if dot and (init := getattr(sys.modules.get(package), "__file__", None)) is not None:
+    init = getattr(sys.modules.get(package), "__file__", None) if dot else None
+    if init is not None:
         files.update(Path(init).parent.rglob("*.py"))
     return sorted(files)
 
 
 def code_digest(module: str) -> str:
     """Return a digest of `code_files`. This package is read once, whichever of its modules ask."""
-    return _code_digest(__name__ if module.partition(".")[0] == __name__.partition(".")[0] else module)
+    is_in_this_package = module.partition(".")[0] == __name__.partition(".")[0]
+    return _code_digest(__name__ if is_in_this_package else module)
 
 
 @functools.cache

@@ -6,7 +6,6 @@ import re
 from typing import Any
 
 from ..errors import VideoFeaturesError, format_exception, missing_extra_message, one_line_message
-from .http.connection import get_proxy
 from .locations import display_location, is_http_url, is_remote, is_system_file
 
 CONNECT_TIMEOUT_SECONDS, READ_TIMEOUT_SECONDS = 15.0, 60.0
@@ -55,7 +54,7 @@ def _http_options() -> dict[str, Any]:
     import aiohttp
     from yarl import URL as ParsedURL
 
-    from .http.connection import ssl_context
+    from .http.connection import get_proxy, ssl_context  # imports `ssl`, which local runs do not need
 
     class Request(aiohttp.ClientRequest):
         """Applies our proxy rules and pip's certificates to every request, including redirects.

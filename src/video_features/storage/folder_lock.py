@@ -36,7 +36,8 @@ def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking
 
     Local folders use a claim. `lease_seconds` and `blocking` apply only to them: object storage never waits.
     """
-    if (root := storage.local_path("")) is not None:
+    root = storage.local_path("")
+    if root is not None:
         with hold_claim(root, root / folder / PACKING_LOCK_NAME, lease_seconds, blocking=blocking) as acquired:
             yield acquired
         return
@@ -47,7 +48,8 @@ def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking
         storage.write(ticket, b"")
         heartbeat.start()
         time.sleep(SETTLE_SECONDS)
-        yield min(_live_tickets(storage, folder), default=(None, ""))[1] == ticket
+        _, oldest_ticket = min(_live_tickets(storage, folder), default=(None, ""))
+        yield oldest_ticket == ticket
     finally:
         released.set()
         if heartbeat.is_alive():

@@ -49,7 +49,8 @@ class IndexCache:
         """Return the content of each (key, number), with few queries. Those that yield None may still be in `get`."""
         contents: list[bytes | None] = []
         for start in range(0, len(chunks), CHUNKS_PER_QUERY):
-            batch, found = chunks[start : start + CHUNKS_PER_QUERY], {}
+            batch = chunks[start : start + CHUNKS_PER_QUERY]
+            found = {}  # by position in the batch
             wanted = ",".join(f"({position},?,?)" for position in range(len(batch)))
             query = f"SELECT column1, content FROM (VALUES {wanted}) CROSS JOIN pieces"
             query += " ON key = column2 AND number = column3"
@@ -88,7 +89,8 @@ def has_index_cache(root: Location) -> bool:
 
 
 def _get_cache_path(root: Location) -> Path:
-    name = short_hash(f"{CHUNK_FORMAT} {absolute_path(root) if isinstance(root, Path) else display_location(root)}")
+    location = absolute_path(root) if isinstance(root, Path) else display_location(root)
+    name = short_hash(f"{CHUNK_FORMAT} {location}")
     return cache_folder() / "view" / f"{name}.sqlite"
 
 

@@ -98,7 +98,9 @@ class LocalStorage(Storage):
             # The last of several files is metadata. It needs no fsync: if it is lost, the output is recomputed.
             for name in others or [last]:
                 fsync_path(files[name])
-            for name in (last, *replaced) if others else replaced:  # no commit marker while old and new files mix
+            if others:
+                remove_file(self._root / last)  # no commit marker while old and new files mix
+            for name in replaced:
                 remove_file(self._root / name)
             for name in others:
                 atomic_replace(files[name], self._root / name)
@@ -107,7 +109,8 @@ class LocalStorage(Storage):
             atomic_replace(files[last], self._root / last)
 
     def append(self, name: str, lines: bytes) -> None:
-        path, lock = self._root / f"{name}.jsonl", self._root / ".video_features" / f"{name}.lock"
+        path = self._root / f"{name}.jsonl"
+        lock = self._root / ".video_features" / f"{name}.lock"
         with translate_write_errors(path):
             lock.parent.mkdir(parents=True, exist_ok=True)
             with file_lock(lock), path.open("ab+") as file:

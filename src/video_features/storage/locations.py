@@ -137,9 +137,11 @@ def relative_parent(root: Location, location: str) -> str | None:
     if isinstance(root, Path):
         if is_remote(location):
             return None
-        path, root = absolute_path(to_local_path(location)), absolute_path(root)
+        path = absolute_path(to_local_path(location))
+        root = absolute_path(root)
         return path.relative_to(root).parent.as_posix() if path.is_relative_to(root) else None
-    name, prefix = _without_query(location), f"{_without_query(root)}/"
+    name = _without_query(location)
+    prefix = f"{_without_query(root)}/"
     folder = PurePosixPath(*(part for part in name.removeprefix(prefix).split("/")[:-1] if part))
     is_unsafe = Path(folder).anchor or ".." in Path(folder).parts
     return folder.as_posix() if name.startswith(prefix) and not is_unsafe else None

@@ -83,7 +83,8 @@ class ObjectStorage(Storage):
         folder, file = posixpath.split(name)
         if folder in self._sizes:
             self._sizes[folder].pop(file, None)
-            self._sizes[folder].update({} if size is None else {file: size})
+            if size is not None:
+                self._sizes[folder][file] = size
 
     def read(self, name: str, end: int | None = None) -> bytes:
         if self.has_fast_size and self.size(name) is None:
@@ -95,11 +96,11 @@ class ObjectStorage(Storage):
         return self._fs.open(self._address(name), "rb")
 
     @cached_property
-    def _temporary(self) -> Path:
+    def _temporary_folder(self) -> Path:
         return create_temporary_folder(self)
 
     def temporary_path(self, name: str) -> Path:
-        return self._temporary / uuid.uuid4().hex
+        return self._temporary_folder / uuid.uuid4().hex
 
     def publish(self, files: Mapping[str, Path], replaced: Iterable[str] = ()) -> None:
         def put(name: str) -> None:
@@ -130,8 +131,9 @@ class ObjectStorage(Storage):
         return b"".join(self.map(read, sorted(self.stat_files(name, recursive=False))))
 
     def add_suffix(self, name: str, suffix: str) -> None:
+        path = self._address(name)
         with self._translate_errors(name, "renamed", WriteError), suppress(FileNotFoundError):
-            self._fs.cp_file(path := self._address(name), f"{path}{suffix}")
+            self._fs.cp_file(path, f"{path}{suffix}")
             self._fs.rm_file(path)
 
     def remove(self, names: Iterable[str]) -> None:

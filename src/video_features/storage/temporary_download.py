@@ -38,12 +38,14 @@ class TemporaryDownload:
         if self.path is not None:
             return self.path
         filesystem, address = open_filesystem(self.url, error=OutputError)
-        path, name = create_temporary_folder(self) / posixpath.basename(address), display_location(self.url)
+        path = create_temporary_folder(self) / posixpath.basename(address)
+        name = display_location(self.url)
         try:
             filesystem.get_file(address, str(path))
         except Exception as error:  # each backend raises its own types
             raise OutputError(f"{name}: cannot be read ({describe_url_error(error, self.url)})") from error
-        if self.size_bytes not in (None, size := path.stat().st_size):
+        size = path.stat().st_size
+        if self.size_bytes not in (None, size):
             raise DamagedError.at(name, f"expected {self.size_bytes} bytes, found {size}")
         self.path = path
         return path

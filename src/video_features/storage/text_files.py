@@ -17,7 +17,11 @@ BOM_ENCODINGS = {
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
-UTF16_WITHOUT_BOM = {(True, False): "utf-16-le", (False, True): "utf-16-be"}  # by the nonzero byte of a Latin letter
+# Which of the first four bytes are nonzero if the text starts with two Latin letters.
+UTF16_WITHOUT_BOM: dict[tuple[bool, ...], str] = {
+    (True, False, True, False): "utf-16-le",
+    (False, True, False, True): "utf-16-be",
+}
 NOT_TEXT_MESSAGE = "not a text file in UTF-8; save it as UTF-8, or as UTF-16 with a byte order mark"
 
 
@@ -28,8 +32,8 @@ def open_as_text(file: io.BufferedReader) -> TextIO:
     """
     start = file.peek(4)[:4]
     encoding = next((name for mark, name in BOM_ENCODINGS.items() if start.startswith(mark)), None)
-    if encoding is None and len(start) == 4 and bool(start[0]) == bool(start[2]) and bool(start[1]) == bool(start[3]):
-        encoding = UTF16_WITHOUT_BOM.get((bool(start[0]), bool(start[1])))
+    if encoding is None:
+        encoding = UTF16_WITHOUT_BOM.get(tuple(map(bool, start)))
     if encoding is None:
         return io.TextIOWrapper(file, "utf-8-sig", "surrogateescape")
     return io.TextIOWrapper(file, encoding, "strict")
@@ -38,7 +42,8 @@ def open_as_text(file: io.BufferedReader) -> TextIO:
 def read_text_file(file: str, where: str) -> str:
     """Read a text file with universal newlines. Failures raise SettingsError, prefixed with `where`."""
     try:
-        if reason := why_not_a_file(path := Path(file).expanduser()):
+        path = Path(file).expanduser()
+        if reason := why_not_a_file(path):
             raise SettingsError(f"{where}: {reason}")
         with open_as_text(path.open("rb")) as opened:
             text = opened.read()

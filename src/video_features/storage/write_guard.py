@@ -76,11 +76,11 @@ class WriteGuard:
         # Absolute, because a result keeps its guard while the working directory may change.
         paths = [to_absolute_location(path) for path in inputs if isinstance(path, str | os.PathLike) and path]
         self._inputs: list[LazyInputs] = [LazyInputs(paths.copy)]
-        for given in inputs:
-            if isinstance(given, LazyInputs):
-                self._inputs.append(given)
-            elif isinstance(given, WriteGuard):
-                self._inputs += given._inputs
+        for item in inputs:
+            if isinstance(item, LazyInputs):
+                self._inputs.append(item)
+            elif isinstance(item, WriteGuard):
+                self._inputs += item._inputs
 
     def check(self, *destinations: PathLike | None) -> None:
         """Check files that the user has named. None is skipped.
@@ -95,7 +95,8 @@ class WriteGuard:
                 continue
             location = _parse_destination(destination)
             if isinstance(location, Path):
-                if os.path.exists(location) and (cause := why_not_a_file(location)):  # noqa: PTH110  # never raises
+                cause = why_not_a_file(location) if os.path.exists(location) else ""  # noqa: PTH110  # never raises
+                if cause:
                     raise SettingsError(f"{location}: {cause}; give a file name")
                 _check_folder_is_writable(location.parent)
             if self.is_input(location):
@@ -184,7 +185,8 @@ class Journal(Generic[Entry]):
 
     def add(self, entry: Entry, finished: Path) -> Entry:
         """Complete an entry with the size, time and digest of a finished file, and append it."""
-        status, digest = finished.stat(), hash_files([finished])
+        status = finished.stat()
+        digest = hash_files([finished])
         entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
         with self.path.open("ab") as file:
             file.write(b"\n" + entry.to_line())  # a crash may have left the previous line unfinished
@@ -233,7 +235,8 @@ class GuardedFolder:
             yield temporary
             self.check(name)  # writing may have taken a long time
             if self._journal is not None:
-                versions, path = self._written.setdefault(name, []), self._journal.path.parent / name
+                versions = self._written.setdefault(name, [])
+                path = self._journal.path.parent / name
                 if not versions and path.exists():  # a legacy file, which must stay ours if the rename fails
                     versions.append(self._journal.add(WrittenFile(name), path))
                 versions.append(self._journal.add(WrittenFile(name), temporary))
@@ -250,6 +253,7 @@ class GuardedFolder:
                 remove_file(path)
 
     def _is_ours(self, name: str) -> bool:
+        """Return whether the command wrote a file: by the journal if that lists it, and otherwise by its content."""
         path = self.storage.local_path(name)
         if path is not None:
             if name in self._written:

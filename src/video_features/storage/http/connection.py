@@ -1,5 +1,4 @@
-"""TLS verification with the same certificate authorities as pip."""
-# MERGED proxies: Proxy selection for HTTP(S) URLs.
+"""How HTTP(S) connections are made: through which proxy, and trusting the same certificate authorities as pip."""
 
 from __future__ import annotations
 
@@ -39,10 +38,14 @@ def ssl_context() -> ssl.SSLContext:
     else:  # truststore would reload all certificates for each connection
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.set_default_verify_paths()
-    bundles = [certifi.where(), *filter(os.path.isfile, LINUX_BUNDLES), *filter(None, map(os.getenv, CA_VARIABLES))]
+    bundles = [certifi.where(), *filter(os.path.isfile, LINUX_BUNDLES)]
+    bundles += [os.environ[name] for name in CA_VARIABLES if os.environ.get(name)]
     for bundle in dict.fromkeys(Path(name).expanduser() for name in bundles):
         try:
-            context.load_verify_locations(**{"capath" if bundle.is_dir() else "cafile": str(bundle)})
+            if bundle.is_dir():
+                context.load_verify_locations(capath=str(bundle))
+            else:
+                context.load_verify_locations(cafile=str(bundle))
         except OSError as error:
             log.warning("%s: no certificates can be read from it (%s)", bundle, error.strerror)
     return context

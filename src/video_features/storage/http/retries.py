@@ -1,5 +1,4 @@
-"""Retries for transient HTTP failures, honoring `Retry-After` and per-host rate limits."""
-# MERGED hub_retries: Retries for Hugging Face Hub requests that `huggingface_hub` does not retry itself.
+"""Retries transient HTTP failures, also of the Hugging Face Hub, honoring `Retry-After` and per-host rate limits."""
 
 from __future__ import annotations
 
@@ -29,9 +28,7 @@ Headers = Mapping[str, str] | Message
 MAX_RETRY_WAIT_SECONDS = 300.0
 LOGGED_WAIT_SECONDS = 5.0  # only longer waits are logged
 JITTER = 0.2  # waits are extended by up to this fraction, so that processes do not all retry at the same moment
-
-
-PAUSES_SECONDS = (0.5, 1.0)  # between attempts, unless the Hub sends Retry-After
+HUB_PAUSES_SECONDS = (0.5, 1.0)  # between attempts, unless the Hub sends Retry-After
 
 
 class RetryableError(OSError):
@@ -75,7 +72,8 @@ def call_with_retries(
         max_wait: The longest total wait for `Retry-After`. Once a host has used it up, later requests get only
             `pauses` until one succeeds.
     """
-    host, waited = url_host(url), 0.0
+    host = url_host(url)
+    waited = 0.0
     for attempts in itertools.count(1):
         cooldown = _rate_limited_until.get(host, 0.0) - time.monotonic()
         if 0 < cooldown <= max_wait - waited:
@@ -84,7 +82,9 @@ def call_with_retries(
         try:
             result = request()
         except RetryableError as error:
-            now, retry_after = time.monotonic(), error.retry_after
+            now = time.monotonic()
+            retry_after = error.retry_after
+            # How long the host has kept sending Retry-After, to any request of this process, counts toward `max_wait`.
             since = now if retry_after is None else _refused_since.setdefault(host, now)
             if now - since > 2 * MAX_RETRY_WAIT_SECONDS:  # the host may have recovered while we were idle
                 since = _refused_since[host] = now
@@ -110,33 +110,8 @@ def url_host(url: str) -> str:
     return urllib.parse.urlsplit(display_location(url)).netloc
 
 
-def _parse_retry_after(headers: Headers) -> float | None:
-    """Return the delay in seconds that the server requests, or None if it is absent or malformed."""
-    if match := re.search(r";r=0;t=(\d+)", headers.get("RateLimit", "")):  # sent by the Hugging Face Hub
-        return float(match[1])
-    value = headers.get("Retry-After", "").strip()
-    if value.isdecimal():
-        return float(value)
-    try:
-        # Prefer the server's clock, which may differ from ours.
-        now = parsedate_to_datetime(headers["Date"]).timestamp() if "Date" in headers else time.time()
-        return max(0.0, parsedate_to_datetime(value).timestamp() - now)
-    except ValueError:
-        return None
-
-
-def _wait(seconds: float, reason: str) -> None:
-    """Sleep with jitter, raising KeyboardInterrupt as soon as this thread is canceled."""
-    if seconds > LOGGED_WAIT_SECONDS:
-        log.warning("%s; retrying in %.0f s", reason, seconds)
-    end = time.monotonic() + seconds * random.uniform(1, 1 + JITTER)
-    while (left := end - time.monotonic()) > 0:
-        raise_if_stopped()
-        time.sleep(min(left, POLL_SECONDS))
-
-
 def call_hub_with_retries(
-    request: Callable[[], T], pauses: Sequence[float] = PAUSES_SECONDS, *, is_download: bool = False
+    request: Callable[[], T], pauses: Sequence[float] = HUB_PAUSES_SECONDS, *, is_download: bool = False
 ) -> T:
     """Call a `huggingface_hub` function through `call_with_retries`.
 
@@ -182,3 +157,30 @@ def with_pip_certificates(request: Callable[[], T]) -> T:
     )
     huggingface_hub.constants.HF_HUB_DISABLE_XET = True  # Xet has its own HTTP client
     return request()
+
+
+def _parse_retry_after(headers: Headers) -> float | None:
+    """Return the delay in seconds that the server requests, or None if it is absent or malformed."""
+    if match := re.search(r";r=0;t=(\d+)", headers.get("RateLimit", "")):  # sent by the Hugging Face Hub
+        return float(match[1])
+    value = headers.get("Retry-After", "").strip()
+    if value.isdecimal():
+        return float(value)
+    try:
+        # Prefer the server's clock, which may differ from ours.
+        now = parsedate_to_datetime(headers["Date"]).timestamp() if "Date" in headers else time.time()
+        return max(0.0, parsedate_to_datetime(value).timestamp() - now)
+    except ValueError:
+        return None
+
+
+def _wait(seconds: float, reason: str) -> None:
+    """Sleep with jitter, raising KeyboardInterrupt as soon as this thread is canceled."""
+    if seconds > LOGGED_WAIT_SECONDS:
+        log.warning("%s; retrying in %.0f s", reason, seconds)
+    end = time.monotonic() + seconds * random.uniform(1, 1 + JITTER)
+    remaining = end - time.monotonic()
+    while remaining > 0:
+        raise_if_stopped()
+        time.sleep(min(remaining, POLL_SECONDS))
+        remaining = end - time.monotonic()
