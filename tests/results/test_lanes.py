@@ -59,9 +59,9 @@ def test_windows_of_a_layer_never_overlap() -> None:
 
 
 def test_nan_embedding_does_not_affect_other_colors() -> None:
-    rows = np.random.default_rng(0).standard_normal((20, 8))
-    rows[3] = np.nan
-    (lane,) = LaneBuilder(features(rows, np.arange(20), np.arange(1, 21))).build(20)
+    embeddings = np.random.default_rng(0).standard_normal((20, 8))
+    embeddings[3] = np.nan
+    (lane,) = LaneBuilder(features(embeddings, np.arange(20), np.arange(1, 21))).build(20)
     assert lane.colors is not None and len(np.unique(lane.colors, axis=0)) > 10
 
 

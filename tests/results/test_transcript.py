@@ -9,7 +9,7 @@ import pytest
 
 from support.transcripts import make_transcript
 from video_features import SettingsError
-from video_features.results.transcript import join_words, locate_words, split_cues, split_sentences, strip_spacing
+from video_features.results.transcript import join_words, split_cues, split_sentences, strip_spacing
 
 LONG_SENTENCE = (
     "When the learning rate is too large, gradient descent overshoots the minimum again and again, and the loss "
@@ -30,9 +30,7 @@ LONG_SENTENCE = (
 )
 def test_stored_words_restore_the_spacing_of_the_model(pieces: list[str]) -> None:
     words = strip_spacing(pieces)
-    text, offsets = locate_words(words)
-    assert text == join_words(words) == "".join(pieces).strip()
-    assert all(text.startswith(word.strip(), offset) for word, offset in zip(words, offsets, strict=True))
+    assert join_words(words) == "".join(pieces).strip()
 
 
 def test_words_of_spaced_languages_are_stored_bare() -> None:

@@ -75,7 +75,7 @@ def align(
     like = None if like is None else _resolve_like(named, like)
     start_seconds, end_seconds, fps = _make_grid(named, step_seconds, like)
     cells = to_nanosecond_ranges(start_seconds, end_seconds)
-    resamplers = {name: Resampler(item, *cells) for name, item in named.items() if name != like}
+    resamplers = {name: _Resampler(item, *cells) for name, item in named.items() if name != like}
 
     keep = np.ones(len(start_seconds), bool)
     for name, resampler in resamplers.items():
@@ -85,7 +85,8 @@ def align(
             raise _make_uncovered_error(name, named[name], ~resampler.is_covered, start_seconds, end_seconds)
     kept = np.flatnonzero(keep)
 
-    values, aliases = {}, {}
+    values = {}
+    aliases = {}
     all_features = [item.feature for item in named.values()]
     for name, item in named.items():
         for key in item.values:
@@ -112,7 +113,7 @@ def align(
     return Features(arrays, *times, fps, record=record, texts=texts, output_name=first.name)
 
 
-class Resampler:
+class _Resampler:
     """Computes a feature's embedding for each cell of a grid. Steps may overlap, leave gaps, and come in any order.
 
     Times are in nanoseconds, and steps are sorted by their start.
@@ -167,12 +168,12 @@ def _check_choice(name: str, value: object, choices: tuple[str, ...]) -> None:
         raise SettingsError(f"{name} must be one of {', '.join(choices)}, got {short_repr(value)}")
 
 
-def _name_features(given: Iterable[Features | Outcome] | Mapping[str, Features | Outcome]) -> dict[str, Features]:
+def _name_features(inputs: Iterable[Features | Outcome] | Mapping[str, Features | Outcome]) -> dict[str, Features]:
     """Return the features by name, after checking that they have timestamps and are of one video."""
-    if not isinstance(given, Iterable) or isinstance(given, str):
-        raise SettingsError(f"align takes a list of features, as in align([frames, audio]), got {short_repr(given)}")
+    if not isinstance(inputs, Iterable) or isinstance(inputs, str):
+        raise SettingsError(f"align takes a list of features, as in align([frames, audio]), got {short_repr(inputs)}")
     named: dict[str, Features] = {}
-    pairs = given.items() if isinstance(given, Mapping) else (("", item) for item in given)
+    pairs = inputs.items() if isinstance(inputs, Mapping) else (("", item) for item in inputs)
     items: list[tuple[str, Features]] = []
     for chosen_name, item in pairs:  # stops a lazy run at its second video
         items.append((chosen_name, _get_features(item)))
@@ -229,16 +230,17 @@ def _make_grid(named: dict[str, Features], step_seconds: float | None, like: str
         raise SettingsError(f"align needs exactly one grid: either step_seconds=1 or like={list(named)[-1]!r}")
     if like is not None:
         return named[like].start_seconds, named[like].end_seconds, named[like].fps
-    if not isinstance(step_seconds, Real) or not MIN_STEP_SECONDS <= (step := float(step_seconds)) < math.inf:
+    if not isinstance(step_seconds, Real) or not MIN_STEP_SECONDS <= float(step_seconds) < math.inf:
         raise SettingsError(f"step_seconds must be a number from {MIN_STEP_SECONDS} up, got {short_repr(step_seconds)}")
+    step = float(step_seconds)
     starts, ends = to_nanosecond_ranges(
         np.concatenate([item.start_seconds for item in named.values()]),
         np.concatenate([item.end_seconds for item in named.values()]),
     )
     if not len(starts):
         return np.zeros(0), np.zeros(0), 1 / step
-    # Audio may begin a few milliseconds before 0 s, which does not get a cell of its own.
-    first, last = max(0, starts.min()), ends.max()
+    first = max(0, starts.min())  # audio may begin a few milliseconds before 0 s, which gets no cell of its own
+    last = ends.max()
     indices = np.arange(first / NANOSECONDS // step - 1, last / NANOSECONDS // step + 3)  # one to spare at each end
     edges = np.rint(indices * step * NANOSECONDS)
     is_used = (edges[1:] > first) & (edges[:-1] < last)

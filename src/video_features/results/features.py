@@ -1,5 +1,4 @@
 """`Features` and `Outcome`, the results of extracting one feature from one video."""
-# MERGED data_frame: Converts features to a pandas DataFrame.
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ from .predictions import Prediction
 from .quality_measures import QUALITY, split_measures
 from .selectors import format_model_title
 from .time_ranges import TimeRanges, check_timestamps, find_steps, find_words, to_nanosecond_ranges
-from .vectors import SPEECH, FeaturesLike, get_measurement
+from .vectors import SPEECH, get_measurement
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -83,7 +82,7 @@ class Features:
             lengths[TEXTS_KEY] = len(self.texts)
         lengths |= {f"predictions of {key}": len(steps) for key, steps in (self.predictions or {}).items()}
         if len(set(lengths.values())) > 1:
-            raise ValueError(f"expected one row per window in every array, found lengths {lengths}")
+            raise ValueError(f"expected the same number of time steps in every array, found lengths {lengths}")
 
     def __len__(self) -> int:
         """Return the number of time steps."""
@@ -168,7 +167,9 @@ class Features:
     @property
     def name(self) -> str:
         """The video's output name: `a` for `a.mp4`, `folder/a` with `layout="mirror"`, or its id."""
-        return self.output_name or ("array" if self.source.startswith("array sha256:") else PurePath(self.source).stem)
+        if self.output_name:
+            return self.output_name
+        return "array" if self.source.startswith("array sha256:") else PurePath(self.source).stem
 
     @property
     def _label(self) -> str:
@@ -276,7 +277,10 @@ class Features:
     def read_float32(self, key: str) -> npt.NDArray[np.float32]:
         """Return one array of `values` as float32 (N, …), with int8 rescaled. Always a NumPy array."""
         array = LazyArrays.wrap(self.values).read(key).astype(np.float32, copy=False)
-        return array if self.scales is None else array * self.scales[key].reshape(-1, *[1] * (array.ndim - 1))
+        if self.scales is None:
+            return array
+        scale_shape = [-1] + [1] * (array.ndim - 1)  # (N, 1, …), to broadcast over each step
+        return array * self.scales[key].reshape(scale_shape)
 
     def to_pandas(self) -> pd.DataFrame:
         """Return a DataFrame with one row per time step.
@@ -289,7 +293,7 @@ class Features:
         Raises:
             ImportError: pandas is not installed.
         """
-        return to_data_frame(self, self.name, {key: self.read_float32(key) for key in self.values})
+        return _to_data_frame(self)
 
     def arrays(self) -> dict[str, npt.NDArray[Any]]:
         """Return all arrays that are saved or printed, by key.
@@ -317,29 +321,6 @@ class Features:
 
         model = format_model_title(self.extractor_name or self.feature, self.model_name)
         return plot_features(self, f"{self.source.rpartition('/')[2]} · {model}")
-
-
-def quantize_int8(embedding: npt.NDArray[np.floating[Any]]) -> tuple[npt.NDArray[np.int8], float]:
-    """Quantize symmetrically to int8. Returns the levels and their scale; the error is at most half the scale."""
-    scale = float(np.abs(embedding).max(initial=0)) / 127 or 1.0
-    return np.rint(embedding / scale).astype(np.int8), scale
-
-
-def _are_arrays_equal(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:
-    """Compare arrays by key. NaN equals NaN: it stands for missing timestamps and measures."""
-    if first.keys() != second.keys():
-        return False
-    return all(np.array_equal(first[key], second[key], equal_nan=key != TEXTS_KEY) for key in first)
-
-
-def _format_repr(class_name: str, attributes: Mapping[str, object]) -> str:
-    """Format like a dataclass, without the attributes that are empty."""
-    shown = (f"{name}={value!r}" for name, value in attributes.items() if value not in (None, "", ()))
-    return f"{class_name}({', '.join(shown)})"
-
-
-def _to_milliseconds(seconds: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
-    return np.round(seconds * 1000, 9)  # 0.28 s is 280 ms, not 280.00000000000006
 
 
 @dataclass(frozen=True)
@@ -384,6 +365,7 @@ class Outcome:
         return _format_repr("Outcome", {name: getattr(self, name) for name in names} | self._get_name_item())
 
     def _get_name_item(self) -> dict[str, str]:
+        """Return `extractor_name` as an item for `repr` and JSON, unless it only repeats the feature."""
         return {} if self.extractor_name == self.feature else {"extractor_name": self.extractor_name}
 
     def with_name(self, name: str) -> Outcome:
@@ -410,21 +392,45 @@ class Outcome:
         }
 
 
+def quantize_int8(embedding: npt.NDArray[np.floating[Any]]) -> tuple[npt.NDArray[np.int8], float]:
+    """Quantize symmetrically to int8. Returns the levels and their scale; the error is at most half the scale."""
+    scale = float(np.abs(embedding).max(initial=0)) / 127 or 1.0
+    return np.rint(embedding / scale).astype(np.int8), scale
+
+
 def format_realtime_factor(video_seconds: float, elapsed_seconds: float) -> str:
     """Format the processing speed: `×3.9 real time`."""
     factor = video_seconds / elapsed_seconds
     return f"×{factor:.2g} real time" if factor < 10 else f"×{factor:.0f} real time"
 
 
-def to_data_frame(features: FeaturesLike, name: str, embeddings: Mapping[str, npt.NDArray[np.float32]]) -> pd.DataFrame:
+def _are_arrays_equal(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:
+    """Compare arrays by key. NaN equals NaN: it stands for missing timestamps and measures."""
+    if first.keys() != second.keys():
+        return False
+    return all(np.array_equal(first[key], second[key], equal_nan=key != TEXTS_KEY) for key in first)
+
+
+def _format_repr(class_name: str, attributes: Mapping[str, object]) -> str:
+    """Format like a dataclass, without the attributes that are empty."""
+    items = (f"{name}={value!r}" for name, value in attributes.items() if value not in (None, "", ()))
+    return f"{class_name}({', '.join(items)})"
+
+
+def _to_milliseconds(seconds: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
+    return np.round(seconds * 1000, 9)  # 0.28 s is 280 ms, not 280.00000000000006
+
+
+def _to_data_frame(features: Features) -> pd.DataFrame:
     """Return one row per time step. See `Features.to_pandas` for the columns."""
+    embeddings = {key: features.read_float32(key) for key in features.values}
     try:
         import pandas as pd
     except ModuleNotFoundError as error:
         raise ImportError("to_pandas needs pandas: pip install pandas") from error
 
     columns: dict[str, Any] = {
-        "video": pd.Series([name] * len(features.start_seconds), dtype=str),
+        "video": pd.Series([features.name] * len(features.start_seconds), dtype=str),
         "start_seconds": features.start_seconds,
         "end_seconds": features.end_seconds,
     }

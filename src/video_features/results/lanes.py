@@ -42,6 +42,10 @@ MAX_LANE_CLASSES = 8
 NUM_DOMINANT_CLASSES = 6  # this many are chosen by total probability, the rest by peak probability
 PALETTE_SAMPLE_SIZE = 256  # embeddings on which a palette is fitted
 MAX_WINDOW_LAYERS, MAX_DRAWN_WINDOWS = 4, 200
+MAX_WINDOW_MISMATCH = 0.1  # windows get no lane if each ends within this fraction of a hop from the next one's start
+ROUNDING_MARGIN = 1e-6  # keeps `ceil` from rounding up a ratio that is whole but for floating-point error
+MIN_COLOR_RANGE = 1e-4  # of a principal component; a static video would otherwise show its noise in full color
+COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
 FLOW_STRIDE = 8  # in pixels; optical flow is smooth, so a subsample gives its mean magnitude
 
 
@@ -105,9 +109,11 @@ class LaneBuilder:
         elif QUALITY in self._measurements:
             lanes = list(self._iter_curve_lanes(QUALITY, bounds, None))
         else:
-            lanes = list(self._iter_value_lanes(bounds, {} if palettes is None else palettes))
-            lanes += self._iter_window_lanes(first, stop)
-        return [*lanes, self._build_segment_lane("segments", np.array(self._segments))] if self._segments else lanes
+            palettes = {} if palettes is None else palettes
+            lanes = [*self._iter_value_lanes(bounds, palettes), *self._iter_window_lanes(first, stop)]
+        if self._segments:
+            lanes.append(self._build_segment_lane("segments", np.array(self._segments)))
+        return lanes
 
     def iter_curves_around(self, seconds: float, radius: int) -> Iterator[Lane]:
         """Yield exact curve lanes with all classes, for `radius` steps before and after a time."""
@@ -140,8 +146,8 @@ class LaneBuilder:
             return
         if self._segments and len(starts) == len(self._segments):  # the lane of segments already shows the steps
             return
-        if len(starts) > 1 and np.abs(starts[1:] - ends[:-1]).max() > 0.1 * np.median(np.diff(starts)):
-            layers = split_into_layers(np.stack([starts, ends], axis=1)[first:stop])
+        if len(starts) > 1 and np.abs(starts[1:] - ends[:-1]).max() > MAX_WINDOW_MISMATCH * np.median(np.diff(starts)):
+            layers = _split_into_layers(np.stack([starts, ends], axis=1)[first:stop])
             yield Lane("windows", self._edges[[first, stop]], layers=layers)
 
     def _iter_value_lanes(self, bounds: Indices, palettes: dict[str, Palette]) -> Iterator[Lane]:
@@ -155,7 +161,10 @@ class LaneBuilder:
             yield from self._iter_curve_lanes(key, bounds, MAX_LANE_CLASSES)
 
     def _iter_curve_lanes(self, key: str, bounds: Indices, max_classes: int | None) -> Iterator[Lane]:
-        values, edges, is_exact = self._features.values[key], self._edges[bounds], bool(np.diff(bounds).max() == 1)
+        """Yield the curves of one array, if it has any: flow magnitude, quality measures or class probabilities."""
+        values = self._features.values[key]
+        edges = self._edges[bounds]
+        is_exact = bool(np.diff(bounds).max() == 1)
         if is_flow(values.shape):
             motion = _mean_flow_magnitude(values, _get_middle_steps(bounds))
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
@@ -187,14 +196,16 @@ class Palette:
     def __init__(self, sample: Vectors, axes: Vectors) -> None:
         self._axes = axes[:, :3]
         low, high = np.percentile(sample @ self._axes, [2, 98], axis=0)
-        self._middle, self._range = (low + high) / 2, np.maximum(high - low, 1e-4)
+        self._middle = (low + high) / 2
+        self._range = np.maximum(high - low, MIN_COLOR_RANGE)
 
     def colorize(self, vectors: Vectors) -> npt.NDArray[np.uint8]:
         return self.colorize_components(vectors @ self._axes)
 
     def colorize_components(self, components: Vectors) -> npt.NDArray[np.uint8]:
-        """Return (N, 3) colors. They avoid black and white, which would look like gaps."""
-        return (136 + 176 * ((components - self._middle) / self._range).clip(-0.5, 0.5)).astype(np.uint8)
+        """Return the (N, 3) colors of vectors that are already projected onto the axes."""
+        offsets = ((components - self._middle) / self._range).clip(-0.5, 0.5)
+        return (COLOR_MIDDLE + COLOR_SPAN * offsets).astype(np.uint8)
 
 
 class _ClassProbabilities:
@@ -216,20 +227,22 @@ class _ClassProbabilities:
         table = self._table[first:stop]
         class_ids, inverse = np.unique(table["class"], return_inverse=True)
         peaks = np.zeros((len(class_ids), len(bounds) - 1), np.float32)
-        np.maximum.at(peaks, (inverse, np.searchsorted(bounds, table["step"], "right") - 1), table["probability"])
+        bins = np.searchsorted(bounds, table["step"], "right") - 1
+        np.maximum.at(peaks, (inverse, bins), table["probability"])
         order = np.argsort(-np.bincount(inverse, table["probability"]), kind="stable")
         rare = order[NUM_DOMINANT_CLASSES:]
         order[NUM_DOMINANT_CLASSES:] = rare[np.argsort(-peaks[rare].max(axis=1), kind="stable")]
         return {self._labels[class_ids[index]]: peaks[index] for index in order[:max_classes]}
 
 
-def split_into_layers(windows: Seconds) -> list[Seconds]:
+def _split_into_layers(windows: Seconds) -> list[Seconds]:
     """Split (N, 2) time ranges into layers without overlaps. If there are too many, keep only every n-th range."""
     hop = float(np.median(np.diff(windows[:, 0]))) if len(windows) > 1 else 1.0
     overlap = float(np.median(windows[:, 1] - windows[:, 0])) / max(hop, 1e-9)  # windows that cover one instant
-    stride = math.ceil(max(overlap / MAX_WINDOW_LAYERS, len(windows) / MAX_DRAWN_WINDOWS, 1) - 1e-6)
-    count = max(1, math.ceil(overlap / stride - 1e-6))
-    return [windows[layer * stride :: count * stride] for layer in range(min(count, math.ceil(len(windows) / stride)))]
+    stride = math.ceil(max(overlap / MAX_WINDOW_LAYERS, len(windows) / MAX_DRAWN_WINDOWS, 1) - ROUNDING_MARGIN)
+    num_layers = max(1, math.ceil(overlap / stride - ROUNDING_MARGIN))
+    drawn = windows[::stride]
+    return [drawn[layer::num_layers] for layer in range(min(num_layers, len(drawn)))]
 
 
 def compute_step_edges(starts: Seconds, ends: Seconds) -> Seconds:

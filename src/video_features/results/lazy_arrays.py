@@ -74,7 +74,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
 
     def read(self, key: str, steps: slice | npt.NDArray[np.intp] = slice(None)) -> npt.NDArray[Any]:
         """Return time steps as a writable NumPy array, without the converter. Writing never changes a file."""
-        array = self.with_converter(np.asarray)[key][steps]
+        array = self.with_converter(np.asarray)[key][steps]  # with a converter, memory maps are copy-on-write
         is_small_map = key not in self._arrays and array.nbytes < MIN_MAPPED_BYTES
         return array.copy() if is_small_map or not array.flags.writeable else array
 

@@ -47,7 +47,7 @@ def format_predictions(predictions: Iterable[Prediction]) -> Iterator[str]:
 
     A line lists the classes that all of its steps share, with their mean probabilities:
 
-        0.00–1.60 s  0.75 a dog · 0.10 a cat  (40 rows)
+        0.00–1.60 s  0.75 a dog · 0.10 a cat  (40 time steps)
     """
     for _, group in groupby(predictions, key=lambda prediction: prediction.classes[0].label):
         run = list(group)
@@ -55,7 +55,7 @@ def format_predictions(predictions: Iterable[Prediction]) -> Iterator[str]:
         shared = [label for label in steps[0] if all(label in step for step in steps)]
         means = {label: fmean(step[label] for step in steps) for label in shared}
         classes = " · ".join(f"{mean:.2f} {label}" for label, mean in sorted(means.items(), key=lambda item: -item[1]))
-        count = f"  ({len(run)} rows)" if len(run) > 1 else ""
+        count = f"  ({len(run)} time steps)" if len(run) > 1 else ""
         yield f"{run[0].start_seconds:.2f}–{run[-1].end_seconds:.2f} s  {classes}{count}"
 
 

@@ -21,7 +21,8 @@ def matches_selector(selector: str | None, feature: str, model: str) -> bool:
         return True
     if not model or not isinstance(selector, str):
         return False
-    if (entry := WELL_KNOWN.get(selector.casefold())) and entry.feature == feature:
+    entry = WELL_KNOWN.get(selector.casefold())
+    if entry and entry.feature == feature:
         return entry.name in re.split(r"[^a-z0-9]+", model.casefold())
     repository = model.removeprefix("hf-hub:")
     names = {model, repository, repository.partition("@")[0]}

@@ -76,10 +76,11 @@ class StepLookup:
 
     def mean(self, values: npt.NDArray[Any]) -> npt.NDArray[np.float64]:
         """Return the weighted mean of (N,) values for each range, (R,). It is NaN for a range without steps."""
-        totals, weights = (self._sum(terms) for terms in (values[self.steps] * self.weights, self.weights))
+        totals = self._sum_per_range(values[self.steps] * self.weights)
+        weights = self._sum_per_range(self.weights)
         return np.divide(totals, weights, out=np.full(len(totals), np.nan), where=self.stops > self.firsts)
 
-    def _sum(self, terms: Times) -> Times:
+    def _sum_per_range(self, terms: Times) -> Times:
         cumulative = np.concatenate([[0], np.cumsum(terms)])
         return cumulative[self.stops] - cumulative[self.firsts]
 
@@ -88,7 +89,8 @@ class StepLookup:
 
     def without_edges(self) -> StepLookup:
         """Drop the steps next to those of other ranges, wherever at least one step remains."""
-        firsts, stops = self.firsts + (self.firsts > 0), self.stops - (self.stops < len(self.steps))
+        firsts = self.firsts + (self.firsts > 0)
+        stops = self.stops - (self.stops < len(self.steps))
         remains = firsts < stops
         return replace(self, firsts=np.where(remains, firsts, self.firsts), stops=np.where(remains, stops, self.stops))
 
@@ -96,7 +98,7 @@ class StepLookup:
 def find_words(features: Features, ranges: TimeRanges) -> StepLookup:
     """Assign each step to the ranges that contain its midpoint."""
     if ranges.steps_of is features:
-        return _match_steps(len(features))
+        return _identity_lookup(len(features))
     starts, ends = _get_times(features)
     return _find_by_time(np.arange(len(features)), (starts + ends) / 2, ends - starts, ranges)
 
@@ -109,10 +111,11 @@ def find_steps(features: Features, ranges: TimeRanges) -> StepLookup:
     keyframe or a frame of `quality`: that step would describe another shot.
     """
     if ranges.steps_of is features:
-        return _match_steps(len(features))
+        return _identity_lookup(len(features))
     settings = features.record.get("settings", {})
     are_keyframes = bool(settings.get("keyframes")) and not settings.get("per")
-    steps, (starts, ends) = np.arange(len(features)), _get_times(features)
+    steps = np.arange(len(features))
+    starts, ends = _get_times(features)
     if not are_keyframes and (settings.get("per") or has_uneven_steps(settings)):
         steps, starts, ends = _divide_into_seconds(starts, ends)
     times = starts.clip(0) + KEYFRAME_MARGIN if are_keyframes else (starts + ends) / 2
@@ -122,16 +125,18 @@ def find_steps(features: Features, ranges: TimeRanges) -> StepLookup:
     range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
     firsts, stops = lookup.firsts.copy(), lookup.stops.copy()
     order = np.argsort(times, kind="stable")
-    for row in np.flatnonzero(firsts == stops):
-        neighbors = order[max(0, firsts[row] - 1) : firsts[row] + 1]
-        overlaps = np.minimum(ends[neighbors], range_ends[row]) - np.maximum(starts[neighbors], range_starts[row])
+    for empty in np.flatnonzero(firsts == stops):  # a range without a midpoint takes the neighbor that overlaps it most
+        before = max(0, firsts[empty] - 1)
+        neighbors = order[before : firsts[empty] + 1]
+        overlaps = np.minimum(ends[neighbors], range_ends[empty]) - np.maximum(starts[neighbors], range_starts[empty])
         if overlaps.max(initial=0) > 0:
-            firsts[row] = max(0, firsts[row] - 1) + overlaps.argmax()
-            stops[row] = firsts[row] + 1
+            firsts[empty] = before + overlaps.argmax()
+            stops[empty] = firsts[empty] + 1
     return replace(lookup, firsts=firsts, stops=stops)
 
 
-def _match_steps(count: int) -> StepLookup:
+def _identity_lookup(count: int) -> StepLookup:
+    """Return the lookup in which range k covers exactly step k."""
     steps = np.arange(count)
     return StepLookup(steps, np.ones(count), steps, steps + 1)
 
@@ -145,7 +150,9 @@ def _divide_into_seconds(starts: Times, ends: Times) -> tuple[Indices, Times, Ti
     """Divide steps into equal pieces of about a second. Returns the step, the start and the end of each piece."""
     counts = np.maximum(1, np.rint((ends - starts) / NANOSECONDS)).astype(np.intp)
     steps = np.repeat(np.arange(len(starts)), counts)
-    positions, lengths = np.arange(len(steps)) - (np.cumsum(counts) - counts)[steps], ((ends - starts) / counts)[steps]
+    first_pieces = np.cumsum(counts) - counts
+    positions = np.arange(len(steps)) - first_pieces[steps]  # of each piece within its step
+    lengths = ((ends - starts) / counts)[steps]
     return steps, starts[steps] + positions * lengths, starts[steps] + (positions + 1) * lengths
 
 
@@ -153,7 +160,6 @@ def _find_by_time(steps: Indices, times: Times, lengths: Times, ranges: TimeRang
     """Assign each step to the ranges that contain its time. Times and lengths are in nanoseconds."""
     order = np.argsort(times, kind="stable")  # the steps of overlapping segments are not in order
     # A cut exactly at a midpoint comes after the step's frame.
-    firsts, stops = (
-        times[order].searchsorted(edges, "right") for edges in to_nanosecond_ranges(ranges.starts, ranges.ends)
-    )
+    range_starts, range_ends = to_nanosecond_ranges(ranges.starts, ranges.ends)
+    firsts, stops = (times[order].searchsorted(edges, "right") for edges in (range_starts, range_ends))
     return StepLookup(steps[order], lengths[order] / NANOSECONDS, firsts, stops)

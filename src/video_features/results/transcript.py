@@ -1,4 +1,4 @@
-"""Joins the words of a transcript into text and sentences.
+"""Joins the words of a transcript into text, sentences and subtitle cues.
 
 Words are stored with their punctuation and without surrounding spaces. Joining restores a space between two words,
 except next to a script that is written without spaces. Where such a text does have a space, the word keeps it:
@@ -6,11 +6,6 @@ except next to a script that is written without spaces. Where such a text does h
     ["Hello,", "world."]           Hello, world.
     ["我", "用", " Python", "。"]    我用 Python。
 """
-# MERGED cues: Groups the words of a transcript into subtitle cues that are easy to read.
-#
-# A cue never spans two sentences or a long pause. What is still too long for two lines is divided at commas and short
-# pauses, near its middle. The limits are those of common subtitle style guides.
-# MERGED text_breaks: Where the text of a transcript may be broken: between sentences, and between lines or subtitle cues.
 
 from __future__ import annotations
 
@@ -42,12 +37,13 @@ MAX_SENTENCE_SECONDS = 30.0  # models sometimes omit all punctuation, and Thai h
 MAX_SCORED_PAUSE_SECONDS, IMBALANCE_PENALTY = 1.0, 1.5
 CONTEXT_WORDS = 4  # before a period, to decide whether it ends a sentence: "der 1. und 2."
 
+# The limits of common subtitle style guides.
 MAX_LINE_WIDTH = 42  # a Chinese or Japanese character counts twice
 MIN_CUE_SECONDS, MAX_CUE_SECONDS = 1.0, 7.0
 CUE_PAUSE_SECONDS = 1.0  # ends a cue within a sentence
 
 CLOSERS = "\"'”’»›)]}」』）】》 \u00a0\u202f"  # may follow the punctuation that ends a sentence
-SENTENCE_ENDS = tuple("!?。！？｡؟۔।॥։።။។")  # periods are ambiguous, see `ends_sentence`
+SENTENCE_ENDS = tuple("!?。！？｡؟۔।॥։።။។")  # periods are ambiguous, see `_ends_sentence`
 CLAUSE_ENDS = tuple(",;:…—–、，；：،؛")
 
 # A period after these never ends a sentence: titles, which precede a capitalized name, and the likes of "e.g.".
@@ -116,15 +112,6 @@ def join_words(words: Iterable[str]) -> str:
     return "".join(restore_spacing(words))
 
 
-def locate_words(words: Iterable[str]) -> tuple[str, list[int]]:
-    """Return the result of `join_words`, and the index in it at which each word starts."""
-    pieces, offsets, length = list(restore_spacing(words)), [], 0
-    for piece in pieces:
-        length += len(piece)
-        offsets.append(length - len(piece.lstrip()))
-    return "".join(pieces), offsets
-
-
 def restore_spacing(words: Iterable[str]) -> Iterator[str]:
     """Yield each word together with the space before it, if the text has one there."""
     previous = ""
@@ -143,10 +130,6 @@ def strip_spacing(pieces: Iterable[str]) -> list[str]:
         keeps_space = words and piece[:1].isspace() and not _implies_space(words[-1], word)
         words.append(f" {word}" if keeps_space else word)
     return words
-
-
-def _implies_space(before: str, after: str) -> bool:
-    return not UNSPACED_CHARACTER.search(before[-1:] + after[:1])
 
 
 def make_phrase(speech: FeaturesLike, words: range) -> Phrase:
@@ -173,43 +156,67 @@ def split_sentences(speech: FeaturesLike) -> list[Phrase]:
     Raises:
         SettingsError: The features have no texts.
     """
-    words, first = get_words(speech), 0
+    words = get_words(speech)
+    first = 0
     sentences: list[Phrase] = []
     pauses = (speech.start_seconds[1:] - speech.end_seconds[:-1]).tolist()
     for stop in range(1, len(words) + 1):
         text = join_words(words[max(first, stop - CONTEXT_WORDS) : stop])
         if (
             stop == len(words)
-            or is_paused_before(speech, stop, SENTENCE_PAUSE_SECONDS)
-            or ends_sentence(text, words[stop], pauses[stop - 1])
+            or _is_paused_before(speech, stop, SENTENCE_PAUSE_SECONDS)
+            or _ends_sentence(text, words[stop], pauses[stop - 1])
         ):
-            sentences += split_until(speech, range(first, stop), _is_short_enough)
+            sentences += _split_until(speech, range(first, stop), _is_short_enough)
             first = stop
     return sentences
+
+
+def split_cues(speech: FeaturesLike) -> list[Phrase]:
+    """Group the words of `speech` into subtitle cues of one or two lines, in order and without overlaps.
+
+    A cue never spans two sentences or a long pause. What is still too long is divided at commas and short pauses, near
+    its middle.
+    """
+    words = get_words(speech)
+    cues: list[Phrase] = []
+    for sentence in split_sentences(speech):
+        for run in _split_at_pauses(speech, sentence.words):
+            cues += _split_until(speech, run, partial(_fits_in_cue, words))
+    video_end = speech.record.get("source", {}).get("duration_seconds") or math.inf
+    limits = [*(cue.start_seconds for cue in cues[1:]), video_end]
+    return [
+        replace(cue, text="\n".join(_break_lines(words, cue.words)), end_seconds=_get_display_end(cue, limit))
+        for cue, limit in zip(cues, limits, strict=False)
+    ]
+
+
+def _implies_space(before: str, after: str) -> bool:
+    return not UNSPACED_CHARACTER.search(before[-1:] + after[:1])
 
 
 def _is_short_enough(phrase: Phrase) -> bool:
     return phrase.end_seconds - phrase.start_seconds <= MAX_SENTENCE_SECONDS
 
 
-def is_paused_before(speech: FeaturesLike, index: int, seconds: float) -> bool:
+def _is_paused_before(speech: FeaturesLike, index: int, seconds: float) -> bool:
     """Return whether a pause of this length precedes a word. One within a syllable is an error of alignment."""
     if speech.start_seconds[index] - speech.end_seconds[index - 1] < seconds:
         return False
     words = get_words(speech)
-    return not splits_syllable(words[index - 1], words[index])
+    return not _splits_syllable(words[index - 1], words[index])
 
 
-def split_until(speech: FeaturesLike, words: range, fits: Callable[[Phrase], bool]) -> Iterator[Phrase]:
+def _split_until(speech: FeaturesLike, words: range, fits: Callable[[Phrase], bool]) -> Iterator[Phrase]:
     """Divide words at their most natural breaks, until each phrase `fits` or is a single word."""
     phrase = make_phrase(speech, words)
     if len(words) == 1 or fits(phrase):
         yield phrase
         return
-    text_scores = score_breaks(list(restore_spacing(get_words(speech)[words.start : words.stop])))
+    text_scores = _score_breaks(list(restore_spacing(get_words(speech)[words.start : words.stop])))
     middle = max(words[1:], key=lambda index: text_scores[index - words.start] + _score_timing(speech, words, index))
-    yield from split_until(speech, range(words.start, middle), fits)
-    yield from split_until(speech, range(middle, words.stop), fits)
+    yield from _split_until(speech, range(words.start, middle), fits)
+    yield from _split_until(speech, range(middle, words.stop), fits)
 
 
 def _score_timing(speech: FeaturesLike, words: range, index: int) -> float:
@@ -217,23 +224,6 @@ def _score_timing(speech: FeaturesLike, words: range, index: int) -> float:
     pause = min(float(speech.start_seconds[index] - speech.end_seconds[index - 1]), MAX_SCORED_PAUSE_SECONDS)
     imbalance = abs(2 * (index - words.start) / len(words) - 1)  # 0 in the middle, 1 at the ends
     return pause - IMBALANCE_PENALTY * imbalance**2
-
-
-def split_cues(speech: FeaturesLike) -> list[Phrase]:
-    """Return cues of one or two lines, in order and without overlaps."""
-    words = get_words(speech)
-    cues = [
-        cue
-        for sentence in split_sentences(speech)
-        for run in _split_at_pauses(speech, sentence.words)
-        for cue in split_until(speech, run, partial(_fits, words))
-    ]
-    video_end = speech.record.get("source", {}).get("duration_seconds") or math.inf
-    limits = [*(cue.start_seconds for cue in cues[1:]), video_end]
-    return [
-        replace(cue, text="\n".join(_break_lines(words, cue.words)), end_seconds=_get_display_end(cue, limit))
-        for cue, limit in zip(cues, limits, strict=False)
-    ]
 
 
 def _get_display_end(cue: Phrase, limit: float) -> float:
@@ -244,13 +234,13 @@ def _get_display_end(cue: Phrase, limit: float) -> float:
 def _split_at_pauses(speech: FeaturesLike, words: range) -> Iterator[range]:
     first = words.start
     for index in words[1:]:
-        if is_paused_before(speech, index, CUE_PAUSE_SECONDS):
+        if _is_paused_before(speech, index, CUE_PAUSE_SECONDS):
             yield range(first, index)
             first = index
     yield range(first, words.stop)
 
 
-def _fits(words: Sequence[str], cue: Phrase) -> bool:
+def _fits_in_cue(words: Sequence[str], cue: Phrase) -> bool:
     if cue.end_seconds - cue.start_seconds > MAX_CUE_SECONDS:
         return False
     return max(map(_measure_width, _break_lines(words, cue.words))) <= MAX_LINE_WIDTH
@@ -261,13 +251,13 @@ def _break_lines(words: Sequence[str], indices: range) -> list[str]:
     line = join_words(words[indices.start : indices.stop])
     if len(indices) == 1 or _measure_width(line) <= MAX_LINE_WIDTH:
         return [line]
-    scores = score_breaks(list(restore_spacing(words[indices.start : indices.stop])))
+    scores = _score_breaks(list(restore_spacing(words[indices.start : indices.stop])))
 
     def break_before(index: int) -> list[str]:
         return [join_words(words[indices.start : index]), join_words(words[index : indices.stop])]
 
     def rank(index: int) -> tuple[bool, bool, float]:
-        """A line that is too wide is better than a broken word, since `_fits` then divides the cue."""
+        """A line that is too wide is better than a broken word, since `_fits_in_cue` then divides the cue."""
         score = scores[index - indices.start]
         top, bottom = map(_measure_width, break_before(index))
         imbalance = abs(top - bottom) / MAX_LINE_WIDTH
@@ -283,7 +273,7 @@ def _measure_width(text: str) -> int:
     return sum(2 if unicodedata.east_asian_width(character) in "WF" else 1 for character in spacing)
 
 
-def ends_sentence(text: str, next_word: str, pause_seconds: float) -> bool:
+def _ends_sentence(text: str, next_word: str, pause_seconds: float) -> bool:
     """Return whether the punctuation at the end of `text`, the last few words, ends a sentence."""
     if not next_word.strip(CLOSERS):  # French sets its closing quotation mark apart
         return False
@@ -308,7 +298,7 @@ def _is_initial(word: str) -> bool:
     return match is not None and match[1].isupper() and match[1] != "I"
 
 
-def splits_syllable(before: str, after: str) -> bool:
+def _splits_syllable(before: str, after: str) -> bool:
     """Return whether the spelling shows that two pieces of text are parts of one syllable."""
     if not after or after[0].isspace():
         return False
@@ -316,7 +306,7 @@ def splits_syllable(before: str, after: str) -> bool:
     return is_mark or bool(BINDS_TO_NEXT.search(before) or BINDS_TO_PREVIOUS.match(after))
 
 
-def score_breaks(pieces: list[str]) -> list[float]:
+def _score_breaks(pieces: list[str]) -> list[float]:
     """Score the break before each piece: best after a comma, and worst before punctuation or within a word.
 
     Args:
@@ -327,7 +317,7 @@ def score_breaks(pieces: list[str]) -> list[float]:
     scores = [0.0]
     for offset, before, after in zip(accumulate(map(len, pieces)), pieces, pieces[1:], strict=False):
         is_punctuation = not after.strip(CLOSERS + "".join((".", *SENTENCE_ENDS, *CLAUSE_ENDS)))
-        if is_punctuation or splits_syllable(before, text[offset : offset + 2]):
+        if is_punctuation or _splits_syllable(before, text[offset : offset + 2]):
             scores.append(-INSEPARABLE_PENALTY)
         elif before.rstrip(CLOSERS).endswith(CLAUSE_ENDS):
             scores.append(CLAUSE_BONUS)

@@ -13,7 +13,8 @@ from .quality_measures import MEASURE_UNITS, QUALITY
 
 Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
-SHOTS, SPEECH = "shots", "speech"
+SHOTS = "shots"
+SPEECH = "speech"
 SENTENCES = "sentences"
 SEGMENTING_FEATURES = {SHOTS: SHOTS, SENTENCES: SPEECH}  # {value of the setting `segments`: the feature it needs}
 NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # their only arrays hold measurements, and have the same names
@@ -88,6 +89,7 @@ def sample_evenly(count: int, limit: int) -> npt.NDArray[np.intp]:
 
 def compute_principal_axes(sample: Vectors, count: int) -> Vectors:
     """Return the first principal axes of (n, D) vectors as (D, count), zero-padded if there are fewer."""
-    axes = np.linalg.svd(sample - sample.mean(axis=0), full_matrices=False)[2][:count].T
+    _, _, components = np.linalg.svd(sample - sample.mean(axis=0), full_matrices=False)
+    axes = components[:count].T
     axes *= np.where(axes.sum(axis=0) < 0, -1, 1)  # the sign of a component is arbitrary
     return np.pad(axes, [(0, 0), (0, count - axes.shape[1])])
