@@ -34,14 +34,14 @@ def video(tmp_path: Path) -> Path:
 
 
 def test_matching_arrays_count_as_done(video: Path, tmp_path: Path) -> None:
-    rows = np.arange(125.0).reshape(25, 5)
+    embeddings = np.arange(125.0).reshape(25, 5)
     files = save_reference_arrays(
-        tmp_path / "out" / "colour", v_colour=rows, v_fps=25.0, v_timestamps_ms=np.arange(25) * 40.0
+        tmp_path / "out" / "colour", v_colour=embeddings, v_fps=25.0, v_timestamps_ms=np.arange(25) * 40.0
     )
     for _ in range(2):
         outcome = run(video, tmp_path / "out")
         assert outcome.status == "skipped" and "--overwrite" in outcome.reason
-        assert outcome.features is not None and np.array_equal(outcome.features.values["colour"], rows)
+        assert outcome.features is not None and np.array_equal(outcome.features.values["colour"], embeddings)
         assert {path: path.read_bytes() for path in files} == files
         (state,) = status(tmp_path / "out")
         assert (state.done, state.videos) == (1, 1)

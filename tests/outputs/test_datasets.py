@@ -202,11 +202,11 @@ def test_webdataset_keeps_every_video_name(outputs: list[str], tmp_path: Path) -
     format, path = find_format("save_webdataset"), tmp_path / "clip.tar"
     assert isinstance(format, DatasetFormat)
     times, values = np.zeros(1), [np.full((1, 3), k, np.float32) for k in range(len(names))]
-    rows = [
+    videos = [
         VideoArrays(name, "", "", "", "", dict.fromkeys(outputs, array), times, times)
         for name, array in zip(names, values, strict=True)
     ]
-    format.write(path, "", rows)
+    format.write(path, "", videos)
     loaded = datasets.load_dataset("webdataset", data_files=str(path), split="train", cache_dir=str(tmp_path))
     field = "npy" if len(outputs) == 1 else "flow.npy"
     for samples in (loaded, webdataset.WebDataset(f"file:{path.as_posix()}", shardshuffle=False).decode()):
@@ -221,12 +221,12 @@ def test_hdf5_is_written_without_a_lock(tmp_path: Path) -> None:
     format, path = find_format("save_hdf5"), tmp_path / "clip.h5"
     assert isinstance(format, DatasetFormat)
 
-    def rows() -> Iterator[VideoArrays]:
+    def iter_videos() -> Iterator[VideoArrays]:
         with path.open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # raises BlockingIOError if there is another lock
         yield VideoArrays("a", "", "", "", "", {"clip": np.ones((1, 3), np.float32)}, np.zeros(1), np.ones(1))
 
-    format.write(path, "", rows())
+    format.write(path, "", iter_videos())
 
 
 def test_safetensors_library_reads_the_shards(tmp_path: Path) -> None:

@@ -300,11 +300,11 @@ def test_damaged_outputs_of_the_reference_tool_are_recomputed(format: str, tmp_p
     (tmp_path / "colour").mkdir()
     given = videos(3)
     for name, frames in given.items():
-        rows = np.full((len(frames), 5), np.nan if name == "v0" else 1.0)
+        embeddings = np.full((len(frames), 5), np.nan if name == "v0" else 1.0)
         if format == "numpy":
-            np.save(tmp_path / "colour" / f"{name}_colour.npy", rows)
+            np.save(tmp_path / "colour" / f"{name}_colour.npy", embeddings)
         else:
-            (tmp_path / "colour" / f"{name}_colour.pkl").write_bytes(pickle.dumps(rows))
+            (tmp_path / "colour" / f"{name}_colour.pkl").write_bytes(pickle.dumps(embeddings))
     damage_file(tmp_path, get_values_pattern(format), UNREADABLE["zeros"])
     for verify, recomputed in ((False, "v2"), (True, "v0")):
         outcomes = extracted(given, tmp_path, format, verify=verify)

@@ -43,10 +43,10 @@ def get_keys(feature: str) -> tuple[str, ...]:
     return ("rgb", "flow") if feature == "i3d" else (feature,)
 
 
-def make_values(feature: str, rows: int = NUM_STEPS) -> dict[str, npt.NDArray[np.floating[Any]]]:
+def make_values(feature: str, num_steps: int = NUM_STEPS) -> dict[str, npt.NDArray[np.floating[Any]]]:
     rng = np.random.default_rng(len(feature))
     dtype = np.float16 if feature == "pwc" else np.float32
-    return {key: rng.normal(size=(rows, *SHAPES.get(feature, (16,)))).astype(dtype) for key in get_keys(feature)}
+    return {key: rng.normal(size=(num_steps, *SHAPES.get(feature, (16,)))).astype(dtype) for key in get_keys(feature)}
 
 
 def make_features(feature: str, video: str = "/videos/a.mp4") -> Features:
@@ -62,14 +62,14 @@ def make_features(feature: str, video: str = "/videos/a.mp4") -> Features:
         "source": {"path": video, "size_bytes": 10, "fps": 25.0},
         "shapes": {key: list(array.shape) for key, array in values.items()},
     }
-    rows = [Prediction(0.04 * k, 0.04 * k + 0.04, (ClassScore("a dog", 1.5, 0.75),)) for k in range(NUM_STEPS)]
+    predictions = [Prediction(0.04 * k, 0.04 * k + 0.04, (ClassScore("a dog", 1.5, 0.75),)) for k in range(NUM_STEPS)]
     return Features(
         values=values,
         start_seconds=start,
         end_seconds=start + 0.04,
         fps=25.0,
         padded_frames=np.array([0, 0, 2]) if feature in ("r21d", "s3d", "i3d", "vggish") else None,
-        predictions=None if is_flow or feature == "vggish" else dict.fromkeys(values, rows),
+        predictions=None if is_flow or feature == "vggish" else dict.fromkeys(values, predictions),
         record=record,
     )
 
@@ -84,10 +84,10 @@ def save(root: Path | str, how: str, features: Features, name: str = "a") -> Non
         values: Any = features.values
         if gathered and how == "save_numpy":
             (key,) = features.values
-            rows = staging.rows(key, features.values[key].dtype.type)
-            for row in features.values[key]:
-                rows.append(row)
-            values = LazyArrays({key: rows.finish(len(features))})
+            buffer = staging.rows(key, features.values[key].dtype.type)
+            for step in features.values[key]:
+                buffer.append(step)
+            values = LazyArrays({key: buffer.finish(len(features))})
         sink.write(name, dataclasses.replace(features, values=values), staging)
 
 
@@ -426,7 +426,7 @@ def test_moved_reference_tool_file_is_read_by_its_name(reference: Path) -> None:
     np.save(moved.with_name("a_clip.npy"), np.ones((NUM_STEPS, 4)))
     np.save(moved.with_name("a_timestamps_ms.npy"), np.ones(NUM_STEPS - 1))
     with pytest.raises(
-        OutputError, match=r"a_clip\.npy: features cannot be read \(ValueError: 3 rows, but 2 timestamps\)"
+        OutputError, match=r"a_clip\.npy: features cannot be read \(ValueError: 3 time steps, but 2 timestamps\)"
     ):
         load_features(moved.with_name("a_clip.npy"))
 

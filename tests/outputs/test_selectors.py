@@ -121,7 +121,9 @@ def test_extractor_refers_several_videos_to_extract(tmp_path: Path, files: list[
 def test_small_comparison_mentions_only_what_it_has(tmp_path: Path) -> None:
     videos = np.random.default_rng(0).normal(size=(2, 2, 8, 3))
     settings = {"configuration": "0123456789abcdef" * 4}
-    runs = [write_run(tmp_path / name, rows, settings=settings) for name, rows in zip("ab", videos, strict=True)]
+    runs = [
+        write_run(tmp_path / name, embeddings, settings=settings) for name, embeddings in zip("ab", videos, strict=True)
+    ]
     result = compare(runs[0], runs[1], "fd")
     warnings = " ".join(result.warnings)
     assert "correlated" in warnings and "no real-vs-real baseline" in warnings

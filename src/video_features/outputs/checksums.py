@@ -23,12 +23,14 @@ def checksum_file(file: IO[bytes]) -> str:
 
 def checksum_features(features: Features, predictions: str | None) -> str:
     """Return a checksum of one video's arrays and serialized predictions, independent of the dataset format."""
-    groups = (features.values, features.scales or {})
-    arrays: list[Array] = [group[key] for group in groups for key in sorted(group)]
+    scales = features.scales or {}
+    arrays: list[Array] = [features.values[key] for key in sorted(features.values)]
+    arrays += [scales[key] for key in sorted(scales)]
     arrays += [features.start_seconds, features.end_seconds, np.array([features.fps], np.float64)]
     if features.padded_frames is not None:
         arrays.append(features.padded_frames)
-    return _checksum([*(np.ascontiguousarray(array).data for array in arrays), (predictions or "").encode()])
+    buffers = [np.ascontiguousarray(array).data for array in arrays]
+    return _checksum([*buffers, (predictions or "").encode()])
 
 
 def checksum_texts(texts: Sequence[str] | None) -> str | None:

@@ -47,9 +47,11 @@ class OutputPaths:
 
     def check_no_collision(self, storage: Storage) -> None:
         """Raise OutputError if a file would collide with one of another video. See `get_colliding_names`."""
-        # In object storage, only the process that has the cached listing checks.
-        for stem in get_colliding_names(self.stem) if storage.has_fast_size else ():
-            if storage.size(sidecar := replace(self, stem=stem).sidecar) is not None:
+        if not storage.has_fast_size:  # in object storage, only the process that has the cached listing checks
+            return
+        for stem in get_colliding_names(self.stem):
+            sidecar = replace(self, stem=stem).sidecar
+            if storage.size(sidecar) is not None:
                 other = display_location(storage.location(sidecar))
                 raise OutputError(
                     f"one of its outputs would have the same name as one of the outputs of {other}: give the video an "
@@ -84,8 +86,10 @@ class OutputPaths:
         return self._with_suffix(f"_{self.feature}_preview.mp4")
 
     def list_extras(self, extras: ExtraFiles) -> list[str]:
-        predictions = [self.predictions] if extras.predictions else []
-        return [*predictions, self.preview] if extras.preview else predictions
+        files = [self.predictions] if extras.predictions else []
+        if extras.preview:
+            files.append(self.preview)
+        return files
 
     def list_files(self, metadata: OutputMetadata, format: Format, extras: ExtraFiles) -> list[str]:
         """Return the arrays in the metadata and the requested extra files, without the sidecar."""
@@ -118,7 +122,9 @@ def get_colliding_names(name: str) -> list[str]:
 
     `v_end_timestamps_ms.npy` holds the end times of the video `v`, and the start times of the video `v_end`.
     """
-    return [f"{name}_end", *([name.removesuffix("_end")] if name.endswith("_end") else [])]
+    if name.endswith("_end"):
+        return [f"{name}_end", name.removesuffix("_end")]
+    return [f"{name}_end"]
 
 
 @dataclass(frozen=True)
@@ -132,7 +138,8 @@ class NameLimits:
     @classmethod
     def for_location(cls, root: Location) -> NameLimits:
         try:
-            names, paths = os.pathconf(root, "PC_NAME_MAX"), os.pathconf(root, "PC_PATH_MAX") - 1
-            return cls(min(cls.name, names), paths, len(os.fsencode(root)) + 1)
+            max_name = os.pathconf(root, "PC_NAME_MAX")
+            max_path = os.pathconf(root, "PC_PATH_MAX") - 1  # the limit includes the terminating zero
+            return cls(min(cls.name, max_name), max_path, len(os.fsencode(root)) + 1)
         except (AttributeError, OSError, ValueError):  # Windows, object storage, or no known limit
             return cls()

@@ -64,14 +64,16 @@ class FileSink:
 
     def find(self, name: str, provenance: Provenance, extras: ExtraFiles) -> ExistingOutput | None:
         paths = OutputPaths.for_video(name, provenance)
-        if (metadata := self._read_sidecar(paths)) is None:
+        metadata = self._read_sidecar(paths)
+        if metadata is None:
             return None
         location = self.storage.location(paths.sidecar)
         return ExistingOutput(location, metadata, partial(self._open, paths, metadata, extras))
 
     def find_bare_arrays(self, name: str, provenance: Provenance) -> BareArrays | None:
         paths = OutputPaths.for_video(name, provenance)
-        if (match := find_bare_arrays(self.storage, paths, provenance, self._format)) is None:
+        match = find_bare_arrays(self.storage, paths, provenance, self._format)
+        if match is None:
             return None
         output, is_native = match
         if is_native and self.storage.size(paths.sidecar) is not None:
@@ -101,9 +103,8 @@ class FileSink:
         metadata = replace(metadata, source=source, arrays=[*streamed, *arrays], gathered=list(streamed))
         paths.check_no_collision(self.storage)  # another process may have written a colliding video meanwhile
 
-        staged = {
-            paths.array(key, self._format): path for key, path in streamed.items()
-        }  # {final name: temporary file}
+        # {final name: temporary file}
+        staged = {paths.array(key, self._format): path for key, path in streamed.items()}
         for key, array in arrays.items():
             staged[paths.array(key, self._format)] = staging.write_file(partial(self._format.dump, array))
         if features.predictions is not None:
@@ -116,7 +117,8 @@ class FileSink:
         staged[paths.sidecar] = staging.write_text(metadata.as_text())
 
         # The arrays that only we write go first, so that the leftovers of an interruption are recognized as ours.
-        native = {file: staged[file] for key in NATIVE_ONLY_KEYS if (file := paths.array(key, self._format)) in staged}
+        native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
+        native = {file: staged[file] for file in native_files if file in staged}
         self.storage.publish(native | staged, self._list_replaced_files(paths, metadata) - staged.keys())
         if streamed:  # point the values at the published files
             values: dict[str, Any] = dict(arrays)
@@ -135,14 +137,16 @@ class FileSink:
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         paths = OutputPaths.for_video(name, provenance)
-        if (metadata := self._read_sidecar(paths)) is None:
+        metadata = self._read_sidecar(paths)
+        if metadata is None:
             raise DamagedError.at(display_location(self.storage.location(paths.sidecar)), "the metadata cannot be read")
         source = source.with_relative_path(self.storage.local_path(paths.folder))
         self.storage.write(paths.sidecar, replace(metadata, source=source).as_text().encode())
 
     def stored(self, name: str, features: Features) -> Features:
         metadata = OutputMetadata.from_json(features.record)
-        paths, record = OutputPaths.for_video(name, metadata.provenance), metadata.as_json()
+        paths = OutputPaths.for_video(name, metadata.provenance)
+        record = metadata.as_json()
         load = partial(_load_from_files, self.storage, paths, record, self._format, ExtraFiles())
         return LazyFeatures(load, record, features.predictions)
 
@@ -181,7 +185,8 @@ class FileSink:
         replaced = {paths.sidecar, paths.predictions, paths.preview}
         if not self._overwrite:
             return replaced  # keep the arrays, which another tool may have written
-        return replaced | paths.list_all_formats({*metadata.arrays, *(previous.arrays if previous else ())})
+        previous_keys = previous.arrays if previous else ()
+        return replaced | paths.list_all_formats({*metadata.arrays, *previous_keys})
 
 
 def _is_foreign_json(content: object) -> bool:

@@ -45,9 +45,8 @@ def check_sidecar_output(
             predictions=extras.predictions or storage.size(paths.predictions) is not None,
             preview=extras.preview or (metadata.preview_bytes is not None and storage.size(paths.preview) is not None),
         )
-    expected_sizes = {
-        name: (metadata.bytes or {}).get(basename(name)) for name in paths.list_files(metadata, format, extras)
-    }
+    declared_sizes = metadata.bytes or {}
+    expected_sizes = {name: declared_sizes.get(basename(name)) for name in paths.list_files(metadata, format, extras)}
     value_files = {paths.array(key, format) for key in metadata.shapes}  # loading does not fetch remote ones
     sizes = {
         name: _check_file_size(storage, name, size)
@@ -61,7 +60,8 @@ def check_sidecar_output(
     elif is_local:
         for key in metadata.arrays:
             name = paths.array(key, format)
-            shape = metadata.shapes.get(key, [] if key == "fps" else [metadata.num_steps])
+            timing_shape = [] if key == "fps" else [metadata.num_steps]  # also that of scales and texts
+            shape = metadata.shapes.get(key, timing_shape)
             check_array_file(storage, name, format, sizes[name], shape)
         if extras.predictions:
             with translate_read_errors(storage, paths.predictions):
@@ -110,9 +110,11 @@ def check_finite(features: Features, location: str) -> None:
         arrays += [features.start_seconds, features.end_seconds]
     for array in arrays:
         numbers = np.ravel(array, order="K")
-        starts = range(0, numbers.size if numbers.dtype.kind == "f" else 0, FINITE_CHECK_BLOCK_SIZE)
-        if not all(np.isfinite(numbers[start : start + FINITE_CHECK_BLOCK_SIZE]).all() for start in starts):
-            raise DamagedError.at(location, "the features contain NaN or infinity")
+        if numbers.dtype.kind != "f":
+            continue
+        for start in range(0, numbers.size, FINITE_CHECK_BLOCK_SIZE):
+            if not np.isfinite(numbers[start : start + FINITE_CHECK_BLOCK_SIZE]).all():
+                raise DamagedError.at(location, "the features contain NaN or infinity")
 
 
 def _check_file_size(storage: Storage, name: str, expected: int | None) -> int:

@@ -32,7 +32,10 @@ class LegacyFingerprints:
         if source.sample_digest is not None or not source.is_local:
             return source
         digests = self._get_digests().get((source.path, source.size_bytes, source.modified_ns))
-        return source if digests is None else replace(source, sample_digest=digests[0], sha256=digests[1])
+        if digests is None:
+            return source
+        sample_digest, sha256 = digests
+        return replace(source, sample_digest=sample_digest, sha256=sha256)
 
     def add(self, source: SourceMetadata, sample_digest: str, sha256: str | None) -> None:
         state = source.path, source.size_bytes, source.modified_ns
@@ -54,7 +57,8 @@ class LegacyFingerprints:
             return self._digests
 
     def _read(self) -> dict[FileState, tuple[str, str | None]]:
-        digests, content = {}, b""
+        digests = {}
+        content = b""
         if self._storage is not None:
             with suppress(OSError, OutputError):
                 content = self._storage.read_appended(FINGERPRINTS_LOG, 0)

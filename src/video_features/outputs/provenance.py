@@ -199,8 +199,10 @@ class SourceMetadata:
     @property
     def length_seconds(self) -> float | None:
         """The duration that was read, or None if the source declares none."""
-        end, segment = self.duration_seconds, self.segment
-        return min(float(segment.end or end), end) - float(segment.start) if end and segment else end
+        end = self.duration_seconds
+        if not end or not self.segment:
+            return end
+        return min(float(self.segment.end or end), end) - float(self.segment.start)
 
     @classmethod
     def from_identity(
@@ -217,8 +219,10 @@ class SourceMetadata:
         for track in reversed(tracks):
             values |= {name: value for name, value in vars(track.describe()).items() if value is not None}
         values["height"], values["width"] = size or (None, None)
-        end, metadata = tracks[0].end_seconds, cls.from_identity(source.identity, source.segment)
-        return replace(metadata, duration_seconds=None if end is None else float(end), reader=DECODER_VERSION, **values)
+        end = tracks[0].end_seconds
+        duration = None if end is None else float(end)
+        metadata = cls.from_identity(source.identity, source.segment)
+        return replace(metadata, duration_seconds=duration, reader=DECODER_VERSION, **values)
 
     def with_relative_path(self, folder: Path | str | None) -> SourceMetadata:
         """Return the metadata for an output in a local `folder`, or with None, in object storage."""
@@ -242,8 +246,9 @@ class SourceMetadata:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> SourceMetadata:
-        segment = data.get("segment")
-        return _from_known_keys(cls, data if segment is None else {**data, "segment": make_segment(**segment)})
+        if data.get("segment") is not None:
+            data = {**data, "segment": make_segment(**data["segment"])}
+        return _from_known_keys(cls, data)
 
 
 @dataclass(frozen=True)
@@ -287,7 +292,9 @@ class OutputMetadata:
 
     def as_text(self) -> str:
         """Serialize the sidecar, one line per key. Unlike `as_json`, this includes the checksums."""
-        entries = self.as_json() | ({} if self.checksums is None else {"checksums": self.checksums})
+        entries = self.as_json()
+        if self.checksums is not None:
+            entries["checksums"] = self.checksums
         lines = (f"  {json.dumps(name)}: {json.dumps(value)}" for name, value in entries.items())
         return "{\n" + ",\n".join(lines) + "\n}\n"
 
@@ -315,11 +322,12 @@ def _from_known_keys(cls: type[T], data: Mapping[str, Any]) -> T:
 @cache
 def _get_field_types(cls: Any) -> dict[str, tuple[str, tuple[Any, ...]]]:
     """Return the annotation of each field of a dataclass, and its types: `dict[str, int] | None` → dict, NoneType."""
-    annotations = {field.name: str(field.type) for field in fields(cls)}
-    return {
-        name: (text, tuple(JSON_TYPES.get(part.partition("[")[0], object) for part in text.split(" | ")))
-        for name, text in annotations.items()
-    }
+    field_types = {}
+    for item in fields(cls):
+        annotation = str(item.type)
+        type_names = [part.partition("[")[0] for part in annotation.split(" | ")]
+        field_types[item.name] = annotation, tuple(JSON_TYPES.get(name, object) for name in type_names)
+    return field_types
 
 
 def segment_as_json(segment: Segment | None) -> dict[str, float | None] | None:

@@ -28,8 +28,10 @@ from ..storage.locations import Location, display_location, parse_location, to_s
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
 
-OUTCOMES_LOG, CONFIGS_FOLDER = "outcomes", "configs"
-RUNS_FOLDER, CLAIMS_FOLDER = ".video_features/runs", ".video_features/claims"
+OUTCOMES_LOG = "outcomes"
+CONFIGS_FOLDER = "configs"
+RUNS_FOLDER = ".video_features/runs"
+CLAIMS_FOLDER = ".video_features/claims"
 WRITE_EVERY_SECONDS, WRITE_EVERY_LINES = 30.0, 1000  # for object storage
 PROBE_BYTES = 1 << 20  # a disk with less free space counts as full
 RECORDED_SETTINGS = ("on_extraction", "layout", "input_root", "source_fps")
@@ -104,7 +106,8 @@ class RunLog:
 
     def close(self) -> None:
         """Flush buffered entries."""
-        lines, self._buffered, self._written_at = self._buffered, [], time.monotonic()
+        lines, self._buffered = self._buffered, []
+        self._written_at = time.monotonic()
         if lines:
             self._storage.append(OUTCOMES_LOG, "".join(f"{json.dumps(line)}\n" for line in lines).encode())
 
@@ -116,7 +119,8 @@ class RunLog:
 
     def unregister_run(self) -> None:
         """Undo `register_run` for a run that ended before its first outcome, unless another process may need it."""
-        claims, runs = self._storage.local_path(CLAIMS_FOLDER), self._storage.local_path(RUNS_FOLDER)
+        claims = self._storage.local_path(CLAIMS_FOLDER)
+        runs = self._storage.local_path(RUNS_FOLDER)
         if self._new_run_file is None or claims is None or runs is None:
             return
         if self.exists() or self._storage.list_folder(CLAIMS_FOLDER):  # another process is or was at work
@@ -128,7 +132,8 @@ class RunLog:
 
     def save_config(self, config: ConfigSnapshot) -> None:
         """Write `configs/NAME.yaml`. Equal settings give the same file, whichever process writes it."""
-        name, content = f"{CONFIGS_FOLDER}/{config.name}", config.as_text().encode()
+        name = f"{CONFIGS_FOLDER}/{config.name}"
+        content = config.as_text().encode()
         with suppress(OSError):  # owned by another user
             if self._exists_locally(name) and self._storage.read(name).strip(b"\0"):  # a power failure leaves zeros
                 return
@@ -153,7 +158,8 @@ class RunLog:
             return None
 
         latest_first = sorted(stats, key=lambda name: stats[name].modified, reverse=True)
-        if not (runs := [run for run in self._storage.map(read, latest_first) if run is not None]):
+        runs = [run for run in self._storage.map(read, latest_first) if run is not None]
+        if not runs:
             folder = display_location(self._storage.location(RUNS_FOLDER))
             raise OutputError(f"{folder}: the metadata of the runs cannot be read; run `extract` again to rewrite it")
         return runs
@@ -191,7 +197,8 @@ class RunLog:
 
     def read(self) -> None:
         """Read the entries that were appended since the last call, skipping damaged lines."""
-        is_new, self.has_read = self.has_read, True
+        is_new = self.has_read
+        self.has_read = True
         if is_new and not self._is_local:  # in object storage, processes do not wait for each other's outcomes
             return
         appended = self._storage.read_appended(OUTCOMES_LOG, self._read_offset)
@@ -201,9 +208,15 @@ class RunLog:
             with suppress(ValueError, KeyError, TypeError):
                 line = json.loads(text)
                 key = _parse_video_key([line[name] for name in KEY_FIELDS])
-                location, reason = display_location(line["location"]), redact_urls(line["reason"])
-                audited = line.get("range_rule"), line.get("revision")
-                outcome = LoggedOutcome(line["status"], reason, line["error"], location, is_new, *audited)
+                outcome = LoggedOutcome(
+                    status=line["status"],
+                    reason=redact_urls(line["reason"]),
+                    error=line["error"],
+                    location=display_location(line["location"]),
+                    is_new=is_new,
+                    range_rule=line.get("range_rule"),
+                    revision=line.get("revision"),
+                )
                 self._latest[line["feature"], line["model_name"], key] = outcome
 
     def _iter_videos(self, features: Iterable[Provenance]) -> Iterator[tuple[Video, LoggedOutcome]]:
@@ -214,14 +227,16 @@ class RunLog:
         for (feature, model, key), outcome in self._latest.items():
             if (feature, model) in wanted and key[0] is not None:
                 previous = outcomes.setdefault(key, outcome)
-                if outcome.status == "failed" != previous.status:
+                if outcome.status == "failed" and previous.status != "failed":
                     outcomes[key] = outcome
         return ((Video(*key), outcome) for key, outcome in outcomes.items())
 
 
 def _parse_video_key(items: Iterable[Any]) -> VideoKey:
     path, *others = items
-    return path if path is None else to_stored_location(path), *others  # legacy logs have URLs with credentials
+    if path is not None:
+        path = to_stored_location(path)  # legacy logs have URLs with credentials
+    return path, *others
 
 
 @dataclass(frozen=True)
@@ -245,11 +260,8 @@ class RunMetadata:
 
     def get_recorded_settings(self) -> dict[str, str]:
         """Return the settings that determine where the outputs are and what they contain."""
-        settings = {
-            name: display_location(str(value))
-            for name in RECORDED_SETTINGS
-            if (value := getattr(self.settings, name)) is not None
-        }
+        values = {name: getattr(self.settings, name) for name in RECORDED_SETTINGS}
+        settings = {name: display_location(str(value)) for name, value in values.items() if value is not None}
         if isinstance(self.settings.input_root, Path):
             settings["input_root"] = str(self.settings.input_root.absolute())
         return settings
@@ -258,7 +270,9 @@ class RunMetadata:
         videos = None
         if self.videos is not None:
             videos = [list(video.recorded_key()) for video in self.videos if not isinstance(video.source, np.ndarray)]
-        has_model_names = any(name != one.feature for name, one in zip(self.names, self.features, strict=False))
+        has_model_names = any(
+            name != provenance.feature for name, provenance in zip(self.names, self.features, strict=False)
+        )
         return {
             "made_by": [feature.as_json() for feature in self.features],
             **({"extractor_names": list(self.names)} if has_model_names else {}),

@@ -1,5 +1,4 @@
-"""`ShardedDataset`: the finished videos of one model, both in shards and not yet packed."""
-# MERGED shard_files: Finds and reads videos in the shards of a dataset.
+"""Finds and reads the finished videos of one model, both in shards and not yet packed."""
 
 from __future__ import annotations
 
@@ -49,6 +48,19 @@ CORRUPTION_ERRORS = (
     SyntaxError,
     TokenError,
 )
+
+
+@dataclass(frozen=True)
+class ShardVideo:
+    """A video in a shard or in an unpacked file. `start` is its first row in that file."""
+
+    file: str
+    entry: ShardEntry
+    start: int
+
+    @property
+    def is_packed(self) -> bool:
+        return SHARD_NAME_PATTERN.fullmatch(basename(self.file)) is not None
 
 
 class ShardedDataset:
@@ -104,14 +116,14 @@ class ShardedDataset:
 
     def iter_videos(self, folder: OutputFolder | None = None) -> Iterator[ShardVideo]:
         """Yield the latest version of every video. Pass `folder` to use its cache."""
-        unpacked = set[str]()
+        unpacked_names = set[str]()
         files = sorted(self.list_unpacked())
         for file, entry in zip(files, self.read_entries(files), strict=True):
             if entry is not None:
-                unpacked.add(entry.name)
+                unpacked_names.add(entry.name)
                 yield ShardVideo(file, entry, 0)
         self.shards.refresh(folder)
-        yield from (video for video in self.shards.list_videos() if video.entry.name not in unpacked)
+        yield from (video for video in self.shards.list_videos() if video.entry.name not in unpacked_names)
 
     def list_unpacked(self) -> dict[str, FileStat]:
         stats = self.storage.stat_files(self.unpacked_folder)
@@ -133,7 +145,8 @@ class ShardedDataset:
         with suppress(FileNotFoundError):
             return self._read(video, verify)
         self.shards.refresh()
-        if (moved := self.find(video.entry.name, video.entry.metadata.provenance.feature)) is not None:
+        moved = self.find(video.entry.name, video.entry.metadata.provenance.feature)
+        if moved is not None:
             with suppress(FileNotFoundError):
                 return self._read(moved, verify)
         location = display_location(self.location(video))
@@ -150,7 +163,8 @@ class ShardedDataset:
         with self.shards.verify_lock:
             if video.file not in self._problems:
                 problems = {}
-                for other in [other for other in self.shards.list_videos() if other.file == video.file] or [video]:
+                in_shard = [other for other in self.shards.list_videos() if other.file == video.file]
+                for other in in_shard or [video]:
                     try:
                         self._verify(other)
                     except DamagedError as error:
@@ -172,19 +186,6 @@ class ShardedDataset:
             return files.read(video, verify=verify)
 
 
-@dataclass(frozen=True)
-class ShardVideo:
-    """A video in a shard or in an unpacked file. `start` is its first row in that file."""
-
-    file: str
-    entry: ShardEntry
-    start: int
-
-    @property
-    def is_packed(self) -> bool:
-        return SHARD_NAME_PATTERN.fullmatch(basename(self.file)) is not None
-
-
 class ShardFiles:
     """The shards in `folder`, which is relative to the root of `storage`."""
 
@@ -193,11 +194,13 @@ class ShardFiles:
         self._prefix = f"{folder}/" if folder else ""
         self._folder = folder
         self._format = format
-        self._version: int | None = -1
+        self._folder_version: int | None = -1  # when `find` last refreshed; no storage reports -1
         self._indexes: dict[str, ShardIndex] = {}  # sorted by shard number
         self._videos: dict[str, ShardVideo] = {}
         self._readers: dict[str, ShardReader] = {}  # by file, the most recently used last
-        self._lock, self.lookup_lock, self.verify_lock = threading.Lock(), threading.Lock(), threading.Lock()
+        self._read_lock = threading.Lock()
+        self.lookup_lock = threading.Lock()
+        self.verify_lock = threading.Lock()
         self.damaged: dict[str, DamagedError] = {}
 
     def __reduce__(self) -> Any:
@@ -206,9 +209,11 @@ class ShardFiles:
     def find(self, name: str) -> ShardVideo | None:
         """Return the latest version of a video, or None."""
         with self.lookup_lock:  # only one thread reads the indexes
-            if name not in self._videos and (version := self._storage.folder_version(self._folder)) != self._version:
-                self.refresh()
-                self._version = version
+            if name not in self._videos:
+                version = self._storage.folder_version(self._folder)
+                if version != self._folder_version:
+                    self.refresh()
+                    self._folder_version = version
             return self._videos.get(name)
 
     def refresh(self, folder: OutputFolder | None = None) -> None:
@@ -216,8 +221,11 @@ class ShardFiles:
 
         Damaged shards are skipped with a warning. Raises OutputError if the folder or a shard is inaccessible.
         """
-        names = self._storage.list_folder(self._folder)
-        numbers = {self._prefix + name: number for name in names if (number := self._parse_number(name)) is not None}
+        numbers = {}  # {shard: its number}
+        for name in self._storage.list_folder(self._folder):
+            number = self._parse_number(name)
+            if number is not None:
+                numbers[self._prefix + name] = number
         self.damaged = {file: error for file, error in self.damaged.items() if file in numbers}
         files = sorted(numbers, key=lambda file: (numbers[file], file))
         read_cached = (folder or OutputFolder(self._storage, self._folder)).read_cached
@@ -230,6 +238,7 @@ class ShardFiles:
         }
 
     def _parse_number(self, name: str) -> int | None:
+        """Return the number in a shard's file name, or None if the file is not a shard of this format."""
         match = SHARD_NAME_PATTERN.fullmatch(name)
         return int(match[1]) if match is not None and name.endswith(self._format.suffix) else None
 
@@ -267,8 +276,9 @@ class ShardFiles:
 
     def read(self, video: ShardVideo, *, verify: bool = False) -> Features:
         """Read a video; `verify` compares its checksum. Raises FileNotFoundError, DamagedError or OutputError."""
-        entry, location = video.entry, display_location(self._storage.location(video.file))
-        with self._lock:
+        entry = video.entry
+        location = display_location(self._storage.location(video.file))
+        with self._read_lock:
             try:
                 arrays = self._get_reader(video.file).read_video(entry.key, video.start, entry.metadata.num_steps)
                 features = entry.to_features(arrays)
@@ -280,8 +290,10 @@ class ShardFiles:
                 if _is_corruption(error):
                     raise DamagedError.at(location, cause) from error
                 raise OutputError(f"{location}: {cause}") from error
-        if verify and entry.checksum and (checksum := checksum_features(features, entry.predictions)) != entry.checksum:
-            raise DamagedError.at(location, f"{entry.key}: expected checksum {entry.checksum}, found {checksum}")
+        if verify and entry.checksum:
+            checksum = checksum_features(features, entry.predictions)
+            if checksum != entry.checksum:
+                raise DamagedError.at(location, f"{entry.key}: expected checksum {entry.checksum}, found {checksum}")
         if verify and checksum_texts(features.texts) != entry.texts_checksum:
             raise DamagedError.at(location, f"{entry.key}: the texts do not match their checksum")
         return features
@@ -290,7 +302,8 @@ class ShardFiles:
         reader = self._readers.pop(file, None)
         if reader is None:
             if len(self._readers) == MAX_OPEN_SHARDS:
-                self._readers.pop(next(iter(self._readers))).close()
+                least_recently_used = next(iter(self._readers))
+                self._readers.pop(least_recently_used).close()
             reader = open_shard(self._storage, file, self._format)
         self._readers[file] = reader
         return reader

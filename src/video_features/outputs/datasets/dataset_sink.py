@@ -69,21 +69,26 @@ class DatasetSink:
             raise SettingsError("preview needs a format with files per video: use on_extraction=numpy (--format numpy)")
         shards = self.get_dataset(provenance).shards
         shards.refresh()
-        if (first := next(iter(shards.list_videos()), None)) is None:
+        videos = shards.list_videos()
+        if not videos:
             return
+        first = videos[0]
         folder = display_location(self.storage.location(self.get_folder(provenance)))
-        if (dtype := provenance.settings.get("dtype") or "float32") != first.entry.dtype:
+        dtype = provenance.settings.get("dtype") or "float32"
+        if dtype != first.entry.dtype:
             raise SettingsError(
                 f"dtype={dtype}: the features in {folder} are {first.entry.dtype}, and other tools read its files as "
                 "one table; give another output_path"
             )
+        if self.format.commit is None:  # without a manifest, shards need not share a schema
+            return
         saved_shapes = [tuple(shape[1:]) for shape in first.entry.metadata.shapes.values()]
-        if self.format.commit is not None and saved_shapes != list(shapes):
+        if saved_shapes != list(shapes):
             raise SettingsError(
                 f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, those in {folder} have "
                 f"{saved_shapes}, and {self.format.name} needs one shape; give another output_path (-o)"
             )
-        if self.format.commit is not None and has_texts not in (None, first.entry.has_texts):
+        if has_texts not in (None, first.entry.has_texts):
             raise SettingsError(
                 f"the features in {folder} have {'no' if has_texts else 'a'} text column, unlike the new ones, and "
                 f"{self.format.name} needs the same columns; give another output_path (-o)"
@@ -106,7 +111,8 @@ class DatasetSink:
     def find(self, name: str, provenance: Provenance, extras: ExtraFiles) -> ExistingOutput | None:
         OutputPaths.for_video(name, provenance).check_length(UNPACKED_FORMAT, extras, self._limits)
         dataset = self.get_dataset(provenance)
-        if (video := dataset.find(name, provenance.feature)) is None:
+        video = dataset.find(name, provenance.feature)
+        if video is None:
             return None
         return ExistingOutput(
             dataset.location(video), video.entry.metadata, partial(self._open, dataset, video, extras)
@@ -173,7 +179,8 @@ class DatasetSink:
 
     def _load(self, name: str, provenance: Provenance, *, verify: bool = False) -> Features:
         dataset = self.get_dataset(provenance)
-        if (video := dataset.find(name, provenance.feature)) is None:  # packed since the last listing
+        video = dataset.find(name, provenance.feature)
+        if video is None:  # packed since the last listing
             dataset.refresh()
             video = dataset.find(name, provenance.feature)
         if video is None:

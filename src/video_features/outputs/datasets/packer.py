@@ -1,5 +1,4 @@
-"""`Packer`: moves finished videos from their own files into shards."""
-# MERGED background_packing: Packs finished videos in a background thread during a run, and the rest at its end.
+"""Moves finished videos from their own files into shards, in a background thread during a run and at its end."""
 
 from __future__ import annotations
 
@@ -29,6 +28,7 @@ MAX_SHARD_BYTES = 1 << 28  # a single video may exceed it
 MAX_SHARD_VIDEOS = 10_000
 MAX_SHARD_PREDICTIONS_BYTES = 1 << 24  # predictions are in the header, which readers limit to 100 MB
 VIDEO_OVERHEAD_BYTES = 1 << 14  # an upper bound on what a format adds per video
+FLOAT32_BYTES = 4
 
 
 @dataclass(frozen=True)
@@ -38,6 +38,7 @@ class _UnpackedVideo:
 
     @property
     def shard_fraction(self) -> float:
+        """The fraction of a shard's capacity that the video takes, for arrays or for predictions."""
         predictions = self.video.entry.predictions or ""
         return max(self.stat.size_bytes / MAX_SHARD_BYTES, len(predictions) / MAX_SHARD_PREDICTIONS_BYTES)
 
@@ -77,7 +78,7 @@ class Packer:
         count = 0
         for group in self._group_into_shards(everything=everything):
             self._write_shard([item.video for item in group], sum(item.stat.size_bytes for item in group))
-            self._remove({item.video.file: item.stat for item in group})
+            self._remove_unpacked({item.video.file: item.stat for item in group})
             count += len(group)
         if everything:
             self._remove_stale()
@@ -101,21 +102,26 @@ class Packer:
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
         """Yield the unpacked videos, then remove the files of those that an interrupted call already packed."""
         stats = self._dataset.list_unpacked()
-        packed_ids, files = {video.entry.id for video in self._shards.list_videos()}, sorted(stats)
+        packed_ids = {video.entry.id for video in self._shards.list_videos()}
+        files = sorted(stats)
+        already_packed = set()
         for file, entry in zip(files, self._dataset.read_entries(files), strict=True):
-            if entry is None or entry.id not in packed_ids:
-                stat = stats.pop(file)
-                if entry is not None:
-                    yield _UnpackedVideo(ShardVideo(file, entry, 0), stat)
-        self._remove(stats)
+            if entry is None:
+                continue
+            if entry.id in packed_ids:
+                already_packed.add(file)
+            else:
+                yield _UnpackedVideo(ShardVideo(file, entry, 0), stats[file])
+        self._remove_unpacked({file: stat for file, stat in stats.items() if file in already_packed})
 
-    def _remove(self, stats: dict[str, FileStat]) -> None:
+    def _remove_unpacked(self, stats: dict[str, FileStat]) -> None:
+        """Remove the files of packed videos, unless a process has rewritten them since `stats`, or is about to."""
         self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
 
     def _group_into_shards(self, *, everything: bool) -> Iterator[list[_UnpackedVideo]]:
         """Yield groups of as many videos as fit into a shard. If the format has a schema, a group shares it."""
         groups: dict[str, list[_UnpackedVideo]] = {}
-        fill: dict[str, float] = {}
+        fill: dict[str, float] = {}  # the fraction of a shard that each group takes
         for item in self._iter_unpacked():
             schema = item.video.entry.schema if self._dataset.format.has_schema else ""
             if fill.get(schema, 0) and fill[schema] + item.shard_fraction > 1:
@@ -129,12 +135,13 @@ class Packer:
         if everything:
             yield from groups.values()
 
-    def _write_shard(self, videos: Sequence[ShardVideo], size: int, replaces: Sequence[str] = ()) -> None:
+    def _write_shard(self, videos: Sequence[ShardVideo], size_bytes: int, replaces: Sequence[str] = ()) -> None:
+        """Write a shard atomically, check that its index can be read back, and add it to the manifest."""
         index = ShardIndex([video.entry for video in videos], [posixpath.basename(file) for file in replaces])
         name = self._shards.make_shard_name(self._feature)
         location = self._storage.location(name)
         log.info("Packing %s into %s", pluralize(len(videos), "video"), location)
-        with self._storage.atomic_write(name, packed_bytes=size + VIDEO_OVERHEAD_BYTES * len(videos)) as path:
+        with self._storage.atomic_write(name, packed_bytes=size_bytes + VIDEO_OVERHEAD_BYTES * len(videos)) as path:
             try:
                 self._dataset.format.write(path, index.as_text(), self._iter_arrays(videos))
             except (VideoFeaturesError, OSError):
@@ -150,10 +157,10 @@ class Packer:
         self._commit()
 
     def _commit(self, without: str = "") -> None:
-        """Update the format's manifest, if it has one. This must happen before a listed shard is removed."""
-        files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
+        """List the current shards except `without` in the format's manifest. Call this before removing a shard."""
         if self._dataset.format.commit is None:
             return
+        files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
         if without and not files:  # a manifest needs a shard, so an empty dataset has none
             root = posixpath.dirname(posixpath.dirname(without))
             data = f"{posixpath.dirname(without)}/"
@@ -240,7 +247,7 @@ class BackgroundPacker:
         if not is_written or outcome.features is None:
             return
         self._pending_videos += 1
-        self._pending_bytes += sum(4 * math.prod(shape) for shape in outcome.features.shapes.values())
+        self._pending_bytes += FLOAT32_BYTES * sum(math.prod(shape) for shape in outcome.features.shapes.values())
         is_busy = self._thread is not None and self._thread.is_alive()
         if not is_busy and (self._pending_videos >= MAX_SHARD_VIDEOS or self._pending_bytes >= MAX_SHARD_BYTES):
             self._pending_videos = self._pending_bytes = 0

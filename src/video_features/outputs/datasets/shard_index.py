@@ -68,6 +68,7 @@ class ShardEntry:
 
     @property
     def max_bytes(self) -> int:
+        """The size of the values in float32, the widest dtype that is saved."""
         return 4 * sum(math.prod(shape) for shape in self.metadata.shapes.values())
 
     @property
@@ -77,7 +78,7 @@ class ShardEntry:
     def to_features(self, arrays: Mapping[str, npt.NDArray[Any]]) -> Features:
         """Build features from the result of `ShardReader.read_video`. Raises ValueError or KeyError on a mismatch."""
         keys = list(self.metadata.shapes)
-        values = {key: arrays[key if key in arrays else "values"] for key in keys}
+        values = {key: arrays[key if key in arrays else "values"] for key in keys}  # a single output may be "values"
         for key, shape in self.metadata.shapes.items():
             if len(values[key]) != shape[0]:
                 raise ValueError(f"{key} has shape {values[key].shape}, expected {shape}")
@@ -136,13 +137,13 @@ class ShardIndex:
         provenance_ids: dict[str, int] = {}
         videos = []
         for entry in self.entries:
-            common = json.dumps([entry.metadata.provenance.as_json(), entry.metadata.runtime])
+            provenance_text = json.dumps([entry.metadata.provenance.as_json(), entry.metadata.runtime])
             fields = {"source": entry.metadata.source.as_json(), "shapes": entry.metadata.shapes, "fps": entry.fps}
             optional = {name: getattr(entry, name) for name in OPTIONAL_FIELDS}
             fields |= {name: value for name, value in optional.items() if value is not None}
-            number = provenance_ids.setdefault(common, len(provenance_ids))
+            number = provenance_ids.setdefault(provenance_text, len(provenance_ids))
             videos.append({"name": entry.name, "id": entry.id, "made_by": number, **fields})
-        made_by = [json.loads(common) for common in provenance_ids]
+        made_by = [json.loads(provenance_text) for provenance_text in provenance_ids]
         return json.dumps(
             {"version": SHARD_INDEX_VERSION, "replaces": list(self.replaces), "made_by": made_by, "videos": videos}
         )

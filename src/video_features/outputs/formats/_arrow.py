@@ -34,13 +34,16 @@ def iter_arrow_tables(videos: Iterable[VideoArrays], *, as_tensors: bool = False
     With `as_tensors`, multidimensional steps become Arrow tensors instead of nested lists.
     """
     batch: list[pa.Table] = []
-    rows = size = 0
+    num_rows = size_bytes = 0
     for video in videos:
-        batch.append(table := _video_to_table(video, as_tensors))
-        rows, size = rows + len(table), size + table.nbytes
-        if rows >= MAX_TABLE_ROWS or size >= MAX_TABLE_BYTES or len(batch) == MAX_TABLE_VIDEOS:
+        table = _video_to_table(video, as_tensors)
+        batch.append(table)
+        num_rows += len(table)
+        size_bytes += table.nbytes
+        if num_rows >= MAX_TABLE_ROWS or size_bytes >= MAX_TABLE_BYTES or len(batch) == MAX_TABLE_VIDEOS:
             yield pa.concat_tables(batch)
-            batch, rows, size = [], 0, 0
+            batch = []
+            num_rows = size_bytes = 0
     if batch:
         yield pa.concat_tables(batch)
 
@@ -52,6 +55,9 @@ def _video_to_table(video: VideoArrays, as_tensors: bool) -> pa.Table:
         return pa.repeat(pa.scalar(text), count)
 
     values = {key: _array_to_column(array, as_tensors) for key, array in video.values.items()}
+    if len(values) == 1:
+        values = {"values": next(iter(values.values()))}
+    texts = {} if video.texts is None else {TEXT_COLUMN: pa.array(video.texts, pa.string())}
     columns = {
         "video": repeat(video.name),
         "feature": repeat(video.feature),
@@ -59,8 +65,8 @@ def _video_to_table(video: VideoArrays, as_tensors: bool) -> pa.Table:
         "index": pa.array(np.arange(count, dtype=np.int32)),
         "start_seconds": pa.array(video.start_seconds),
         "end_seconds": pa.array(video.end_seconds),
-        **({} if video.texts is None else {TEXT_COLUMN: pa.array(video.texts, pa.string())}),
-        **({"values": next(iter(values.values()))} if len(values) == 1 else values),
+        **texts,
+        **values,
         **{name: pa.array(scale) for name, scale in video.scales.items()},
         "fingerprint": repeat(video.fingerprint),
         "source": repeat(video.source),

@@ -1,8 +1,7 @@
-"""`Format`, the interface of file formats for one array, and the lookup of all formats by name.
+"""The interfaces of file formats, `Format` for one array and `DatasetFormat` for many videos, and their lookup by name.
 
 A format is a module that defines `FORMAT`, either in this folder or in the entry point group `video_features.formats`.
 """
-# MERGED _datasets: `DatasetFormat`, the interface of file formats that hold many videos per file.
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ..._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
-from ...errors import SettingsError, one_line_message
+from ...errors import SettingsError, missing_extra_message, one_line_message
 from ...settings import unknown_name_message
 
 Arrays = Mapping[str, npt.NDArray[Any]]
@@ -145,11 +144,13 @@ class Format:
 
 @cache
 def _get_builtin_formats() -> dict[str, str]:
+    """Return `{name: module}` of the formats in this folder."""
     return find_builtin_modules(importlib.import_module(__package__))
 
 
 @cache
 def _get_format_modules() -> dict[str, str]:
+    """Return `{name: module}` of all formats. A plug-in shadows a built-in format of the same name."""
     return with_entry_points(_get_builtin_formats(), ENTRY_POINT_GROUP)
 
 
@@ -207,7 +208,8 @@ def list_array_formats() -> list[Format]:
         if name in DATASET_FORMAT_SUFFIXES and module == _get_builtin_formats()[name]:
             continue
         with suppress(SettingsError):
-            if isinstance(format := _import_format(module, name), Format):
+            format = _import_format(module, name)
+            if isinstance(format, Format):
                 formats.append(format)
     return sorted(formats, key=lambda format: format.suffix)
 
@@ -215,10 +217,10 @@ def list_array_formats() -> list[Format]:
 def find_dataset_format(file_name: str) -> DatasetFormat | None:
     """Return the dataset format with a file's suffix, or None. Raises SettingsError if its library is missing."""
     for name, suffix in DATASET_FORMAT_SUFFIXES.items():
-        if file_name.endswith(suffix) and isinstance(
-            format := _import_format(_get_builtin_formats()[name], name), DatasetFormat
-        ):
-            return format
+        if file_name.endswith(suffix):
+            format = _import_format(_get_builtin_formats()[name], name)
+            if isinstance(format, DatasetFormat):
+                return format
     return None
 
 
@@ -228,16 +230,17 @@ def _import_format(module: str, name: str) -> Format | DatasetFormat:
     except Exception as error:
         cause = one_line_message(error)
         if isinstance(error, ModuleNotFoundError) and name in FORMAT_EXTRAS:
-            command = f'pip install "video_features[{FORMAT_EXTRAS[name]}]"'
-            raise SettingsError(f"the format {name} needs an extra: {command} ({cause})") from None
+            message = missing_extra_message(f"the format {name}", FORMAT_EXTRAS[name])
+            raise SettingsError(f"{message} ({cause})") from None
         raise SettingsError(f"on_extraction={SAVE_PREFIX}{name}: cannot be imported ({cause})") from error
     return format
 
 
 def _reduce_format(format: Format | DatasetFormat) -> tuple[Callable[[str, str], Any], tuple[str, str]]:
     """Pickle a format by its module: lazy features are sent between processes, and a format may hold lambdas."""
-    formats = _get_readable_formats().items()
-    return _import_format, next(item for item in formats if getattr(sys.modules.get(item[0]), "FORMAT", None) is format)
+    names = _get_readable_formats()
+    module = next(module for module in names if getattr(sys.modules.get(module), "FORMAT", None) is format)
+    return _import_format, (module, names[module])
 
 
 copyreg.pickle(Format, _reduce_format)

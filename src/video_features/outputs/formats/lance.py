@@ -59,14 +59,13 @@ def commit(files: Sequence[str]) -> None:
         dataset = lance.write_dataset(make_empty_table(schema), root, storage_options=STORAGE_OPTIONS)
     fragment_ids = {fragment.metadata.files[0].path: fragment.fragment_id for fragment in dataset.get_fragments()}
     names = [file.rpartition("/")[2] for file in files]
-    added = [
-        FragmentMetadata(
-            0, [DataFile.create(dataset, name)], LanceFileReader(f"{folder}/{name}", STORAGE_OPTIONS).num_rows()
-        )
-        for name in names
-        if name not in fragment_ids
-    ]
-    removed = [number for name, number in fragment_ids.items() if name not in names]
+    added = []
+    for name in names:
+        if name not in fragment_ids:
+            data_file = DataFile.create(dataset, name)
+            num_rows = LanceFileReader(f"{folder}/{name}", STORAGE_OPTIONS).num_rows()
+            added.append(FragmentMetadata(0, [data_file], num_rows))
+    removed = [fragment_id for name, fragment_id in fragment_ids.items() if name not in names]
     if added or removed:
         change = lance.LanceOperation.Update(removed_fragment_ids=removed, new_fragments=added)
         dataset = lance.LanceDataset.commit(
@@ -90,7 +89,8 @@ class LanceReader(ShardReader):
         footer = file.read()
         if not footer.endswith(b"LANC"):
             raise ValueError("the end of the file is missing")
-        file.seek(min(FOOTER.unpack(footer)[0] + BUFFER.size, size))
+        buffer_table_offset, _ = FOOTER.unpack(footer)
+        file.seek(min(buffer_table_offset + BUFFER.size, size))
         position, length = BUFFER.unpack(file.read(BUFFER.size))
         if position + length > size:
             raise ValueError("the index is beyond the end of the file")
@@ -99,9 +99,7 @@ class LanceReader(ShardReader):
 
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
         if self._lance is None:
-            location = (
-                getattr(self._file, "full_name", None) or self._file.name
-            )  # the URL of an fsspec file, or the path
+            location = getattr(self._file, "full_name", None) or self._file.name  # an fsspec file's URL, or the path
             self._lance = LanceFileReader(str(location), STORAGE_OPTIONS)
         try:
             if not count:

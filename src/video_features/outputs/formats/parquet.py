@@ -56,8 +56,8 @@ class ParquetReader(ShardReader):
         metadata = self._parquet.metadata
         self.index: str = self._read_index(metadata.metadata).decode()
         sizes = (metadata.row_group(group).num_rows for group in range(metadata.num_row_groups))
-        self._starts = list(accumulate(sizes, initial=0))
-        self._group: tuple[int, pa.Table] | None = None
+        self._group_starts = list(accumulate(sizes, initial=0))  # the first row of each row group
+        self._cached_group: tuple[int, pa.Table] | None = None
 
     @property
     def is_outdated(self) -> bool:
@@ -73,10 +73,10 @@ class ParquetReader(ShardReader):
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
         if not count:
             return table_to_arrays(make_empty_table(self._parquet.schema_arrow), name)
-        group = int(np.searchsorted(self._starts, start, side="right")) - 1
-        if self._group is None or self._group[0] != group:
-            self._group = group, self._parquet.read_row_group(group, use_threads=False)  # one column dominates
-        table = self._group[1].slice(start - self._starts[group], count)
+        group = int(np.searchsorted(self._group_starts, start, side="right")) - 1
+        if self._cached_group is None or self._cached_group[0] != group:
+            self._cached_group = group, self._parquet.read_row_group(group, use_threads=False)  # one column dominates
+        table = self._cached_group[1].slice(start - self._group_starts[group], count)
         return table_to_arrays(table, name)
 
     def close(self) -> None:

@@ -62,7 +62,8 @@ def probe(file: IO[bytes]) -> None:
     file.seek(0)
     # Before protocol 3, data is stored as text, which the parser has to decode.
     has_bytes = protocol[:1] == pickle.PROTO and protocol[1] >= 3
-    for _ in pickletools.genops(cast("IO[bytes]", _SkippingReader(file)) if has_bytes else file):
+    reader = cast("IO[bytes]", _SkippingReader(file)) if has_bytes else file
+    for _ in pickletools.genops(reader):
         pass
     if file.read(1):
         raise pickle.UnpicklingError("data follows the end of the pickle")

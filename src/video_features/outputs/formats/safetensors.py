@@ -22,7 +22,8 @@ from ._base import DatasetFormat, ShardReader, VideoArrays
 # See "Format" at https://github.com/huggingface/safetensors.
 DTYPES = {"F64": "<f8", "F32": "<f4", "F16": "<f2", "I64": "<i8", "I8": "|i1", "U8": "|u1"}
 DTYPE_NAMES = {np.dtype(dtype): name for name, dtype in DTYPES.items()}
-ALIGNMENT = 8
+ALIGNMENT = 8  # bytes of the widest dtype
+LENGTH_BYTES = 8  # a file starts with the length of its JSON header
 MIN_MAPPED_BYTES = 1 << 24  # arrays of this size in local files are memory-mapped
 MAX_HEADER_BYTES = 100_000_000  # the limit of the safetensors library
 INDEX_KEY = "video_features"
@@ -38,7 +39,7 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
         arrays.append((INDEX_KEY, np.frombuffer(index.encode(), np.uint8)))
         header = _build_header(arrays, {})
     with path.open("xb") as file:
-        file.write(len(header).to_bytes(8, "little") + header)
+        file.write(len(header).to_bytes(LENGTH_BYTES, "little") + header)
         for _, array in arrays:
             file.write(np.asarray(array, order="C").data)
 
@@ -53,8 +54,9 @@ def _build_header(arrays: Sequence[tuple[str, npt.NDArray[Any]]], header: dict[s
     """Add the arrays to `header`, at consecutive offsets, and serialize it."""
     start = 0
     for name, array in arrays:
-        offsets = [start, start := start + array.nbytes]
-        header[name] = {"dtype": DTYPE_NAMES[array.dtype], "shape": list(array.shape), "data_offsets": offsets}
+        end = start + array.nbytes
+        header[name] = {"dtype": DTYPE_NAMES[array.dtype], "shape": list(array.shape), "data_offsets": [start, end]}
+        start = end
     text = json.dumps(header, separators=(",", ":")).encode()
     return text + b" " * (-len(text) % ALIGNMENT)
 
@@ -62,12 +64,13 @@ def _build_header(arrays: Sequence[tuple[str, npt.NDArray[Any]]], header: dict[s
 class SafetensorsReader(ShardReader):
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        length, size = int.from_bytes(file.read(8), "little"), file.seek(0, 2)
-        self._data_offset = 8 + length
-        if not 8 < self._data_offset <= size:
+        header_bytes = int.from_bytes(file.read(LENGTH_BYTES), "little")
+        size = file.seek(0, io.SEEK_END)
+        self._data_offset = LENGTH_BYTES + header_bytes
+        if header_bytes == 0 or self._data_offset > size:
             raise ValueError("not a safetensors file, or truncated")
-        file.seek(8)
-        self._arrays: dict[str, Any] = json.loads(file.read(length))
+        file.seek(LENGTH_BYTES)
+        self._arrays: dict[str, Any] = json.loads(file.read(header_bytes))
         metadata = self._arrays.pop("__metadata__", {})
         if size != self._data_offset + max(array["data_offsets"][1] for array in self._arrays.values()):
             raise ValueError("the file is truncated")
@@ -90,7 +93,9 @@ class SafetensorsReader(ShardReader):
         return videos
 
     def _read(self, dtype: str, shape: list[int], data_offsets: list[int]) -> npt.NDArray[Any]:
-        start, size = self._data_offset + data_offsets[0], data_offsets[1] - data_offsets[0]
+        """Read the array that a header entry describes. A large one in a local file is memory-mapped."""
+        start = self._data_offset + data_offsets[0]
+        size = data_offsets[1] - data_offsets[0]
         if size >= MIN_MAPPED_BYTES and isinstance(self._file, io.BufferedReader):
             return np.memmap(self._file, DTYPES[dtype], "r", start, tuple(shape))
         self._file.seek(start)

@@ -34,7 +34,8 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
     with tarfile.open(path, "x", format=tarfile.PAX_FORMAT) as tar:
         _add_bytes(tar, INDEX_MEMBER, index.encode())
         for video in videos:
-            key, arrays = _escape_sample_key(video.name), video.as_dict()
+            key = _escape_sample_key(video.name)
+            arrays = video.as_dict()
             sample = {
                 "video": video.name,
                 **{name: getattr(video, name) for name in ("feature", "model", "fingerprint", "source")},
@@ -70,7 +71,8 @@ def _add_file(tar: tarfile.TarFile, name: str, file: IO[bytes], size: int) -> No
 class WebDatasetReader(ShardReader):
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        file.seek(max(0, file.seek(0, 2) - TAIL_BYTES))
+        size = file.seek(0, io.SEEK_END)
+        file.seek(max(0, size - TAIL_BYTES))
         if END_MEMBER.encode() not in file.read():
             raise ValueError("the file is truncated")
         file.seek(0)
@@ -101,7 +103,9 @@ class WebDatasetReader(ShardReader):
         for member in self._tar.getmembers():
             if member.name.endswith((".npy", f".{TEXTS_KEY}.json")):
                 folder, _, name = member.name.rpartition("/")
-                members["/".join(filter(None, (folder, name.partition(".")[0])))].append(member)
+                stem = name.partition(".")[0]
+                key = f"{folder}/{stem}" if folder and stem else folder or stem
+                members[key].append(member)
         return members
 
     def _read(self, member: tarfile.TarInfo) -> bytes:

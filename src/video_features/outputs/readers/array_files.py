@@ -54,7 +54,8 @@ def load_array_files(
         if key in metadata.shapes and format.is_npy and (key in mapped_keys or storage.local_path(name) is None):
             array = get_lazy_array(storage, name, tuple(metadata.shapes[key]), sizes.get(basename(name)))
             if checksum is not None:
-                with (array if isinstance(array, Path) else array.fetch()).open("rb") as file:
+                local_file = array if isinstance(array, Path) else array.fetch()
+                with local_file.open("rb") as file:
                     _compare_checksum(storage, file, name, checksum)
             return array
         return read_array(storage, name, format, checksum)
@@ -64,9 +65,10 @@ def load_array_files(
         features = _assemble_features(arrays, metadata)
         if extras.preview and (storage.size(paths.preview) or 0) != metadata.preview_bytes:
             raise ValueError("the preview is incomplete")
-        if extras.preview and (checksum := checksums.get(basename(paths.preview))):
+        preview_checksum = checksums.get(basename(paths.preview))
+        if extras.preview and preview_checksum:
             with open_stored_file(storage, paths.preview) as file:
-                _compare_checksum(storage, file, paths.preview, checksum)
+                _compare_checksum(storage, file, paths.preview, preview_checksum)
         if not extras.predictions:
             return features
         with open_stored_file(storage, paths.predictions) as file:
@@ -78,7 +80,8 @@ def _assemble_features(arrays: dict[str, Any], metadata: OutputMetadata) -> Feat
     """Invert `Features.arrays`. Raises ValueError for an unexpected shape, and KeyError for a missing array."""
     values = LazyArrays({key: arrays[key] for key in metadata.shapes})
     for key, shape in metadata.shapes.items():
-        if list(actual := values.shape(key)) != shape:
+        actual = values.shape(key)
+        if list(actual) != shape:
             raise ValueError(f"{key} has shape {actual}, expected {shape}")
     loaded = {key: array for key, array in arrays.items() if isinstance(array, np.ndarray)}
     return Features(
@@ -101,7 +104,8 @@ def translate_read_errors(storage: Storage, name: str) -> Iterator[None]:
     except VideoFeaturesError:
         raise
     except Exception as error:  # each format raises its own types
-        path, cause = display_location(storage.location(name)), f"features cannot be read ({format_exception(error)})"
+        path = display_location(storage.location(name))
+        cause = f"features cannot be read ({format_exception(error)})"
         if isinstance(error, PermissionError):
             raise OutputError(f"{path}: {cause}") from error
         raise DamagedError.at(path, cause) from error
@@ -125,8 +129,11 @@ def read_array(storage: Storage, name: str, format: Format, checksum: str | None
 
 def _compare_checksum(storage: Storage, file: IO[bytes], name: str, expected: str | None) -> None:
     """Raise DamagedError if a file does not match the checksum, if there is one. Rewinds the file."""
-    if expected is not None and (actual := checksum_file(file)) != expected:
-        raise DamagedError.at(display_location(storage.location(name)), f"expected checksum {expected}, found {actual}")
+    if expected is not None:
+        actual = checksum_file(file)
+        if actual != expected:
+            location = display_location(storage.location(name))
+            raise DamagedError.at(location, f"expected checksum {expected}, found {actual}")
     file.seek(0)
 
 
@@ -134,7 +141,8 @@ def get_lazy_array(
     storage: Storage, name: str, shape: tuple[int, ...] | None = None, size: int | None = None
 ) -> Path | DeferredArray:
     """Return a `.npy` file in a form that `LazyArrays` maps on access. Pass `shape` and `size` if they are known."""
-    if (path := storage.local_path(name)) is not None:
+    path = storage.local_path(name)
+    if path is not None:
         return path
     shape = shape or read_npy_header(io.BytesIO(storage.read(name, NPY_HEADER_BYTES)))[0]
     return DeferredArray(shape, TemporaryDownload(str(storage.location(name)), size))
@@ -143,7 +151,7 @@ def get_lazy_array(
 def read_npy_header(file: IO[bytes]) -> tuple[tuple[int, ...], np.dtype[Any]]:
     """Return the shape and dtype of a `.npy` file, and seek to its data. Raises ValueError for an invalid header."""
     is_version_1 = np.lib.format.read_magic(file) == (1, 0)
-    length = file.read(2 if is_version_1 else 4)
+    length = file.read(2 if is_version_1 else 4)  # the header's length is a uint16, or from version 2 on a uint32
     header = length + file.read(int.from_bytes(length, "little"))
     with _NPY_HEADER_LOCK:
         return _parse_npy_header(header, is_version_1)

@@ -46,7 +46,8 @@ def list_outputs(
     before = dict(listing)  # a scan replaces the entries of each folder that it visits
     outputs = list(islice(iter_outputs(root, listing, subfolders=subfolders, with_unfinished=with_unfinished), limit))
     if subfolders is None and limit is None:
-        for folder in [folder for folder, files in listing.items() if files is before.get(folder)]:
+        deleted_folders = [folder for folder, files in listing.items() if files is before.get(folder)]
+        for folder in deleted_folders:
             del listing[folder]
     is_worthwhile = not isinstance(root, Path) or len(outputs) >= MIN_LOCAL_SIDECARS
     if is_worthwhile and _list_versions(listing) != _list_versions(before):
@@ -70,7 +71,7 @@ def _write_catalog(root: Location, listing: ListingCache) -> None:
     with closing(IndexCache(root)) as cache:
         for number, chunk in enumerate(chunks):
             cache.put(LISTING_KEY, number, _encode(chunk))
-        cache.put(LISTING_KEY, len(chunks), b"")
+        cache.put(LISTING_KEY, len(chunks), b"")  # marks the end: a longer catalog may have left more chunks
 
 
 def _encode(entries: list[tuple[str, str, str, OutputMetadata]]) -> bytes:
@@ -99,6 +100,7 @@ def _read_catalog(root: Location) -> ListingCache:
 
 
 def _decode(chunk: bytes, listing: ListingCache) -> None:
+    """Add the sidecars that `_encode` has serialized to `listing`."""
     combinations, rows = json.loads(chunk)
     for shared in combinations:
         shared["provenance"] = Provenance.from_json(shared["provenance"])

@@ -74,7 +74,8 @@ def iter_dataset_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Ite
     """
     shards = {name.rpartition(".")[2]: name for name in folder.sorted_files if SHARD_NAME_PATTERN.fullmatch(name)}
     for name in shards.values():  # one per suffix
-        if (format := find_dataset_format(name)) is not None:
+        format = find_dataset_format(name)
+        if format is not None:
             dataset = ShardedDataset(folder.storage, folder.name, format)
             yield from (DatasetOutput(dataset, video) for video in dataset.iter_videos(folder))
     for name in folder.sorted_files:
@@ -104,7 +105,8 @@ def _find_enclosing_dataset(folder: Location, format: DatasetFormat) -> tuple[Sh
 
     An unpacked video needs its dataset, because it may have moved into a shard by the time it is loaded.
     """
-    match = UNPACKED_FOLDER_PATTERN.fullmatch(folder.as_posix() if isinstance(folder, Path) else folder)
+    text = folder.as_posix() if isinstance(folder, Path) else folder
+    match = UNPACKED_FOLDER_PATTERN.fullmatch(text)
     if match is None:
         return ShardedDataset(open_storage(folder), "", format), ""
     root, subfolder, format_name = match.groups()

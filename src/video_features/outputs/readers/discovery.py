@@ -98,10 +98,11 @@ def _walk_outputs(
         videos: If given, outputs with other names may be skipped.
         try_default_path: Do not list a folder that has one of `videos` at the path where a run writes it.
     """
-    for video in videos if try_default_path else ():
-        if direct := _find_at_default_path(folder, video):
-            yield from direct
-            return
+    if try_default_path:
+        for video in videos:
+            if at_default_path := _find_at_default_path(folder, video):
+                yield from at_default_path
+                return
     if any(name.endswith(DATASET_SUFFIXES) for name in folder.files):
         outputs = list(iter_dataset_outputs(folder, seen_ids))
         seen_ids = {*seen_ids, *(output.version for output in outputs)}
@@ -121,11 +122,13 @@ def _walk_outputs(
 def _iter_array_outputs(folder: OutputFolder) -> Iterator[SavedOutput]:
     """Yield the outputs in a folder that have one file per array, with or without a sidecar."""
     formats = list_formats_by_preference()
-    sidecars, others = [], set(folder.files)
+    sidecars = []
+    others = set(folder.files)  # the files that belong to no sidecar
     for name, stem, metadata in iter_sidecars(folder):
         sidecars.append((stem, metadata))
         others.discard(name)
-        if (found := find_array_files(folder, stem, metadata, formats)) is not None:
+        found = find_array_files(folder, stem, metadata, formats)
+        if found is not None:
             format, files = found
             others.difference_update(files)
             yield SidecarOutput(folder, name, stem, metadata, format)
@@ -143,8 +146,10 @@ def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]
         return []
     subfolder, stem = posixpath.split(video)
     parent = OutputFolder(folder.storage, folder.path(subfolder).rstrip("/"))
-    for name in parent.restrict_to(f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]).sorted_files:
-        if (sidecar := read_sidecar(parent, name)) is not None:
+    candidates = [f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]]
+    for name in parent.restrict_to(candidates).sorted_files:
+        sidecar = read_sidecar(parent, name)
+        if sidecar is not None:
             return list(_iter_array_outputs(parent.restrict_to([name, *list_possible_files(*sidecar)])))
     return []
 
@@ -162,7 +167,8 @@ def _find_output_of_file(folder: OutputFolder, name: str) -> SavedOutput:
     """Return the output that a file belongs to. Raises OutputError if there is none, or if it is unfinished."""
     location = display_location(join_location(folder.location, name))
     is_sidecar = name.endswith(SIDECAR_SUFFIX)
-    for candidate in [name] if is_sidecar else _rank_candidate_sidecars(name, folder.sorted_files):
+    candidates = [name] if is_sidecar else _rank_candidate_sidecars(name, folder.sorted_files)
+    for candidate in candidates:
         sidecar = read_sidecar(folder, candidate)
         if sidecar is None or name not in {candidate, *list_possible_files(*sidecar)}:
             continue
@@ -175,7 +181,8 @@ def _find_output_of_file(folder: OutputFolder, name: str) -> SavedOutput:
     for output in iter_reference_outputs(folder, folder.sorted_files, include=name):
         if name in output.names.values():
             return output
-    if name.endswith(suffixes := _list_array_suffixes()):
+    suffixes = _list_array_suffixes()
+    if name.endswith(suffixes):
         raise OutputError(f"{location}: the outputs are unfinished, they have no metadata file; {RERUN_HINT}")
     raise OutputError(
         f"{location}: not a file of saved features: expected {', '.join(suffixes)} or {SIDECAR_SUFFIX}; "

@@ -48,26 +48,29 @@ class RunGroup:
 
     def iter_videos(self, index: OutputIndex) -> Iterator[ExpectedVideo]:
         """Yield each video once, however often it has moved. A streamed list gives those with an outcome."""
-        label, seen = self.provenance.model_label, set[Hashable]()
+        label = self.provenance.model_label
+        seen = set[Hashable]()
         for run in self.runs:
-            for video in self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos:
-                if (key := video.key()) in seen:
+            videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
+            for video in videos:
+                key = video.key()
+                if key in seen:
                     continue
                 seen.add(key)
-                saved = index.get_by_path(video.path, video.segment, video.id)
-                if saved is None:
+                saved_video = index.get_by_path(video.path, video.segment, video.id)
+                if saved_video is None:
                     if not self._is_obsolete(video, run, index):
                         yield ExpectedVideo(video, run, None, [])
-                elif (saved, video.id) not in seen:
-                    seen.add((saved, video.id))
-                    outputs = [output for output in saved.all_outputs if output.model_label == label]
+                elif (saved_video, video.id) not in seen:
+                    seen.add((saved_video, video.id))
+                    outputs = [output for output in saved_video.all_outputs if output.model_label == label]
                     if video.id is not None:
                         outputs = [output for output in outputs if output.name.rpartition("/")[2] == video.id]
-                    if outputs or saved.path == video.path or not self._is_obsolete(video, run, index):
-                        yield ExpectedVideo(video, run, saved, outputs)
+                    if outputs or saved_video.path == video.path or not self._is_obsolete(video, run, index):
+                        yield ExpectedVideo(video, run, saved_video, outputs)
 
     def _is_obsolete(self, video: Video, run: RunMetadata, index: OutputIndex) -> bool:
-        """Return whether an input without outputs is no longer anyone's concern."""
+        """Return whether an input without outputs no longer counts as pending: it was deleted, or is a folder."""
         if is_remote(video.path):
             return False
         path = to_local_path(video.path)

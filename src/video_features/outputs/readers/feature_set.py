@@ -60,7 +60,8 @@ class FeatureSet:
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:
     """Return the only set, or the only one with a label in `among`. Raises SettingsError if there are several."""
-    feature_sets = {label: one for label, one in feature_sets.items() if label in among} or feature_sets
+    preferred = {label: feature_set for label, feature_set in feature_sets.items() if label in among}
+    feature_sets = preferred or feature_sets
     (label, feature_set), *others = feature_sets.items()
     if others:
         root = display_location(feature_set.root)

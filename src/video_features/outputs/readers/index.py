@@ -95,8 +95,10 @@ class OutputIndex:
         """The copies under the former names of videos, with the paths that they were saved with."""
         outputs: list[SavedOutput] = []
         for video in self._videos:
+            if not video.former_outputs:
+                continue
             versions = {output.version for output in video.former_outputs}
-            for source in video.sources if versions else ():
+            for source in video.sources:
                 outputs += (output for output in source.outputs if output.version in versions)
         return self._in_file_order(outputs)
 
@@ -134,21 +136,24 @@ class OutputIndex:
 
         Warns once about paths that share only their end with a video. Raises SettingsError for an ambiguous one.
         """
-        found: dict[str, list[SavedVideo]] = {}
-        foreign: dict[str, str] = {}  # {video: path}
+        videos_by_path: dict[str, list[SavedVideo]] = {}
+        foreign: dict[str, str] = {}  # {path of a video: the path in the table that shares only its end}
         for path, match in self.match_all(paths).items():
             match.check_unambiguous(path)
-            files = found[path] = match.videos
-            shown = display_location(path)
-            if match.is_foreign and foreign.setdefault(files[0].path, shown) != shown:
-                other, video = foreign[files[0].path], files[0].path
+            videos_by_path[path] = match.videos
+            if not match.is_foreign:
+                continue
+            video = match.videos[0].path
+            displayed = display_location(path)
+            other = foreign.setdefault(video, displayed)
+            if other != displayed:
                 raise SettingsError(
-                    f"{other} and {shown} may both be {video}; use that path, and remove the other's rows"
+                    f"{other} and {displayed} may both be {video}; use that path, and remove the other's rows"
                 )
         if foreign:
             video, path = map(escape_unprintable, min(foreign.items()))
             log.warning("found %s in another folder, such as %s at %s", pluralize(len(foreign), "video"), path, video)
-        return found
+        return videos_by_path
 
     def load(
         self,
@@ -175,7 +180,8 @@ class OutputIndex:
             video = self.find(video)
         outputs = [output for output in video.outputs.values() if output.matches(feature)]
         if not outputs:
-            available = ", ".join(suggest_selector(one.feature, one.model_name) for one in video.outputs.values())
+            selectors = (suggest_selector(output.feature, output.model_name) for output in video.outputs.values())
+            available = ", ".join(selectors)
             raise OutputError(f"{self.name}: no outputs of {short_repr(feature)} for {video.name}, only of {available}")
         if len(outputs) > 1:
             choices = " or ".join(f"feature={output.model_label!r}" for output in outputs)
@@ -184,11 +190,16 @@ class OutputIndex:
         features = outputs[0].load().with_name(outputs[0].name)
         if start_seconds is None and end_seconds is None:
             return features
-        return features.between(start_seconds or 0, math.inf if end_seconds is None else end_seconds, rule="midpoint")
+        end_seconds = math.inf if end_seconds is None else end_seconds
+        return features.between(start_seconds or 0, end_seconds, rule="midpoint")
 
     def select(self, feature: str | None = None) -> dict[str, FeatureSet]:
         """Return the outputs of each model that `feature` names, by label. Each video has at most one in a set."""
-        selected = {label: one for label, one in self._feature_sets.items() if one.videos[0].matches(feature)}
+        selected = {
+            label: feature_set
+            for label, feature_set in self._feature_sets.items()
+            if feature_set.videos[0].matches(feature)
+        }
         self.warn_about_other_settings(selected)
         return selected
 
@@ -198,7 +209,7 @@ class OutputIndex:
         if embeddings := _keep_embeddings(selected):
             return embeddings
         models = list(_keep_embeddings(self._feature_sets))
-        unusable = " and ".join(dict.fromkeys(one.videos[0].feature for one in selected.values()))
+        unusable = " and ".join(dict.fromkeys(feature_set.videos[0].feature for feature_set in selected.values()))
         if unusable and models:
             raise OutputError(
                 f"{self.name}: the outputs of {unusable} have no embeddings; choose {' or '.join(models)}"
@@ -219,7 +230,8 @@ class OutputIndex:
         """Return the video that a run was given under an absolute path or a URL, or None. No name is guessed."""
         videos = [video for video in self._names.match_recorded(path) if _is_same_range(video.segment, segment)]
         if len(videos) > 1 and id is not None:
-            videos = [video for video in videos if any(one.name.endswith(id) for one in video.all_outputs)] or videos
+            with_id = [video for video in videos if any(output.name.endswith(id) for output in video.all_outputs)]
+            videos = with_id or videos
         return videos[0] if videos else None
 
     def has_videos_below(self, folder: Path) -> bool:
@@ -227,6 +239,7 @@ class OutputIndex:
 
     @cached_property
     def _folders(self) -> set[str]:
+        """All ancestors of the videos."""
         parents = {os.path.dirname(video.path) for video in self._videos}  # noqa: PTH120  # a Path is slower
         return {str(folder) for parent in parents for folder in (Path(parent), *Path(parent).parents)}
 
@@ -236,7 +249,7 @@ class OutputIndex:
         with suppress(OutputError):  # no run is logged
             for group in list_run_groups(RunLog(self.root)):
                 if group.provenance.model_label == label:
-                    unfinished |= {one.video.key() for one in group.iter_videos(self) if not one.outputs}
+                    unfinished |= {expected.video.key() for expected in group.iter_videos(self) if not expected.outputs}
         return len(unfinished)
 
     def get_video(self, output: SavedOutput) -> SavedVideo:
@@ -245,7 +258,8 @@ class OutputIndex:
 
     def warn_about_missing(self, videos: Collection[SavedVideo] | None = None) -> None:
         """Log one warning if some of the videos, by default of all, are gone."""
-        paths = {video.path for video in (self._videos if videos is None else videos) if video.is_missing}
+        videos = self._videos if videos is None else videos
+        paths = {video.path for video in videos if video.is_missing}
         if paths:
             advice = "`extract` finds moved videos, and `extract --prune` removes the outputs of deleted ones"
             log.warning("%s: not found; %s", _describe_paths(paths), advice)
@@ -294,7 +308,8 @@ def _is_same_range(first: Segment | None, second: Segment | None) -> bool:
 def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSet]:
     kept = {}
     for label, feature_set in feature_sets.items():
-        if outputs := [output for output in feature_set.videos if output.has_embeddings]:
+        outputs = [output for output in feature_set.videos if output.has_embeddings]
+        if outputs:
             kept[label] = replace(feature_set, videos=outputs)
     return kept
 

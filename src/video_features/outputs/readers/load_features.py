@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
+from operator import attrgetter
 from os import PathLike, fspath
 from pathlib import PurePath
 from typing import Any, Literal, get_args
@@ -68,7 +69,8 @@ def load_features(
     """
     location = _parse_arguments(path, to)
     video = None if video is None else _parse_video(video)
-    outputs, path_text = _find_outputs(location, video, feature), display_location(location)
+    outputs = _find_outputs(location, video, feature)
+    path_text = display_location(location)
     if len(outputs) > 1:
         raise OutputError(f"{path_text}: {_describe_ambiguity(*outputs[:2])}, or load all of them with iter_features")
     if not outputs:
@@ -91,7 +93,7 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
     for outputs in iter_named_outputs(location, list_likely_output_names(video)):
         match = OutputIndex(location, [output for output in outputs if output.matches(feature)]).match(video)
         # Other outputs may fit better than an inexact match, or than one whose path another file has taken.
-        if match.is_exact and not any(one.looks_changed for one in match.videos):
+        if match.is_exact and not any(saved_video.looks_changed for saved_video in match.videos):
             return _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
     return _select_outputs(location, list_outputs(location), video, feature)
 
@@ -101,11 +103,14 @@ def _select_outputs(
 ) -> list[SavedOutput]:
     index = OutputIndex(root, outputs)
     if video is None:
-        return _list_fitting_outputs(sorted(index.videos, key=lambda one: one.name), None, feature)
+        return _list_fitting_outputs(sorted(index.videos, key=attrgetter("name")), None, feature)
     match = index.match(video)
-    if match.is_foreign and len({one.file_key for one in match.videos}) == 1:
+    if match.is_foreign and len({saved_video.file_key for saved_video in match.videos}) == 1:
         index.match_paths([video])  # warns
-    videos = [one for one in match.videos if any(output.matches(feature) for output in one.all_outputs)]
+    videos = []
+    for saved_video in match.videos:
+        if any(output.matches(feature) for output in saved_video.all_outputs):
+            videos.append(saved_video)
     return _list_fitting_outputs(prefer_entire_videos(videos), video, feature)
 
 
@@ -128,17 +133,21 @@ def _parse_video(video: object) -> str:
 
 def _suggest_arguments(location: Location, video: str | None, feature: str | None) -> str:
     """Return the end of a message, which names existing outputs and keeps each argument that matches something."""
-    find = partial(_find_outputs, location)
+    of_video = [] if video is None or feature is None else _find_outputs(location, video, None)
+    of_feature = [] if feature is None else _find_outputs(location, None, feature)
     examples = []
-    if video is not None and feature is not None and (outputs := find(video, None)):
-        examples.append((display_location(video), _find_closest_selector(feature, outputs)))
-    if feature is not None and (outputs := find(None, feature)):
-        examples.append((_find_closest_name(video, outputs), feature))
-    if not examples and (outputs := find(None, None)):
+    if video is not None and of_video:
+        examples.append((display_location(video), _find_closest_selector(feature, of_video)))
+    if feature is not None and of_feature:
+        examples.append((_find_closest_name(video, of_feature), feature))
+    if not examples:
+        outputs = _find_outputs(location, None, None)
+        if not outputs:
+            return ""
         name = _find_closest_name(video, outputs)
         examples.append((name, _find_closest_selector(feature, [item for item in outputs if item.name == name])))
     calls = " or ".join(f"video={name!r}, feature={selector!r}" for name, selector in examples)
-    return calls and f"; it has, for example, {calls}"
+    return f"; it has, for example, {calls}"
 
 
 def _find_closest_name(video: str | None, outputs: list[SavedOutput]) -> str:
@@ -155,7 +164,7 @@ def _find_closest_selector(feature: str | None, outputs: list[SavedOutput]) -> s
 def _list_selectors(*outputs: SavedOutput) -> str:
     """Return, for outputs of different models, the `feature` argument that selects each."""
     is_one_feature = len({output.feature for output in outputs}) == 1
-    names = (item.model_name if is_one_feature else f"{item.feature} {item.model_name}".rstrip() for item in outputs)
+    names = (output.model_name if is_one_feature else output.model_label for output in outputs)
     return " or ".join(f"feature={name!r}" for name in names if name)
 
 
@@ -224,7 +233,8 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
             message = "%s: %r matches several models, whose embeddings are not comparable; choose one, such as %s"
             log.warning(message, display_location(folder), feature, _list_selectors(first_match, output))
         first = first_outputs.setdefault(model, output)
-        if first is not None and (differing := _diff_keys(first.metadata_json["settings"], metadata["settings"])):
+        differing = [] if first is None else _diff_keys(first.metadata_json["settings"], metadata["settings"])
+        if first is not None and differing:
             first_outputs[model] = None
             paths = " and ".join(display_location(item.files[0]) for item in (first, output))
             message = "%s have %s features with different settings (%s); use a separate output_path for each run"

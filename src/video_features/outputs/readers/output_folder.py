@@ -49,6 +49,7 @@ class OutputFolder:
 
     @cached_property
     def _entries(self) -> dict[str, bool]:
+        """`{name: is a folder}`"""
         return self.storage.list_folder(self.name) if self.only_files is None else dict.fromkeys(self.only_files, False)
 
     def restrict_to(self, names: Iterable[str]) -> OutputFolder:
@@ -119,7 +120,9 @@ class OutputFolder:
 
     def get_version(self, names: Iterable[str]) -> str:
         """Return a string that changes when one of the files is created or modified."""
-        version, known = self.name, self.unchanged_contents
+        version = self.name
+        unchanged = self.unchanged_contents
         for name in names:
-            version += f" {name} {known[name][0] if name in known else self.get_file_version(name)}"
+            file_version = unchanged[name][0] if name in unchanged else self.get_file_version(name)
+            version += f" {name} {file_version}"
         return version

@@ -82,9 +82,11 @@ class ReferenceOutput(SavedOutput):
             # Optical flow has one timestamp more than it has steps.
             times = np.ravel(read("timestamps_ms")).astype(np.float64)[:num_steps] / 1000
             if len(times) != num_steps:
-                raise ValueError(f"{num_steps} rows, but {len(times)} timestamps")
-            # For I3D, the reference tool saves the time of each clip's last frame.
-            start, end = (start, times) if self.feature == "i3d" else (times, end)
+                raise ValueError(f"{num_steps} time steps, but {len(times)} timestamps")
+            if self.feature == "i3d":  # the reference tool saves the time of each clip's last frame
+                end = times
+            else:
+                start = times
         return Features(
             values=values,
             start_seconds=start,
@@ -104,16 +106,16 @@ def find_bare_arrays(
         return {key: posixpath.basename(name) for key, name in names.items() if storage.size(name) is not None}
 
     keys = I3D_KEYS if provenance.feature == "i3d" else tuple(provenance.weights) or (provenance.feature,)
-    if not (values := find_files(keys)):
+    values = find_files(keys)
+    if not values:
         return None
-    other = replace(paths, stem=f"{paths.stem}_end")  # see `get_colliding_names`
-    is_native = bool(find_files(NATIVE_ONLY_KEYS)) and (
-        not find_files(keys, other) or bool(find_files(NATIVE_ONLY_KEYS, other))
-    )
+    is_native = bool(find_files(NATIVE_ONLY_KEYS))
+    other = replace(paths, stem=f"{paths.stem}_end")
+    if is_native and find_files(keys, other):  # `v_end_timestamps_ms` may be the start times of the video `v_end`
+        is_native = bool(find_files(NATIVE_ONLY_KEYS, other))
     names = values | find_files(TIMING_KEYS)
-    return ReferenceOutput(
-        OutputFolder(storage, paths.folder), paths.stem, provenance.feature, format, names
-    ), is_native
+    output = ReferenceOutput(OutputFolder(storage, paths.folder), paths.stem, provenance.feature, format, names)
+    return output, is_native
 
 
 def iter_reference_outputs(
@@ -137,7 +139,8 @@ def iter_reference_outputs(
             timing = {key: files[key] for key in TIMING_KEYS if key in files}
             features: dict[str, dict[str, str]] = {}
             for key in sorted(files.keys() - timing.keys(), reverse=True):  # rgb before flow, as in I3D's metadata
-                features.setdefault("i3d" if key in I3D_KEYS else key, {})[key] = files[key]
+                feature = "i3d" if key in I3D_KEYS else key
+                features.setdefault(feature, {})[key] = files[key]
             for feature, values in features.items():
                 if timing or feature in folder.parts[-2:] or include in values.values():
                     yield ReferenceOutput(folder, stem, feature, format, values | timing)

@@ -108,26 +108,25 @@ class SavedSource:
 
     @cached_property
     def is_changed(self) -> bool:
-        saved = self.metadata
-        if self.is_missing or not saved.is_local or _has_state(self.path, saved):
+        if self.is_missing or not self.metadata.is_local or _has_same_size_and_time(self.path, self.metadata):
             return False
         current = get_fingerprint(self.path)
-        if current is None or current.size_bytes != saved.size_bytes:
+        if current is None or current.size_bytes != self.metadata.size_bytes:
             return True
-        if has_same_time(saved, current):
+        if has_same_time(self.metadata, current):
             return False
-        if saved.sha256 is None or not may_be_same_content(saved, current) or Path(self.path).is_dir():
-            return not is_same_content(saved, current)
+        if self.metadata.sha256 is None or not may_be_same_content(self.metadata, current) or Path(self.path).is_dir():
+            return not is_same_content(self.metadata, current)
         try:
-            return get_file_digests(Path(self.path), with_git_blob=False, reread=False).sha256 != saved.sha256
+            return get_file_digests(Path(self.path), with_git_blob=False, reread=False).sha256 != self.metadata.sha256
         except OSError:
             return True
 
 
 def get_file_key(output: SavedOutput) -> Hashable:
     """Return a value that is equal for all outputs of one file in an `OutputIndex`, whatever their time ranges."""
-    saved = output.stored_metadata.source if output.stored_metadata else None
-    has_own_name = saved is None or (saved.segment is None and _is_named_by_id(saved))
+    metadata = output.stored_metadata.source if output.stored_metadata else None
+    has_own_name = metadata is None or (metadata.segment is None and _is_named_by_id(metadata))
     return (output.source, output.name.rpartition("/")[2]) if has_own_name else output.source
 
 
@@ -139,25 +138,25 @@ def get_fingerprint(path: str) -> Fingerprint | None:
         return None
 
 
-def may_hold(path: str, saved: SourceMetadata) -> bool:
-    """Return whether a path has the saved size, and the saved modification time or sample."""
-    if _has_state(path, saved):
+def may_hold(path: str, metadata: SourceMetadata) -> bool:
+    """Return whether the file at a path has the size in the metadata, and its modification time or sample digest."""
+    if _has_same_size_and_time(path, metadata):
         return True
     current = get_fingerprint(path)
-    if current is None or current.size_bytes != saved.size_bytes:
+    if current is None or current.size_bytes != metadata.size_bytes:
         return False
-    if has_same_time(saved, current):
+    if has_same_time(metadata, current):
         return True
-    return saved.sample_digest is not None and saved.sample_digest == current.sample_digest
+    return metadata.sample_digest is not None and metadata.sample_digest == current.sample_digest
 
 
-def _has_state(path: str, saved: SourceMetadata) -> bool:
-    """A shortcut for the usual case of a file with the saved size and modification time."""
+def _has_same_size_and_time(path: str, metadata: SourceMetadata) -> bool:
+    """A shortcut for the usual case of an untouched file."""
     try:
         status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
     except (OSError, ValueError):
         return False
-    return (status.st_size, status.st_mtime_ns) == (saved.size_bytes, saved.modified_ns)
+    return (status.st_size, status.st_mtime_ns) == (metadata.size_bytes, metadata.modified_ns)
 
 
 def split_path(path: str) -> list[str]:
@@ -167,7 +166,8 @@ def split_path(path: str) -> list[str]:
 
 def get_relative_location(output: SavedOutput) -> str | None:
     """Return where an output's video is if both were moved together."""
-    relative, folder = output.metadata.source.relative_path, output.local_folder
+    relative = output.metadata.source.relative_path
+    folder = output.local_folder
     return None if relative is None or folder is None else os.path.normpath(f"{folder}/{relative}")
 
 
@@ -186,13 +186,13 @@ def group_by_video(
             video = without_metadata.setdefault(output.name, SavedVideo(output.name, None, is_missing=False))
             video.all_outputs.append(output)
             continue
-        saved = output.stored_metadata.source
-        name = output.name.rpartition("/")[2] if _is_named_by_id(saved) else ""
-        key = saved.path, saved.segment, saved.size_bytes, saved.modified_ns, name
+        metadata = output.stored_metadata.source
+        name = output.name.rpartition("/")[2] if _is_named_by_id(metadata) else ""
+        key = metadata.path, metadata.segment, metadata.size_bytes, metadata.modified_ns, name
         if key not in sources:
-            sources[key] = SavedSource(saved, [])
-        elif len(saved.former_paths or ()) > len(sources[key].metadata.former_paths or ()):
-            sources[key].metadata = saved
+            sources[key] = SavedSource(metadata, [])
+        elif len(metadata.former_paths or ()) > len(sources[key].metadata.former_paths or ()):
+            sources[key].metadata = metadata
         sources[key].outputs.append(output)
     _SourceLocator(sources.values(), fingerprints).locate_all()
     videos = _merge_sources(list(sources.values()))
@@ -203,9 +203,9 @@ def group_by_video(
     return [*videos, *without_metadata.values()], positions
 
 
-def _is_named_by_id(saved: SourceMetadata) -> bool:
+def _is_named_by_id(metadata: SourceMetadata) -> bool:
     """Equal arrays may be two samples of a dataset, and two URLs may differ only in the query, which is not saved."""
-    return not saved.is_local and (is_http_url(saved.path) or not is_remote(saved.path))
+    return not metadata.is_local and (is_http_url(metadata.path) or not is_remote(metadata.path))
 
 
 class _SourceLocator:
@@ -226,7 +226,9 @@ class _SourceLocator:
                 source.path = source.outputs[0].source
 
     def _locate(self, source: SavedSource) -> None:
-        source.path, output = source.metadata.path, source.outputs[0]
+        """Look beside the outputs, in case both were moved, then at the recorded path, then in moved folders."""
+        source.path = source.metadata.path
+        output = source.outputs[0]
         if source.metadata.sample_digest is None:
             source.metadata = self._fingerprints.complete(source.metadata)
         beside_outputs = get_relative_location(output)
@@ -239,6 +241,7 @@ class _SourceLocator:
         source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
 
     def _try_path(self, source: SavedSource, path: str) -> bool:
+        """Move the source to `path` if its file is there, and return whether it is."""
         if path in self._saved_paths and not self._is_known_move(source, path):  # a copy with its own outputs
             return False
         if not _exists(path) or not may_hold(path, source.metadata):
@@ -264,14 +267,18 @@ class _SourceLocator:
         """
         if output_folder is None or self._is_folder(folder):
             return []
-        parts, found = split_path(folder), []
+        parts = split_path(folder)
+        candidates = []
         for parent in Path(output_folder).parents:
-            found.append(parent)
+            candidates.append(parent)
             for start in range(len(parts)):
-                is_possible = self._is_folder(f"{parent}/{parts[start]}")  # cached for all folders of an archive
-                if is_possible and self._is_folder(moved := parent.joinpath(*parts[start:])):
-                    found.append(moved)
-        return sorted(found, key=lambda moved: moved.name != parts[-1] if parts else False)
+                if self._is_folder(f"{parent}/{parts[start]}"):  # cached for all folders of an archive
+                    moved = parent.joinpath(*parts[start:])
+                    if self._is_folder(moved):
+                        candidates.append(moved)
+        if parts:
+            candidates.sort(key=lambda moved: moved.name != parts[-1])  # folders with the same name first
+        return candidates
 
 
 def _exists(path: str) -> bool:
@@ -320,14 +327,17 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
 
 
 def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOutput, int]) -> None:
-    """A feature that was not extracted again under the video's new name follows the video."""
+    """Add a source's outputs to its video, with the video's current path.
+
+    Those under a former name stay current unless the feature was extracted again under the new name.
+    """
     replacing = {_get_file_kind(output) for output in video.all_outputs} if source.is_former else ()
     for listed in source.outputs:
         output = listed
         if source.metadata.path != video.path and source.metadata.is_local:
-            saved = listed.metadata.source
-            former_paths = [path for path in (*(saved.former_paths or ()), saved.path) if path != video.path]
-            output = listed.with_source(replace(saved, path=video.path, former_paths=former_paths))
+            metadata = listed.metadata.source
+            former_paths = [path for path in (*(metadata.former_paths or ()), metadata.path) if path != video.path]
+            output = listed.with_source(replace(metadata, path=video.path, former_paths=former_paths))
             positions[output] = positions[listed]
         if replacing and _get_file_kind(output) in replacing:
             video.former_outputs.append(output)
@@ -349,6 +359,7 @@ def _get_file_kind(output: SavedOutput) -> Hashable:
 
 
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
+    """Equal for outputs of one feature with the same settings and weights."""
     return output.feature, str(sorted(output.metadata.provenance.get_compared_settings().items()))
 
 
@@ -361,7 +372,8 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
     successors = {}
     for group in _iter_linked_sources(sources):
         group.sort(key=lambda source: (source.is_gone, -len(source.known_paths)))
-        current, by_segment = group[0], dict[Segment | None, SavedSource]()
+        current = group[0]  # preferably one that exists, and then the one that has moved most often
+        by_segment: dict[Segment | None, SavedSource] = {}
         for source in group:
             if current.is_gone and _may_be_two_files(source.metadata, current.metadata):
                 continue
@@ -381,8 +393,10 @@ def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
 def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
     """Yield the groups of sources with the same content that are connected by their former paths."""
     moved = [source for source in sources if source.metadata.former_paths]
+    if not moved:
+        return
     by_path = defaultdict[str, list[SavedSource]](list)
-    for source in sources if moved else ():
+    for source in sources:
         for path in {source.metadata.path, source.path}:
             by_path[path].append(source)
     links = defaultdict[SavedSource, list[SavedSource]](list)
@@ -394,7 +408,8 @@ def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedS
                     links[other].append(source)
     seen = set[SavedSource]()
     for first in links:
-        group, pending = [], [first]
+        group = []
+        pending = [first]
         while pending:
             source = pending.pop()
             if source not in seen:
@@ -419,11 +434,11 @@ def choose_outputs(videos: Sequence[SavedVideo]) -> dict[str, tuple[SavedOutput,
     if not contested:
         return {}
     kinds = {output: _get_output_kind(output) for video in videos if video.sources for output in video.all_outputs}
-    counts, examples = Counter(kinds.values()), {}
-    ranks = {kind: rank for rank, (kind, _) in enumerate(counts.most_common())}
+    ranks = {kind: rank for rank, (kind, _) in enumerate(Counter(kinds.values()).most_common())}
+    examples = {}
     for video, output in contested:
         label = output.model_label
-        chosen, other = sorted([video.outputs[label], output], key=lambda one: ranks[kinds[one]])
+        chosen, other = sorted([video.outputs[label], output], key=lambda candidate: ranks[kinds[candidate]])
         video.outputs[label] = chosen
         if kinds[chosen] != kinds[other]:
             examples[label] = chosen, other

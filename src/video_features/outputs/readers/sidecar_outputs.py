@@ -30,8 +30,9 @@ class SidecarOutput(SavedOutput):
     format: Format
 
     def __post_init__(self) -> None:
-        folder, provenance = self.folder, self.sidecar.provenance
-        self._name = _get_name_prefix(folder.name, folder.parts, provenance.feature, provenance.model_name) + self.stem
+        provenance = self.sidecar.provenance
+        prefix = _get_name_prefix(self.folder.name, self.folder.parts, provenance.feature, provenance.model_name)
+        self._name = prefix + self.stem
 
     @property
     def name(self) -> str:
@@ -47,7 +48,8 @@ class SidecarOutput(SavedOutput):
 
     @property
     def files(self) -> list[Location]:
-        return [join_location(self.folder.location, name) for name in self._list_files()]
+        others = sorted(list_possible_files(self.stem, self.sidecar) & self.folder.files)
+        return [join_location(self.folder.location, name) for name in (self.sidecar_name, *others)]
 
     @property
     def version(self) -> str:
@@ -79,9 +81,6 @@ class SidecarOutput(SavedOutput):
         return load_array_files(
             self.folder.storage, paths, self.sidecar, self.format, extras, self.sidecar.shapes, verify=verify
         )
-
-    def _list_files(self) -> list[str]:
-        return [self.sidecar_name, *sorted(list_possible_files(self.stem, self.sidecar) & self.folder.files)]
 
 
 @lru_cache(maxsize=1024)

@@ -79,7 +79,8 @@ class VideoNames:
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
         """Match the names of one table, which may rule each other out."""
         matches = {name: self.match(name) for name in dict.fromkeys(names)}
-        if foreign := [name for name, match in matches.items() if match.is_foreign]:
+        foreign = [name for name, match in matches.items() if match.is_foreign]
+        if foreign:
             listed = {tuple(_split_name(name)) for name in matches}
             for name in foreign:
                 videos = [video for video in matches[name].videos if not _has_better_name(video, name, listed)]
@@ -122,9 +123,10 @@ class VideoNames:
         return Match([])
 
     def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
-        shown = _normalize(display_location(name))
-        yield Match(self._by_output_name.get(shown, []), is_exact=True)
-        yield Match(self._by_former_output_name.get(shown, []), is_exact=True)
+        """Yield the matches of a name, best first, in the order of the module's docstring. Most have no videos."""
+        displayed = _normalize(display_location(name))
+        yield Match(self._by_output_name.get(displayed, []), is_exact=True)
+        yield Match(self._by_former_output_name.get(displayed, []), is_exact=True)
         yield Match(_look_up(self._by_former_path, paths))
         parts = _split_name(name)
         if not parts:
@@ -155,20 +157,20 @@ class VideoNames:
 
     @cached_property
     def _by_path(self) -> VideosByName:
-        return _group([(video.path, video) for video in self._videos if video.sources])
+        return _group_by_name([(video.path, video) for video in self._videos if video.sources])
 
     @cached_property
     def _by_former_path(self) -> VideosByName:
-        return _group([(path, video) for video in self._videos for path in video.former_paths])
+        return _group_by_name([(path, video) for video in self._videos for path in video.former_paths])
 
     @cached_property
     def _by_output_name(self) -> VideosByName:
         named = ((output.name, video) for video in self._videos for output in video.all_outputs)
-        return _group([(name, video) for name, video in named if name not in video.former_names])
+        return _group_by_name([(name, video) for name, video in named if name not in video.former_names])
 
     @cached_property
     def _by_former_output_name(self) -> VideosByName:
-        return _group([(name, video) for video in self._videos for name in video.former_names])
+        return _group_by_name([(name, video) for video in self._videos for name in video.former_names])
 
     def _build_endings(self, length: int, is_former: bool) -> VideosByName:
         """Return the videos by the last `length` parts of their paths, with and without the suffix."""
@@ -177,7 +179,7 @@ class VideoNames:
             for path in video.former_paths if is_former else [video.path]:
                 ending = "/".join(path.replace("\\", "/").rsplit("/", length)[-length:])
                 endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
-        return _group(endings)
+        return _group_by_name(endings)
 
 
 def describe_file(path: str, *other_names: str) -> SavedVideo:
@@ -204,14 +206,16 @@ def _find_differing_folder(first: list[str], second: list[str]) -> int | None:
 
 def _has_better_name(video: SavedVideo, name: str, listed: set[tuple[str, ...]]) -> bool:
     """Return whether a table also has this name with the video's own folder."""
-    parts, own = _split_name(name), _split_name(video.path)
+    parts = _split_name(name)
+    own = _split_name(video.path)
     index = _find_differing_folder(parts, own)
     return index is not None and (*parts[:index], own[index], *parts[index + 1 :]) in listed
 
 
 def _has_better_file(video: SavedVideo, name: str) -> bool:
     """Return whether a folder beside the video's has a different file that shares more of its path with the name."""
-    parts, own = _split_name(name), _split_name(video.path)
+    parts = _split_name(name)
+    own = _split_name(video.path)
     index = _find_differing_folder(parts, own)
     parents = PurePath(video.path).parents
     if index is None or is_remote(video.path) or len(parents) < -index:
@@ -236,7 +240,7 @@ def _normalize(name: str) -> str:
     return name if name.isascii() else normalize("NFC", name)
 
 
-def _group(items: list[tuple[str, SavedVideo]]) -> VideosByName:
+def _group_by_name(items: list[tuple[str, SavedVideo]]) -> VideosByName:
     groups = defaultdict[str, list[SavedVideo]](list)
     for name, video in items:
         videos = groups[_normalize(name)]
@@ -271,12 +275,13 @@ def _without_stale_videos(videos: list[SavedVideo]) -> list[SavedVideo]:
 
 
 def _may_be_file(video: SavedVideo, file: Fingerprint) -> bool:
+    """Return whether a file may be this video. An equal size alone suffices only if the video is missing."""
     if not video.sources:
         return True
-    saved = video.sources[0].metadata
-    if not may_be_same_content(saved, file):
+    metadata = video.sources[0].metadata
+    if not may_be_same_content(metadata, file):
         return False
-    is_verified = saved.sample_digest is not None or saved.modified_ns in (None, file.modified_ns)
+    is_verified = metadata.sample_digest is not None or metadata.modified_ns in (None, file.modified_ns)
     return is_verified or video.is_missing
 
 

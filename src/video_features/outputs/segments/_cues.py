@@ -25,7 +25,8 @@ class Cue(NamedTuple):
 def to_cues(rows: Iterable[SegmentRow]) -> list[Cue]:
     """Return the rows that have text, ordered by their start. Raises SettingsError if they cannot be subtitles."""
     rows = list(rows)
-    if len(paths := list(dict.fromkeys(row.path for row in rows))) > 1:
+    paths = list(dict.fromkeys(row.path for row in rows))
+    if len(paths) > 1:
         raise SettingsError(f"subtitles belong to one video, but the rows include {paths[0]} and {paths[1]}; use CSV")
     return sorted((cue for cue in map(_to_cue, rows) if cue.text), key=lambda cue: cue.start_ms)
 
@@ -36,8 +37,9 @@ def _to_cue(row: SegmentRow) -> Cue:
         raise SettingsError(f"{row.path}: subtitles need an end time and a column `text` or `label`; use CSV")
     text = "" if row.columns[column] is None else str(row.columns[column])
     lines = (UNPRINTABLE.sub(" ", line).strip() for line in text.splitlines())
-    start = max(0, round(1000 * (row.start_seconds or 0)))
-    return Cue(start, max(start + 1, round(1000 * row.end_seconds)), "\n".join(filter(None, lines)))
+    start_ms = max(0, round(1000 * (row.start_seconds or 0)))
+    end_ms = max(start_ms + 1, round(1000 * row.end_seconds))
+    return Cue(start_ms, end_ms, "\n".join(line for line in lines if line))
 
 
 def _format_time(milliseconds: int, decimal_mark: str) -> str:

@@ -41,10 +41,12 @@ class Edit:
 
 
 def to_edits(rows: Iterable[SegmentRow]) -> list[Edit]:
-    probe, edits = cache(_probe), []
+    probe = cache(_probe)
+    edits = []
     for row in rows:
         media = probe(row.path)
-        if (end := media.seconds if row.end_seconds is None else row.end_seconds) is None:
+        end = media.seconds if row.end_seconds is None else row.end_seconds
+        if end is None:
             raise SettingsError(f"{row.path}: its duration is unknown, and a timeline needs an end; save as CSV")
         edits.append(Edit(row.path, row.start_seconds or 0, end, row.fps or media.fps, media))
     return edits

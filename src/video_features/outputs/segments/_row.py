@@ -1,5 +1,4 @@
-"""A row of a segment table, and the header that turns rows into cells."""
-# MERGED _cells: The values that a cell's text stands for: missing values, numbers and booleans, as `pandas.read_csv` reads them.
+"""The rows, header and cells of a segment table. A cell's text is parsed as `pandas.read_csv` would parse it."""
 
 from __future__ import annotations
 
@@ -85,19 +84,11 @@ class Header:
         return dict(zip([*self.range_names, *self.columns], map(_to_builtin, values), strict=True))
 
 
-def _to_builtin(value: Any) -> Any:
-    if isinstance(value, np.floating):
-        value = float(str(value))  # float32 0.1 is 0.1, not 0.10000000149011612
-    elif isinstance(value, np.generic | np.ndarray):
-        value = value.tolist()
-    return None if isinstance(value, float) and not math.isfinite(value) else value
-
-
 def is_missing(value: Any) -> bool:
     """Return whether a cell is None, NaN, blank or a marker such as `NA`."""
     if isinstance(value, str):
         return value.strip() in MISSING_MARKERS
-    return value is None or (isinstance(value, float) and value != value)
+    return value is None or (isinstance(value, float) and math.isnan(value))
 
 
 def parse_cell(text: str) -> str | float | bool | None:
@@ -112,3 +103,11 @@ def parse_cell(text: str) -> str | float | bool | None:
     if FLOAT.fullmatch(stripped):
         return float(stripped)
     return BOOLEANS.get(stripped.lower(), text)
+
+
+def _to_builtin(value: Any) -> Any:
+    if isinstance(value, np.floating):
+        value = float(str(value))  # float32 0.1 is 0.1, not 0.10000000149011612
+    elif isinstance(value, np.generic | np.ndarray):
+        value = value.tolist()
+    return None if isinstance(value, float) and not math.isfinite(value) else value

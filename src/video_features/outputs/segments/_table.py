@@ -1,5 +1,4 @@
-"""`SegmentTable`, a segment table in memory."""
-# MERGED _writing: Chooses a segment format by file suffix, and writes rows in it.
+"""`SegmentTable`, and the functions that write segment tables in the format of a file's suffix."""
 
 from __future__ import annotations
 
@@ -136,7 +135,8 @@ def render_segments(rows: Iterable[SegmentRow], format: str, columns: Columns = 
     """Return what `write_segments` would write into a file with the suffix `format`."""
     if format not in list_segment_formats():
         raise SettingsError(f"{format}: expected one of {', '.join(list_segment_formats())}")
-    _load_format(format).write(*_with_header(rows, columns, SEGMENT_COLUMNS), file := io.BytesIO())
+    file = io.BytesIO()
+    _load_format(format).write(*_with_header(rows, columns, SEGMENT_COLUMNS), file)
     return file.getvalue()
 
 
@@ -162,9 +162,13 @@ def peek_table(storage: Storage, name: str) -> dict[str, Any]:
 def _with_header(
     rows: Iterable[SegmentRow], columns: Columns, range_names: tuple[str, str, str]
 ) -> tuple[Iterable[SegmentRow], Header]:
-    first = list(islice(rest := iter(rows), 1))
-    names = columns or [name for row in first for name in row.columns]
-    return chain(first, rest), Header(names if isinstance(names, Mapping) else dict.fromkeys(names), range_names)
+    """Return the rows, unconsumed, and their header. Without `columns`, it has those of the first row."""
+    rest = iter(rows)
+    first = list(islice(rest, 1))
+    if not columns and first:
+        columns = list(first[0].columns)
+    types = columns if isinstance(columns, Mapping) else dict.fromkeys(columns)
+    return chain(first, rest), Header(types, range_names)
 
 
 def _get_format(location: str | os.PathLike[str]) -> str:

@@ -18,6 +18,7 @@ from typing import IO, Any
 
 from ._row import Header, SegmentRow, is_missing, parse_cell
 
+MAX_MILLISECOND_FPS = 250  # up to this rate, a time that is rounded down to 1 ms stays closest to its own frame
 FORMULA = re.compile(r"'*[=+\-@\s].*", re.DOTALL)  # leading whitespace may be trimmed
 NUMERIC = r"[$€£(.]*\d[\d\s.,:/%)-]*(e[+-]?\d+|[ap]m)?"
 MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
@@ -38,11 +39,11 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
         (_, path), (_, start), (_, end), *cells = header.to_dict(row).items()
         times = (_format_seconds(seconds, row.fps) for seconds in (start, end))
         spellings = row.get_spellings()
-        others = (
-            spellings.get(name) or _format_cell(value, is_name=name == "id" and not is_missing(value))
-            for name, value in cells
-        )
-        writer.writerow([_format_cell(path, is_name=True), *times, *others])
+        line = [_format_cell(path, is_name=True), *times]
+        for name, value in cells:
+            is_id = name == "id" and not is_missing(value)
+            line.append(spellings.get(name) or _format_cell(value, is_name=is_id))
+        writer.writerow(line)
     text.detach()
 
 
@@ -75,5 +76,6 @@ def _format_seconds(seconds: float | None, fps: float | None) -> str | float | N
     """Round the time of a frame down, or a program that does not snap to frames would lose that frame."""
     if seconds is None or not fps:
         return seconds
-    digits = 3 if fps <= 250 else 6  # a time must stay closer to its frame than to the previous one
-    return f"{math.floor(round(10**digits * seconds, 6)) / 10**digits:.{digits}f}"
+    digits = 3 if fps <= MAX_MILLISECOND_FPS else 6
+    ticks = math.floor(round(10**digits * seconds, 6))  # `round` keeps 2.9999999999 from becoming 2
+    return f"{ticks / 10**digits:.{digits}f}"

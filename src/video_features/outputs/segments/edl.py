@@ -14,7 +14,8 @@ MAX_EDL_EVENTS = 999  # the event number has three digits
 
 
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
-    if len(rows := list(rows)) > MAX_EDL_EVENTS:
+    rows = list(rows)
+    if len(rows) > MAX_EDL_EVENTS:
         raise SettingsError(
             f"an EDL holds at most {MAX_EDL_EVENTS} events, not {len(rows)}; select fewer, or save as CSV"
         )
@@ -23,14 +24,16 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
 
 def render_edls(rows: Iterable[SegmentRow]) -> list[bytes]:
     """Return one list per MAX_EDL_EVENTS rows. Together they form one timeline."""
-    events, lists = list(_iter_events(to_edits(rows))), []
+    events = list(_iter_events(to_edits(rows)))
+    lists = []
     for first in range(0, max(1, len(events)), MAX_EDL_EVENTS):
-        lines, mode = ["TITLE: video_features"], None
+        lines = ["TITLE: video_features"]
+        was_drop_frame = None
         for number, (is_drop_frame, event) in enumerate(events[first : first + MAX_EDL_EVENTS], 1):
-            if is_drop_frame != mode:
+            if is_drop_frame != was_drop_frame:
                 lines += [f"FCM: {'DROP' if is_drop_frame else 'NON-DROP'} FRAME", ""]
             lines += [f"{number:03d}  {event}", ""]
-            mode = is_drop_frame
+            was_drop_frame = is_drop_frame
         lists.append("\n".join(lines).encode("utf-8", "surrogateescape"))
     return lists
 
@@ -38,7 +41,8 @@ def render_edls(rows: Iterable[SegmentRow]) -> list[bytes]:
 def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
     """Yield whether each event's source timecode is drop-frame, and the event without its number."""
     fps = next((edit.fps for edit in edits if edit.fps), DEFAULT_FPS)
-    base, position = max(1, round(fps)), 0
+    base = max(1, round(fps))  # frames per second of timecode
+    position = 0  # in frames, on the edited timeline
     for edit in edits:
         start = edit.media.timecode or Timecode()
         start = start._replace(frames=start.frames * base // max(1, round(edit.fps or fps)))
@@ -56,7 +60,8 @@ def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
             # With these, `read_list` needs neither the file nor a setting.
             f"* SOURCE FILE: {edit.path}",
             f"* FRAME RATE: {fps}",
-            *([f"* START TIMECODE: {start}"] if origin else []),
         ]
+        if origin:
+            lines.append(f"* START TIMECODE: {start}")
         yield source[0].is_drop_frame, "\n".join(lines)
         position = end

@@ -15,5 +15,6 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     file.write(b"[")
     for count, row in enumerate(rows, 1):
         text = textwrap.indent(json.dumps(header.to_dict(row), indent=2, default=str), "  ")
-        file.write(f"{',' if count > 1 else ''}\n{text}".encode())
+        separator = ",\n" if count > 1 else "\n"
+        file.write((separator + text).encode())
     file.write(b"\n]\n" if count else b"]\n")

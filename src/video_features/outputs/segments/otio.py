@@ -22,7 +22,8 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     def time_range(first: int, count: int, fps: float) -> opentime.TimeRange:
         return opentime.TimeRange(opentime.RationalTime(first, fps), opentime.RationalTime(count, fps))
 
-    track, edits = schema.Track(), to_edits(rows)
+    track = schema.Track()
+    edits = to_edits(rows)
     # The last segment may end after the declared duration, and a missing file declares none.
     stops = dict(sorted((edit.path, edit.to_frame_range(edit.fps or DEFAULT_FPS)[1]) for edit in edits))
     for edit in edits:

@@ -23,7 +23,8 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     import pyarrow.parquet as pq
 
     schema = pa.schema({name: pa.type_for_alias(ARROW_TYPES[kind]) for name, kind in header.types.items()})
-    records, sizes = (_to_record(row, header) for row in rows), []
+    records = (_to_record(row, header) for row in rows)
+    sizes = []
     with tempfile.TemporaryFile() as spool:
         while group := list(islice(records, ROW_GROUP_SIZE)):
             try:
@@ -32,7 +33,8 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
             except (pa.ArrowException, OverflowError) as error:
                 reason = one_line_message(error)
                 raise SettingsError(f"a Parquet column holds one type ({reason}); save as CSV or JSON") from None
-            pq.write_table(table, buffer := pa.BufferOutputStream())
+            buffer = pa.BufferOutputStream()
+            pq.write_table(table, buffer)
             sizes.append(spool.write(buffer.getvalue()))
         spool.seek(0)
         with pq.ParquetWriter(file, schema) as writer:
