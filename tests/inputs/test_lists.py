@@ -158,9 +158,9 @@ def test_folder_of_videos_needs_no_pattern(tmp_path: Path, caplog: pytest.LogCap
     touch_files(tmp_path / "videos", "a.srt", "notes.txt", "._a.mp4", "more/d.srt", "more/._d.mp4")
     assert sources(tmp_path / "videos") == sources([str(tmp_path / "videos")]) == videos
     assert not caplog.text
-    audio = touch_files(tmp_path / "sounds", "a.mp3", "b.wav")
-    assert sources(tmp_path / "sounds") == audio
-    assert sources(tmp_path / "sounds") != touch_files(tmp_path / "sounds", "c.mp4") == sources(tmp_path / "sounds")
+    audio = touch_files(tmp_path / "audio", "a.mp3", "b.wav")
+    assert sources(tmp_path / "audio") == audio
+    assert sources(tmp_path / "audio") != touch_files(tmp_path / "audio", "c.mp4") == sources(tmp_path / "audio")
     assert "skipped 2 audio files next to videos" in caplog.text
     for name, beside in [("frames", "1.png"), ("stream", "index.m3u8")]:  # one video, or not certain
         touch_files(tmp_path / name, "a.ts", beside)

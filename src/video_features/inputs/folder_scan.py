@@ -33,7 +33,8 @@ MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *
 ARCHIVE_SUFFIXES = (".7z", ".bz2", ".gz", ".rar", ".tar", ".tgz", ".xz", ".zip")
 SINGLE_VIDEO_SUFFIXES = frozenset((*IMAGE_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES, *PLAYLIST_SUFFIXES))
 SOURCE_CODE_SUFFIXES = (".mod", ".ts")  # also go.mod and TypeScript
-SIGNATURE_BYTES = 1024
+MAX_EXAMPLES = 10  # skipped files that a warning names
+SIGNATURE_BYTES = 1024  # enough for four packets of a transport stream
 VIDEO_SIGNATURE = re.compile(
     b"|".join(
         [
@@ -73,17 +74,20 @@ def expand_path(
     if pattern is None and not is_glob and path.suffix.lower() in (*VIDEO_SUFFIXES, *AUDIO_SUFFIXES):
         return None  # without a stat call, because there may be millions of paths
     if path.is_dir():
-        if recursive and pattern is None:
-            return _scan_tree(path, output_path)
-        if recursive and not str(pattern).startswith("**"):
+        if pattern is None:
+            if recursive:
+                return _scan_tree(path, output_path)
+            inputs = _scan_folder(path, output_path)
+            if not inputs or not inputs[0].is_dir():
+                _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
+            return _without_outputs(path, inputs, output_path) if inputs else None
+        if recursive and not pattern.startswith("**"):
             pattern = f"**/{pattern}"
-        inputs = _scan_folder(path, output_path) if pattern is None else _glob(path, pattern)
-        if pattern is None and not (inputs and inputs[0].is_dir()):
-            _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
-        if pattern is not None and not inputs:
+        inputs = _glob(path, pattern)
+        if not inputs:
             hint = "--recursive searches subfolders, too, and the pattern '**/' finds folders of frames"
             raise SettingsError(f"{path}: no file in it matches pattern={pattern} ({hint})")
-        return _without_outputs(path, inputs, output_path) if inputs else None
+        return _without_outputs(path, inputs, output_path)
     if is_glob and not os.path.lexists(path):
         folder = next((parent for parent in path.parents if parent.is_dir()), Path())
         inputs = _glob(folder, str(path.relative_to(folder)))
@@ -96,7 +100,8 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
 
     The result is empty if the folder may itself be one video, because it contains still images or a playlist.
     """
-    files, folders = list[Path](), list[Path]()
+    files: list[Path] = []
+    folders: list[Path] = []
     with suppress(OSError), os.scandir(folder) as entries:
         for entry in entries:
             if is_system_file(entry.name):
@@ -115,11 +120,8 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
     # a.gif next to a.mp4 is a preview or a copy, and its output names would collide.
     stems = {path.stem for path in videos if path.suffix.lower() in COMMON_VIDEO_SUFFIXES}
     videos = [path for path in videos if path.suffix.lower() in COMMON_VIDEO_SUFFIXES or path.stem not in stems]
-    if videos and audio:
-        log.warning(
-            "%s: skipped %s next to videos; select them with --pattern", folder, pluralize(len(audio), "audio file")
-        )
-    if inputs := videos or audio:
+    inputs = _prefer_videos(folder, videos, audio)
+    if inputs:
         _warn_skipped_subfolders(folder, (*VIDEO_SUFFIXES, ".gif") if videos else AUDIO_SUFFIXES, output_path)
     elif not any(path.suffix.lower() == ".gif" for path in files):  # still GIFs are frames
         inputs = _find_frame_folders(folder, folders, output_path)
@@ -133,11 +135,15 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     files = sorted(path for path in walk_files(root, output_path) if not _is_output(path))
     videos = list(filter(_is_video_file, files))
     audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
-    if videos and audio:
-        text = "%s: skipped %s next to videos; select them with --pattern"
-        log.warning(text, root, pluralize(len(audio), "audio file"))
     if not videos and not audio:
         raise SettingsError(f"{root}: has no videos, nor have its subfolders; --pattern '**/' finds folders of frames")
+    return _prefer_videos(root, videos, audio)
+
+
+def _prefer_videos(folder: Path, videos: list[Path], audio: list[Path]) -> list[Path]:
+    if videos and audio:
+        count = pluralize(len(audio), "audio file")
+        log.warning("%s: skipped %s next to videos; select them with --pattern", folder, count)
     return videos or audio
 
 
@@ -147,7 +153,8 @@ def walk_files(root: Path, output_path: Location | None) -> Iterator[Path]:
     def warn(error: OSError) -> None:
         log.warning("%s: skipped, because it cannot be listed (%s)", error.filename, error.strerror)
 
-    real_root, linked = root.resolve(), set[Path]()
+    real_root = root.resolve()
+    linked: set[Path] = set()
     for parent, folders, names in os.walk(root, onerror=warn, followlinks=True):
         for name in sorted(folders):
             folder = Path(parent, name)
@@ -207,13 +214,15 @@ def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Locat
         return []
     candidates = {path for path in subfolders if not _is_ignored_folder(path, output_path)}
     frame_folders = set(filter(_contains_frames, candidates))
-    if frame_folders and (others := sorted(candidates - frame_folders)):
+    others = sorted(candidates - frame_folders)
+    if frame_folders and others:
         text = "%s: skipped %s without frames, such as %s; --pattern '**/' finds frame folders at any depth"
         log.warning(text, folder, pluralize(len(others), "subfolder"), escape_unprintable(others[0].name))
     return list(frame_folders)
 
 
 def _is_ignored_folder(folder: Path, output_path: Location | None) -> bool:
+    """Return True for the output folder, hidden folders, and those that hold only system files."""
     is_output = isinstance(output_path, Path) and absolute_path(folder) == absolute_path(output_path)
     return is_output or folder.name.startswith(".") or is_system_file(Path(folder.name, "frame"))
 
@@ -240,16 +249,21 @@ def _warn_skipped_files(folder: Path, files: Iterable[Path]) -> None:
         for path in sorted(files)
         if path.suffix.lower() not in IGNORED_SUFFIXES and not path.name.startswith(".") and not _is_output(path)
     ]
-    if examples := {path.suffix.lower(): escape_unprintable(path.name) for path in skipped}:
-        names = ", ".join(islice(examples.values(), 10)) + ", …" * (len(skipped) > min(len(examples), 10))
-        suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(ARCHIVE_SUFFIXES))
-        step = f"to read such files, give a pattern, as in --pattern '*{max(suffixes)}'" if suffixes else "unpack them"
-        log.warning("%s: skipped %s (%s); %s", folder, pluralize(len(skipped), "file"), names, step)
+    if not skipped:
+        return
+    examples = {path.suffix.lower(): escape_unprintable(path.name) for path in skipped}
+    names = list(examples.values())[:MAX_EXAMPLES]
+    if len(skipped) > len(names):
+        names.append("…")
+    suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(ARCHIVE_SUFFIXES))
+    step = f"to read such files, give a pattern, as in --pattern '*{max(suffixes)}'" if suffixes else "unpack them"
+    log.warning("%s: skipped %s (%s); %s", folder, pluralize(len(skipped), "file"), ", ".join(names), step)
 
 
 def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_path: Location | None) -> None:
     """Warn if subfolders also contain files with these suffixes. Checks only a sample, as there may be millions."""
-    root, outputs = absolute_path(folder), absolute_path(output_path) if isinstance(output_path, Path) else None
+    root = absolute_path(folder)
+    outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
     with suppress(OSError):  # another user's subfolder may be unreadable
         for path in islice(walk_subfolders(root, outputs), MAX_SCANNED_ENTRIES):
             name, suffix = path.relative_to(root), path.suffix.lower()
@@ -259,6 +273,8 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
 
 
 def _glob(folder: Path, pattern: str) -> list[Path]:
+    """Return the matching files or, if none of them is a media file, the matching folders of frames."""
+
     def ignore_case(suffix: re.Match[str]) -> str:  # cameras write A.MP4
         return "".join(f"[{letter.lower()}{letter.upper()}]" if letter.isalpha() else letter for letter in suffix[0])
 
@@ -273,19 +289,27 @@ def _glob(folder: Path, pattern: str) -> list[Path]:
     if any(path.suffix.lower() in MEDIA_SUFFIXES for path in files):  # next to videos, images may be thumbnails
         if "**" not in pattern:
             _warn_skipped_frame_folders(folder, sorted(folders))
-    elif frame_folders := sorted(filter(_contains_frames, folders)):
+        return sorted(files)
+    frame_folders = sorted(filter(_contains_frames, folders))
+    if frame_folders:
         _warn_skipped_files(folder, files)
         return frame_folders
     return sorted(files)
 
 
 def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location | None) -> list[Path]:
-    if not (files := [path for path in files if not _is_output(path)]):
+    """Drop the outputs of previous runs, and all files in `output_path`. Raises SettingsError if nothing is left."""
+    files = [path for path in files if not _is_output(path)]
+    if not files:
         raise SettingsError(f"{folder}: all matching files are outputs of previous runs")
-    if not isinstance(output_path, Path) or absolute_path(folder).is_relative_to(outputs := absolute_path(output_path)):
-        return files  # the input folder itself is inside output_path
+    if not isinstance(output_path, Path):
+        return files
+    outputs = absolute_path(output_path)
+    if absolute_path(folder).is_relative_to(outputs):  # the user asked for files in output_path
+        return files
     others = [path for path in files if outputs not in absolute_path(path).parents]
-    if count := len(files) - len(others):
+    count = len(files) - len(others)
+    if count:
         text = (
             f"{folder}: skipped {pluralize(count, 'file')} in output_path={output_path}; "
             "to read its files, give that folder itself"

@@ -1,6 +1,6 @@
-"""Reads a segment table with all of its columns, from any file that `--from-list` accepts, and types the columns.
+"""Reads segment tables from any file that `--from-list` accepts: with all columns, or by video for `segments`.
 
-Types are those of `pandas.read_csv`, except that names are never changed:
+Columns get the types of `pandas.read_csv`, except that names are never changed:
 
     score    take    label    video_id
     0.10     007     walk     NA
@@ -9,9 +9,6 @@ Types are those of `pandas.read_csv`, except that names are never changed:
 
     float    text    text     text, including NA
 """
-# MERGED segment_file: The table or label file that the `segments` setting points to.
-#
-# The file itself is parsed in `tables/`: `table_readers.py` reads the rows, and `cells.py` the times.
 
 from __future__ import annotations
 
@@ -34,7 +31,7 @@ from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
 from ..results.vectors import SEGMENTING_FEATURES
 from ..storage.atomic_write import short_hash
 from ..storage.locations import canonical_location, display_location, is_remote
-from .tables.cells import TextCell, cell_text
+from .tables.cells import TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems
 from .tables.path_resolution import decode_cp1252
@@ -68,9 +65,9 @@ def read_segment_table(
         SettingsError: The table cannot be read or is ambiguous. The message names the line.
     """
     entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names))
-    is_untyped = any(row.separator for _, row in entries)
+    is_untyped = any(row.separator for _, row in entries)  # CSV or .xlsx
     records = [row.cells for _, row in entries]
-    spellings: list[dict[str, str]] = [{} for _ in records]
+    spellings: list[dict[str, str]] = [{} for _ in records]  # of cells that would be written differently, as 0.10
     for name in {name for record in records for name in record} - {"id"}:
         cells = [record.get(name) for record in records]
         values = _type_text_column(name, cells) if is_untyped else _type_mixed_column(name, cells)
@@ -108,7 +105,8 @@ def _type_text_column(name: str, cells: Sequence[Any]) -> list[Any]:
     """Type a column of CSV or .xlsx, in which every cell is a string."""
     if _holds_names(name):
         return parse_names(cells)
-    if (values := _parse_uniform(cells)) is not None:
+    values = _parse_uniform(cells)
+    if values is not None:
         return values
     return [None if _is_missing_marker(cell) else _to_text(cell) for cell in cells]
 
@@ -164,12 +162,15 @@ class SegmentFile:
         try:
             videos, self.is_label_file = read_segments(file, source_fps)
         except SettingsError as error:
-            expected = f"; expected {', '.join(SEGMENTING_FEATURES)}, or a table of path, start_seconds and end_seconds"
-            raise SettingsError(f"{error}{'' if 'start_seconds' in str(error) else expected}") from None
+            if is_remote(file) or path_exists(file):
+                raise
+            expected = f"{', '.join(SEGMENTING_FEATURES)}, or a table of path, start_seconds and end_seconds"
+            raise SettingsError(f"{error}; expected {expected}") from None  # perhaps a typo, such as `shot`
         if not videos:
             raise SettingsError(f"segments={file}: has no segments")
         self.fits_any_video = self.is_label_file
-        self._file, self._segments = file, defaultdict[str, list[Segment]](list)
+        self._file = file
+        self._segments = defaultdict[str, list[Segment]](list)  # by the video's name in the table
         self._names_by_stem = defaultdict[str, set[str]](set)
         self._names_by_ending = defaultdict[tuple[str, str], set[str]](set)  # by folder name and stem
         for video in videos:
@@ -200,12 +201,14 @@ class SegmentFile:
             is_folder_listed = any((folder, stem) in self._names_by_ending for stem in stems)
             for stem in stems:
                 if is_folder_listed:
-                    names.update(*(self._names_by_ending.get((one, stem), ()) for one in (folder, "")))
+                    names.update(self._names_by_ending.get((folder, stem), ()))
+                    names.update(self._names_by_ending.get(("", stem), ()))
                 else:
                     names.update(self._names_by_stem.get(stem, ()))
         return VideoNames(files).match_all(sorted(names))
 
     def get_segments(self, source: MediaSource) -> list[Segment]:
+        """Return a video's segments. Raises MediaError if the file has none for it, or is ambiguous."""
         path = PurePath(source.location)
         if self.is_label_file:
             if self.fits_any_video or {path.name, path.stem} & {*video_stems(self._file)}:
@@ -223,7 +226,7 @@ class SegmentFile:
                 "use its path, and remove the other's rows"
             )
         if foreign:
-            log.warning("%s: using the segments of %s", *map(escape_unprintable, (source.location, foreign[0])))
+            log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {foreign[0]}"))
         if names:
             return [segment for name in names for segment in self._segments[name]]
         raise MediaError(
@@ -233,7 +236,8 @@ class SegmentFile:
 
 
 def _get_folder_name(path: str) -> str:
-    return "".join(split_path(path)[-2:-1])
+    parts = split_path(path)
+    return parts[-2] if len(parts) > 1 else ""
 
 
 def _resolve_name(name: str) -> str:

@@ -43,19 +43,21 @@ def _find_similar_file(path: Path) -> Path | None:
         return None
     if path.name in names:
         return None
-    stem, digits = path.stem.casefold(), re.findall(r"\d+", path.stem)
+    digits = re.findall(r"\d+", path.stem)
     # Compare stems, because a shared extension would make all short names similar.
     by_stem: dict[str, list[str]] = {}
     for name in names:
-        if re.findall(r"\d+", other := Path(name).stem) == digits:
-            by_stem.setdefault(other.casefold(), []).append(name)
-    for close in difflib.get_close_matches(stem, by_stem, cutoff=MIN_SIMILARITY):
-        if matches := [name for name in by_stem[close] if _may_replace(Path(name).suffix, path.suffix)]:
+        stem = Path(name).stem
+        if re.findall(r"\d+", stem) == digits:
+            by_stem.setdefault(stem.casefold(), []).append(name)
+    for close in difflib.get_close_matches(path.stem.casefold(), by_stem, cutoff=MIN_SIMILARITY):
+        matches = [name for name in by_stem[close] if _may_replace(Path(name).suffix, path.suffix)]
+        if matches:
             return path.with_name(min(matches, key=lambda name: (not name.endswith(path.suffix), name)))
     return None
 
 
-def _may_replace(suffix: str, given: str) -> bool:
+def _may_replace(suffix: str, typed_suffix: str) -> bool:
     """Reject files such as subtitles, which often share a video's stem."""
     media_type = mimetypes.guess_type(f"a{suffix}")[0] or ""
-    return suffix.casefold() == given.casefold() or media_type.startswith(("video/", "audio/"))
+    return suffix.casefold() == typed_suffix.casefold() or media_type.startswith(("video/", "audio/"))

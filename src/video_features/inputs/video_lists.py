@@ -3,7 +3,6 @@
 Text files may be UTF-8, UTF-16, or UTF-32 with a byte order mark. A line that is not UTF-8 is treated as a raw file
 name, which Linux allows, or as Windows-1252 if a file of that name exists.
 """
-# MERGED timecode_origins: Deciding whether a row's timecodes count from the file's start timecode or from zero.
 
 from __future__ import annotations
 
@@ -71,6 +70,7 @@ log = logging.getLogger(__name__)
 
 TIME_ROLES = {"start", "end", "length"}
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
+ASSUMED_DURATION_SECONDS = 12 * 3600  # of a video that declares none: half of the range of timecodes
 UNSUPPORTED_SIGNATURES = {
     b"\xd0\xcf\x11\xe0": "an old or encrypted Excel workbook: save it as .xlsx or CSV",
     b"\x1f\x8b": "compressed: unpack it with gunzip",
@@ -109,7 +109,9 @@ def iter_list(
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"file_with_video_paths: {EMPTY_PATH_MESSAGE}")
-    entries = _read(name, _ListReader(name, video_root, source_fps), f"file_with_video_paths={display_location(name)}")
+    entries = _read_entries(
+        name, _ListReader(name, video_root, source_fps), f"file_with_video_paths={display_location(name)}"
+    )
     yield from (entry.video for entry in entries)
 
 
@@ -121,16 +123,19 @@ def iter_annotated_videos(
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
     reader = _ListReader(name, video_root, source_fps, allow_names=allow_names)
-    for video, row, columns in _read(name, reader, display_location(name)):
+    for video, row, columns in _read_entries(name, reader, display_location(name)):
         used = {*SEGMENT_COLUMNS, "", *(columns.get(role) for role in ("path", "start", "end", "id"))}
         cells = {column: cell for column, cell in row.cells.items() if column not in used}
-        yield video, row._replace(cells=({"id": video.id} if "id" in columns else {}) | cells)
+        if "id" in columns:
+            cells = {"id": video.id, **cells}
+        yield video, row._replace(cells=cells)
 
 
 def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
     """Return the rows of a `segments` file, and whether it is a label file. Tables with unusable times are rejected."""
     reader = _ListReader(file, None, source_fps, needs_times=True, allow_names=True)
-    return [entry.video for entry in _read(file, reader, f"segments={display_location(file)}")], reader.is_label_file
+    videos = [entry.video for entry in _read_entries(file, reader, f"segments={display_location(file)}")]
+    return videos, reader.is_label_file
 
 
 def check_any_exists(videos: Sequence[Video], file: str) -> None:
@@ -138,7 +143,8 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
     paths = (video.path for video in videos)
     if not videos or any(URL_PREFIX.match(path) or is_absolute_anywhere(path) or path_exists(path) for path in paths):
         return
-    first, folder = videos[0].path, Path(file).expanduser().parent
+    first = videos[0].path
+    folder = Path(file).expanduser().parent
     root = folder if path_exists(str(folder / first)) else "DIR"
     raise MediaError(
         f"{file}: no such file as {first}, nor any other in the list; relative paths start at the working directory, "
@@ -146,7 +152,8 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
     )
 
 
-def _read(name: str, reader: _ListReader, where: str) -> Iterator[_Entry]:
+def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry]:
+    """Open a list and yield its entries. Any problem becomes a SettingsError whose message starts with `where`."""
     try:
         with _open(name) as opened:
             yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader.is_name))
@@ -168,10 +175,11 @@ def _open(name: str) -> contextlib.AbstractContextManager[Any]:
 
 
 def _read_rows(opened: Any, is_name: Callable[[str], bool]) -> Iterable[TableRow]:
+    """Choose the reader by the file's first bytes. `is_name` checks whether a text names an existing file."""
     if not isinstance(opened, BufferedReader):  # sys.stdin was replaced by a text stream
         return read_text_rows(opened, is_name)
     start = opened.peek(8)
-    if start.startswith(b"PK\x03\x04"):
+    if start.startswith(b"PK\x03\x04"):  # a ZIP archive
         return read_workbook_rows(BytesIO(opened.read()), is_name)
     if start.startswith(b"PAR1\x15"):  # a Thrift field follows the signature
         return read_parquet_rows(opened.read())
@@ -198,21 +206,23 @@ class _ListReader:
         needs_times: bool = False,
         allow_names: bool = False,
     ) -> None:
-        self._file, self._needs_times, self._allow_names = file, needs_times, allow_names
-        self._seen: set[str] = set()  # time roles that have had a column; JSON objects may differ in their keys
-        self._reported: set[str] = set()  # time roles whose absence has been reported
-        self._labeled = ""  # the video that a label file belongs to
+        self._file = file
+        self._needs_times = needs_times
+        self._allow_names = allow_names
+        self._seen_roles: set[str] = set()  # time roles that have had a column; JSON objects may differ in their keys
+        self._reported_roles: set[str] = set()  # time roles whose absence has been reported
+        self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
         self._fps = parse_cell_fps(source_fps)
         if source_fps is not None and self._fps is None:
             raise SettingsError(f"source_fps must be a number of frames per second, got {short_repr(source_fps)}")
-        self._commas = False  # whether the table uses decimal commas
+        self._has_decimal_commas = False
         self._warn = functools.cache(lambda text: log.warning("%s: %s", escape_unprintable(file), text))  # once each
-        self._origins = TimecodeOrigins(self._warn)
+        self._origins = _TimecodeOrigins(self._warn)
 
     @property
     def is_label_file(self) -> bool:
-        return bool(self._labeled)
+        return bool(self._labeled_video)
 
     def is_name(self, text: str) -> bool:
         """Return whether a line names an existing file or folder, possibly under `video_root`."""
@@ -223,20 +233,24 @@ class _ListReader:
         return False
 
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
+        """Yield each row with its video. The roles of the columns are inferred from the first rows."""
         boris = BorisConverter(lambda row, column: self._resolve_path({"path": column}, row.cells), self._warn)
         rows = unpack_ranges(boris.convert(self._skip_repeated_headers(rows)), self._warn)
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
-            sample = list(islice(group, 1 if len(names) == 1 else SAMPLE_ROWS))
+            sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
+            sample = list(islice(group, sample_size))
             columns = None
             for row in chain(sample, group):
                 try:
-                    if (nested := find_nested_column(row.cells)) and self._needs_times:
+                    nested = find_nested_column(row.cells)
+                    if nested and self._needs_times:
                         raise SettingsError(f"time ranges nested in {nested!r} are not supported; {CONVERT_HINT}")
                     if columns is None:
                         columns = self._assign_columns([row.cells for row in sample])
                         time_columns = [columns[role] for role in TIME_ROLES & columns.keys()]
                         texts = [cell_text(row.cells[name]) for row in sample for name in time_columns]
-                        self._commas = row.separator == ";" and any(re.search(r"\d,\d", text) for text in texts)
+                        has_commas = any(re.search(r"\d,\d", text) for text in texts)
+                        self._has_decimal_commas = row.separator == ";" and has_commas
                     video = self._to_video(columns, row)
                 except SettingsError as error:
                     raise SettingsError(f"{row.place}: {error}") from None
@@ -253,7 +267,8 @@ class _ListReader:
 
     def _find_labeled_video(self, names: Iterable[str]) -> str:
         """Return the video of a table without a path column: the one with the same stem."""
-        stems, remedy = video_stems(self._file), ""
+        stems = video_stems(self._file)
+        remedy = ""
         if is_label_table(names):
             if self._needs_times or (self._root is not None and self._root.fields):
                 return stems[-1]
@@ -266,7 +281,8 @@ class _ListReader:
                 return stems[-1]
             location = display_location(folder)
             remedy = f", and no video {stems[-1]}.* in {location}; give the video as --video-root"
-        listed, expected = short_repr(", ".join(names)), "path,start_seconds,end_seconds,id"
+        listed = short_repr(", ".join(names))
+        expected = "path,start_seconds,end_seconds,id"
         raise SettingsError(f"expected columns such as {expected}; found none that names videos among {listed}{remedy}")
 
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
@@ -274,7 +290,7 @@ class _ListReader:
         columns = assign_columns(rows, has_root=self._root is not None)
         fields = [] if self._root is None else self._root.fields
         if "path" not in columns and (not fields or is_label_table(rows[0])):
-            self._labeled = self._labeled or self._find_labeled_video(rows[0])
+            self._labeled_video = self._labeled_video or self._find_labeled_video(rows[0])
         path = columns.get("path", "path")
         folder = next((name for name in rows[0] if column_words(name) & {"folder", "dir", "directory"}), None)
         is_bare_name = "path" in columns and column_words(path) != {"path"} and "/" not in cell_text(rows[0][path])
@@ -291,13 +307,17 @@ class _ListReader:
             self._warn("no end or duration column, so each segment extends to the end of its video")
         if unknown and not pair:
             self._warn(f"ignoring unknown columns: {', '.join(unknown)} (for segments: start_seconds, end_seconds)")
-        return columns | ({"start": pair, "end": pair} if pair else {})
+        if pair:
+            columns["start"] = columns["end"] = pair
+        return columns
 
     def _to_video(self, columns: dict[str, str], row: TableRow) -> Video:
         path = self._resolve_path(columns, row.cells)
         name = _read_id(row, columns["id"], path) if "id" in columns else ""
         if not (path + name).isascii():
-            original, path, name = path + name, match_spelling_on_disk(path), decode_cp1252(name)
+            original = path + name
+            path = match_spelling_on_disk(path)
+            name = decode_cp1252(name)
             if NOT_UTF8.search(original) and original != path + name:
                 self._warn("not UTF-8, read as Windows-1252")
         try:
@@ -307,8 +327,9 @@ class _ListReader:
         return Video(path, start, end, name or None)
 
     def _resolve_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
+        """Return the path of a row's video, with `video_root` applied. `columns` is {role: column}."""
         column = columns.get("path", "")
-        path = cell_text(cells.get(column)) if column else self._labeled
+        path = cell_text(cells.get(column)) if column else self._labeled_video
         if self._root is not None and self._root.fields:
             return self._root.fill(lambda field: _get_pattern_cell(field, cells, path))
         if not column:
@@ -331,15 +352,21 @@ class _ListReader:
         """Return a row's start and end in seconds, each None if absent."""
         cells = {role: row.cells[name] for role, name in columns.items() if role in TIME_ROLES}
         if columns.get("start", "") == columns.get("end") and cell_value(cells["start"]):  # both in one cell
-            if (pair := parse_time_pair(cells["start"])) is None:
+            pair = parse_time_pair(cells["start"])
+            if pair is None:
                 name, cell = columns["start"], cells["start"]
                 raise SettingsError(f"{name} must be a start and an end, such as [1.5, 4], got {cell!r}")
             cells = {"start": pair[0], "end": pair[1]}
-        fps = (parse_cell_fps(row.cells[columns["fps"]]) if "fps" in columns else None) or self._fps
+        fps = self._fps
+        if "fps" in columns:
+            fps = parse_cell_fps(row.cells[columns["fps"]]) or fps
         if cell_value(cells.get("end")):
             cells.pop("length", None)
         check_units({columns[role]: cell for role, cell in cells.items() if cell_value(cell)})
-        timecodes = {role: code for role in ("start", "end") if (code := parse_cell_timecode(cells.get(role)))}
+        timecodes = {}
+        for role in ("start", "end"):
+            if timecode := parse_cell_timecode(cells.get(role)):
+                timecodes[role] = timecode
         if fps and timecodes:
             cells |= self._origins.to_elapsed(timecodes, path, row, fps)
         times = {role: self._to_seconds(columns[role], cell, fps) for role, cell in cells.items() if cell_value(cell)}
@@ -348,30 +375,30 @@ class _ListReader:
         start, end = times.get("start"), times.get("end")
         if "path" not in columns and self.is_label_file and not times:
             raise SettingsError("this row has neither a start nor an end; remove it")
-        self._check_missing(row, columns, start, end)
+        self._check_missing_times(row, columns, start, end)
         return None if start is None else float(start), None if end is None else float(end)
 
-    def _check_missing(
+    def _check_missing_times(
         self, row: TableRow, columns: dict[str, str], start: Decimal | None, end: Decimal | None
     ) -> None:
         """Warn where a missing time makes a segment longer. An empty end is the usual way to say "to the end"."""
-        self._seen |= TIME_ROLES & columns.keys()
-        if self._needs_times and not self._seen and len(row.cells) > 1:
+        self._seen_roles |= TIME_ROLES & columns.keys()
+        if self._needs_times and not self._seen_roles and len(row.cells) > 1:
             raise SettingsError(f"no start or end column among {short_repr(', '.join(row.cells))}; {CONVERT_HINT}")
         for role, time, instead in (("start", start, "start at 0 s"), ("end", end, "extend to the end of the video")):
-            if time is None and role in self._seen - self._reported:
+            if time is None and role in self._seen_roles - self._reported_roles:
                 name = columns.get(role, role)
                 text = cell_text(row.cells.get(name))
                 if text or (role == "start" and (end is not None or self._needs_times)):
-                    self._reported.add(role)
+                    self._reported_roles.add(role)
                     cause = f"{name} is {text or 'empty'}, perhaps a missing annotation"
                     self._warn(f"{row.place}: {cause}; all such rows {instead}")
-        if self._needs_times and not self._seen:
+        if self._needs_times and not self._seen_roles:
             self._warn("it has no times, so each video is one segment")
 
     def _to_seconds(self, name: str, cell: Any, fps: Decimal | None) -> Decimal:
         try:
-            return parse_cell_seconds(cell, column_unit(name), fps, commas=self._commas)
+            return parse_cell_seconds(cell, column_unit(name), fps, commas=self._has_decimal_commas)
         except SettingsError as error:
             raise SettingsError(f"{name}={cell}: {error}") from None
         except (ValueError, ArithmeticError):
@@ -393,8 +420,8 @@ def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
     return cell_text(cells[field if field in same else same[0]]) if same else path
 
 
-class TimecodeOrigins:
-    """Converts source timecodes to elapsed ones, caching each file's start timecode."""
+class _TimecodeOrigins:
+    """Decides whether a row's timecodes count from zero or from its file's start timecode, which it caches."""
 
     def __init__(self, warn: Callable[[str], None]) -> None:
         self._warn = warn
@@ -402,24 +429,31 @@ class TimecodeOrigins:
 
     def to_elapsed(self, timecodes: dict[str, Timecode], path: str, row: TableRow, fps: Decimal) -> dict[str, str]:
         """Return non-drop timecodes relative to the file's first frame, or {} to keep the row's own."""
-        base = max(1, round(fps))
-        origin, seconds = self._probe(path, row.is_event)[:2] if row.origin is None else (row.origin, None)
+        base = max(1, round(fps))  # frames per second of timecode: 30 for 29.97
+        origin, seconds = row.origin, None
+        if origin is None:
+            declared = self._probe(path, row.is_event)
+            origin, seconds = declared.timecode, declared.seconds
         if origin is None or any(timecode.frames >= base for timecode in timecodes.values()):
             return {}
 
-        def count(timecode: Timecode) -> int:  # many editors write drop-frame timecodes with colons
+        def to_frames(timecode: Timecode) -> int:  # many editors write drop-frame timecodes with colons
             return timecode._replace(is_drop_frame=timecode.is_drop_frame or origin.is_drop_frame).to_frames(base)
 
-        if not (zero := count(origin)) and not row.is_event:
+        origin_frame = to_frames(origin)
+        if not origin_frame and not row.is_event:
             return {}
         has_drop_frame = any(code.is_drop_frame for code in timecodes.values())
-        if zero and not base % 30 and has_drop_frame and not origin.is_drop_frame:
+        if origin_frame and base % 30 == 0 and has_drop_frame and not origin.is_drop_frame:
             self._warn("the timecodes are drop-frame, but a video's are not; check that the segments are right")
-        day = count(Timecode(hours=24))  # a recording may pass midnight
-        frames = {role: count(code) - zero + day * (count(code) < zero) for role, code in timecodes.items()}
-        if zero and row.origin is None:
-            first = min(map(count, timecodes.values()))
-            length = (seconds or 12 * 3600) * float(fps)
+        frames = {}
+        for role, timecode in timecodes.items():
+            frames[role] = to_frames(timecode) - origin_frame
+            if frames[role] < 0:  # the recording has passed midnight
+                frames[role] += to_frames(Timecode(hours=24))
+        if origin_frame and row.origin is None:
+            first = min(map(to_frames, timecodes.values()))
+            length = (seconds or ASSUMED_DURATION_SECONDS) * float(fps)
             # An EDL has source timecodes by definition; other tables usually count from zero.
             if first < length and (not row.is_event or min(frames.values()) >= length):
                 self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another one")

@@ -111,7 +111,8 @@ def iter_videos(
     elif not isinstance(inputs, (Video, os.PathLike, Iterable)):
         raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(inputs)}")
     else:
-        for index, item in enumerate([inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs):
+        items = [inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs
+        for index, item in enumerate(items):
             yield from _expand_input(item, index, pattern, output_path, recursive)
 
 
@@ -126,7 +127,8 @@ def _expand_input(
         return [Video(item, id=f"array_{index}")]
     if isinstance(item, str) and not item.strip():
         raise SettingsError(EMPTY_PATH_MESSAGE)
-    if is_glob(location := os.fspath(item)):
+    location = os.fspath(item)
+    if is_glob(location):
         return [Video(url) for url in glob_urls(location, error=SettingsError)]
     if recursive and _is_remote_folder(location):
         urls = glob_urls(f"{location.rstrip('/')}/**/{pattern or '*'}", error=SettingsError)
@@ -142,7 +144,7 @@ def _is_remote_folder(location: str) -> bool:
 
 def list_given_paths(paths: VideoInputs) -> list[str]:
     """Return the inputs that are plain paths or URLs. An iterator is not consumed, and gives none."""
-    items = [paths] if isinstance(paths, (str, os.PathLike)) else paths if isinstance(paths, (list, tuple)) else []
+    items = paths if isinstance(paths, (list, tuple)) else [paths]
     return [os.fspath(item) for item in items if isinstance(item, (str, os.PathLike))]
 
 
@@ -177,20 +179,25 @@ def iter_tasks(
     for task in _create_tasks(indexed, run):
         if choose_name is not None:
             task = choose_name(task)
-        first = by_name.setdefault(task.name, task.video) if tracks_names and task.error is None else task.video
+        first = task.video
+        if tracks_names and task.error is None:
+            first = by_name.setdefault(task.name, task.video)
         if first is not task.video:
             if _is_duplicate(task, first):
                 continue
             task = _with_name_clash(task, first, "its outputs would have the same names as those")
-        elif task.name and (names := [name for name in get_colliding_names(task.name) if name in by_name]):
-            task = _with_name_clash(task, by_name[names[0]], "one of its outputs would have the same name as one")
+        elif task.name:
+            clashing = [by_name[name] for name in get_colliding_names(task.name) if name in by_name]
+            if clashing:
+                task = _with_name_clash(task, clashing[0], "one of its outputs would have the same name as one")
         if task.index % num_shards == shard:
             yield task
 
 
 def _create_tasks(indexed: Iterator[tuple[int, Video]], run: RunSettings) -> Iterator[Task]:
     """Identify the videos, concurrently if the list starts with a URL."""
-    if (first := next(indexed, None)) is not None:
+    first = next(indexed, None)
+    if first is not None:
         concurrency = get_concurrency(first[1].path)
         yield from map_concurrently(lambda item: _create_task(*item, run), chain([first], indexed), concurrency)
 

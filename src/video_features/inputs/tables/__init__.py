@@ -1,6 +1,6 @@
 """Parsing tables of videos and segments, in three steps that `video_lists.py` drives.
 
-1. file → rows: `table_readers`, `edl`, `label_files`; `boris` and `packed_ranges` rewrite the rows of some tools
+1. file → rows: `table_readers`, `label_files`; `boris` and `columns.unpack_ranges` rewrite the rows of some tools
 2. column names → roles: `columns`
-3. cells → path, start and end: `cells`, `path_resolution`, `timecode_origins`
+3. cells → path, start and end: `cells`, `path_resolution`
 """

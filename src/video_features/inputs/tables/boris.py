@@ -52,7 +52,8 @@ class BorisConverter:
     """
 
     def __init__(self, resolve_path: Callable[[TableRow, str], str], warn: Callable[[str], None]) -> None:
-        self._resolve_path, self._warn = resolve_path, warn
+        self._resolve_path = resolve_path
+        self._warn = warn
 
     def convert(self, rows: Iterator[TableRow]) -> Iterator[TableRow]:
         head = list(islice(rows, 1))
@@ -68,6 +69,7 @@ class BorisConverter:
         return (_rename(row, original) for row in events)
 
     def _convert_events(self, rows: list[TableRow]) -> Iterator[TableRow]:
+        """Yield the events with the times in their files. Point events, which have no duration, are skipped."""
         observations = defaultdict[str, list[TableRow]](list)
         for row in rows:
             observations[cell_text(row.cells.get(OBSERVATION))].append(row)
@@ -103,8 +105,9 @@ class BorisConverter:
         elif not match:
             lengths = [*self._measure_named_files(row, names)]
         elif len(lengths) != len(names) or None in lengths:
-            lengths = [*self._measure(row, names[:-1]), UNLIMITED]
-        playlist, start = [], _get_time(row, "Time offset (s)") or Decimal(0)
+            lengths = [*self._measure_files(row, names[:-1]), UNLIMITED]
+        playlist = []
+        start = _get_time(row, "Time offset (s)") or Decimal(0)
         for name, length in zip(names, lengths, strict=True):
             assert length is not None
             playlist.append(_File(name, start, start + length))
@@ -117,27 +120,28 @@ class BorisConverter:
         if len(names) == 1:
             if total is None:
                 return [UNLIMITED]
-            length = self._probe(row, names[0])
+            length = self._probe_duration(row, names[0])
             if length is None:
                 self._warn("a video cannot be read, so its BORIS observation is assumed to have no earlier files")
             if length is None or length > total - LENGTH_TOLERANCE_SECONDS:
                 return [UNLIMITED]
         if total is None:
             raise _unknown_times_error(row, "it has several files, but no 'Source' or 'Total length'")
-        lengths = self._measure(row, names)
+        lengths = self._measure_files(row, names)
         if abs(total - sum(lengths)) > LENGTH_TOLERANCE_SECONDS:
             raise _unknown_times_error(row, f"it lasts {total} s, but the files with events last {sum(lengths)} s")
         return lengths
 
-    def _measure(self, row: TableRow, names: list[str]) -> list[Decimal]:
+    def _measure_files(self, row: TableRow, names: list[str]) -> list[Decimal]:
         lengths = []
         for name in names:
-            if (length := self._probe(row, name)) is None:
+            length = self._probe_duration(row, name)
+            if length is None:
                 raise _unknown_times_error(row, f"the duration of {self._locate(row, name)} cannot be read")
             lengths.append(length)
         return lengths
 
-    def _probe(self, row: TableRow, name: str) -> Decimal | None:
+    def _probe_duration(self, row: TableRow, name: str) -> Decimal | None:
         """Return a file's declared duration. It may have been moved from another machine into `video_root`."""
         from ...media.media_file import MediaFile  # imports the FFmpeg libraries
 
@@ -151,6 +155,7 @@ class BorisConverter:
         return None
 
     def _locate(self, row: TableRow, name: str) -> str:
+        """Return the path that the row would have if it named this file."""
         column = _get_file_column(row)
         return self._resolve_path(row._replace(cells={**row.cells, column: name}), column)
 
@@ -179,7 +184,9 @@ def _split_event(row: TableRow, playlist: list[_File]) -> Iterator[TableRow]:
     column = _get_file_column(row)
     if len(playlist) == 1 and not playlist[0].start:
         name = cell_text(row.cells.get(column))
-        yield row._replace(cells={**row.cells, column: playlist[0].name if name in ("", "Not found") else name})
+        if name in ("", "Not found"):
+            name = playlist[0].name
+        yield row._replace(cells={**row.cells, column: name})
         return
     start, stop = _get_time(row, START), _get_time(row, STOP)
     if start is None or stop is None or stop < start:
@@ -190,9 +197,10 @@ def _split_event(row: TableRow, playlist: list[_File]) -> Iterator[TableRow]:
             f"{row.place}: {start}–{stop} s is outside the files of its BORIS observation; correct or remove the row"
         )
     for file in files:
-        first, last = max(start, file.start) - file.start, min(stop, file.end) - file.start
+        first = max(start, file.start) - file.start
+        last = min(stop, file.end) - file.start
         times = {START: first, STOP: last, DURATION: last - first}
-        as_cell = str if row.separator else float
+        as_cell = str if row.separator else float  # the cells of CSV are strings
         cells = {name: as_cell(time) for name, time in times.items() if name in row.cells}
         yield row._replace(cells={**row.cells, **cells, column: file.name})
 

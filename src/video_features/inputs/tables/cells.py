@@ -38,6 +38,7 @@ DASHED_TIME = r"(\d[\d:.]*(?:,\d+)? ?[a-z]{0,7}|\.\d+)"
 TIME_PAIR = re.compile(
     rf"(?i)[\[(]?\s*(?:{BRACKETED_TIME}[,;\s]\s*{BRACKETED_TIME}|{DASHED_TIME}\s*(?:-+>?|[–—~]|to|bis)\s*{DASHED_TIME})\s*[\])]?"
 )
+LENIENT_FPS = Decimal(1000)  # so high that the frames field of any timecode is valid
 
 NumberedLines = Iterator[tuple[int, str]]  # (1-based number, line)
 
@@ -60,7 +61,9 @@ def cell_text(cell: Any) -> str:
     """Return a cell as a stripped string. Spreadsheets may store the name 12 as 12.0."""
     if isinstance(cell, float) and cell.is_integer():
         cell = int(cell)
-    return "" if cell is None or (isinstance(cell, float) and is_missing(cell)) else str(cell).strip()
+    if cell is None or (isinstance(cell, float) and is_missing(cell)):
+        return ""
+    return str(cell).strip()
 
 
 def cell_value(cell: Any) -> str:
@@ -109,35 +112,40 @@ def parse_cell_seconds(
     if fps is None and (unit == "frames" or TIMECODE.fullmatch(text)):
         raise SettingsError("this counts frames, but the frame rate is unknown; add an fps column, or give source_fps")
     text = " ".join(unicodedata.normalize("NFKC", text).replace("\u2212", "-").split())  # also １．５
-    sign, text = (-1, text[1:]) if text.startswith("-") else (1, text)
+    sign = -1 if text.startswith("-") else 1
+    text = text.removeprefix("-")
     if match := CLOCK_TIME.fullmatch(text):
         days, hours, minutes = (int(part or 0) for part in match.groups()[:3])
         seconds = _parse_number(match[4], commas=None)
         if seconds >= 60 or (minutes >= 60 and match[2]):
             raise ValueError
         return sign * (((days * 24 + hours) * 60 + minutes) * 60 + seconds)
-    if fps and (timecode := parse_cell_timecode(text)):
+    timecode = parse_cell_timecode(text) if fps else None
+    if fps and timecode:
         if timecode.frames >= round(fps):
             raise ValueError
         return frame_number_to_seconds(Decimal(timecode.to_frames(round(fps))), fps)
     if WITH_UNITS.fullmatch(text):
-        parts = re.findall(WITH_UNIT, text.lower())
-        return sign * sum(
-            (_parse_number(n, commas=commas) * SECONDS_PER_UNIT[symbol] for n, symbol in parts), Decimal()
-        )
+        total = Decimal(0)
+        for amount, symbol in re.findall(WITH_UNIT, text.lower()):
+            total += _parse_number(amount, commas=commas) * SECONDS_PER_UNIT[symbol]
+        return sign * total
     number = sign * _parse_number(text, commas=commas)
-    return frame_number_to_seconds(number, fps) if unit == "frames" and fps else number * SECONDS_PER_UNIT.get(unit, 1)
+    if unit == "frames" and fps:
+        return frame_number_to_seconds(number, fps)
+    return number * SECONDS_PER_UNIT.get(unit, 1)
 
 
 def parse_cell_timecode(cell: Any) -> Timecode | None:
     """Return the SMPTE timecode in a cell, such as 00:00:02:12; None for anything else, such as 00:00:02.12."""
-    return Timecode.parse(text) if TIMECODE.fullmatch(text := cell_text(cell)) else None
+    text = cell_text(cell)
+    return Timecode.parse(text) if TIMECODE.fullmatch(text) else None
 
 
 def try_parse_time(cell: Any) -> Decimal | None:
     """Parse a cell leniently as a time or a number, to classify an unknown column."""
     try:
-        return parse_cell_seconds(cell, fps=Decimal(1000), commas=None)
+        return parse_cell_seconds(cell, fps=LENIENT_FPS, commas=None)
     except (ValueError, ArithmeticError):
         return None
 
@@ -152,11 +160,13 @@ def parse_cell_fps(cell: Any) -> Decimal | None:
 
 
 def _parse_number(text: str, *, commas: bool | None) -> Decimal:
+    """Parse 1.5, 1,5 or 1,234.5. Rejects 1,234, or 1.234 with decimal `commas`, as ambiguous, unless that is None."""
     mark = "." if commas else ","
     if commas is not None and re.fullmatch(rf"[1-9]\d{{0,2}}[{mark}]\d{{3}}", text):
         decimal, integer = text.replace(",", "."), text.replace(mark, "")
         raise SettingsError(f"it may be {decimal} or {integer}; write it without a {'point' if commas else 'comma'}")
-    number = Decimal(THOUSANDS_GROUPS.sub(lambda match: re.sub("[., ]", "", match[0]), text).replace(",", "."))
+    ungrouped = THOUSANDS_GROUPS.sub(lambda match: re.sub("[., ]", "", match[0]), text)
+    number = Decimal(ungrouped.replace(",", "."))
     if not number.is_finite():
         raise ValueError
     return number

@@ -4,18 +4,20 @@ Names are split into words, and a column gets a role only if all of its words ar
 
     start_time_ms, startTimeMs, Start time (ms)   →  {start, time, ms}       →  role "start", unit "ms"
     narration_timestamp                           →  {narration, timestamp}  →  no role
+
+A column that lists several labeled time ranges in each cell, as in Charades, is first unpacked into rows:
+
+    id     actions                           id     actions  label  start_seconds  end_seconds
+    AB12C  c092 0.0 1.5;c147 2.2 4.0    →    AB12C  c092     c092   0.0            1.5
+                                             AB12C  c147     c147   2.2            4.0
 """
-# MERGED packed_ranges: Unpacking cells that list several labeled time ranges, as in Charades.
-#
-# id     actions                           id     actions  label  start_seconds  end_seconds
-# AB12C  c092 0.0 1.5;c147 2.2 4.0    →    AB12C  c092     c092   0.0            1.5
-#                                          AB12C  c147     c147   2.2            4.0
 
 from __future__ import annotations
 
 import functools
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
 from itertools import chain, permutations
 from typing import Any
 
@@ -23,18 +25,17 @@ from ...errors import SettingsError, pluralize, short_repr
 from ...outputs.segments import SEGMENT_COLUMNS
 from .cells import TableRow, cell_text, cell_value, has_media_suffix, parse_time_pair, try_parse_time
 
-PACKED_RANGE = re.compile(r"(\S.*?)\s+(-?\d+(?:\.\d+)?)\s+(-?\d+(?:\.\d+)?)")
-PACKED_COLUMN_WORDS = {"action", "actions", "activities", "annotations", "events", "labels", "segments"}
-
 
 def _words(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
+# The words that give a column a time role, in English, German, French and Spanish.
 START_WORDS = _words("start starts begin begins onset from in first t0 tmin tstart ss von beginn début debut inicio")
 END_WORDS = _words("end ends stop stops finish to out until till last offset t1 tmax tend bis ende fin")
 LENGTH_WORDS = _words("duration dur length len dauer durée duree duración duracion")
-UNIT_WORDS = {  # in order of preference, for tables that repeat a time in several units
+TIME_ROLE_WORDS = {"start": START_WORDS, "end": END_WORDS, "length": LENGTH_WORDS}
+UNIT_WORDS = {  # in order of preference, for tables that repeat a time in several units; "" is a name without a unit
     "s": _words("s sec secs second seconds"),
     "": frozenset[str](),
     "ms": _words("ms msec msecs millis millisecond milliseconds"),
@@ -42,43 +43,60 @@ UNIT_WORDS = {  # in order of preference, for tables that repeat a time in sever
     "m": _words("min mins minute minutes"),
     "h": _words("h hour hours"),
 }
-# Two columns are the same time in different units if the second value is at least this many tenths of the first.
-MIN_RATIO_TENTHS = {("s", ""): 9, ("s", "ms"): 9000, ("s", "frames"): 100, ("", "ms"): 9000, ("", "frames"): 20}
+# A table may repeat a time in a finer unit (`start_s` 2.5, `start_ms` 2500), or split it (`start_s` 2, `start_ms` 500).
+# It is a repeat if the second value is always at least this many times the first.
+MIN_REPEAT_RATIOS = {
+    ("s", ""): Decimal("0.9"),  # the same value, less 10% for rounding
+    ("s", "ms"): Decimal(900),  # 1000, less 10% for rounding
+    ("", "ms"): Decimal(900),
+    ("s", "frames"): Decimal(10),  # at least 10 fps
+    ("", "frames"): Decimal(2),  # at least 2 fps
+}
 TIMESTAMP_WORDS = _words("time zeit times timestamp timestamps timecode")
 TIME_WORDS = TIMESTAMP_WORDS | _words("ts segment moment interval span window range")
 RANGE_WORDS = START_WORDS.union(END_WORDS, TIME_WORDS, *UNIT_WORDS.values())  # may name a (start, end) column
 VAGUE_WORDS = _words("in out first last to s second")  # `first_trial` need not be a time
+# An unassigned numeric column with one of these words is refused, because ignoring it may drop a time.
 CERTAIN_TIME_WORDS = (START_WORDS | END_WORDS | TIMESTAMP_WORDS | UNIT_WORDS["s"]) - VAGUE_WORDS
-SEVERAL_NUMBERS = re.compile(r"(?i)(array\()?(?!\[\[)([^a-z]*\d[^a-z]+\d[^a-z]*|\[.*\d.*)")  # but not nested lists
+# Words that leave a time role unchanged, as in `clip_start_time`.
 TIME_QUALIFIERS = _words("video clip event action cue t tc point mark of at the").union(
     TIME_WORDS, *UNIT_WORDS.values()
 )
+
 VIDEO_WORDS = _words("video videos media movie clip recording")
-TIME_ROLE_WORDS = {"start": START_WORDS, "end": END_WORDS, "length": LENGTH_WORDS}
-PATH_ROLE_WORDS = {  # the first match wins
+PATH_ROLE_WORDS = {  # the first match wins: `video_url` is a link
     "link": _words("url link"),
     "video_id": _words("id uid vid yt ytid youtube"),
     "audio": _words("audio wav"),
     "file": _words("path paths file pathname"),
     "video": VIDEO_WORDS,
 }
+# Words that leave a path role unchanged, as in `original_file_name`.
 PATH_QUALIFIERS = _words(
     "name full relative rel absolute abs local original source src input content segment to of the"
 )
 PATH_ROLES = ("file", "video", "audio", "link", "video_id", "id")  # in order of preference; `id` also names outputs
-COMPOUND_WORD = re.compile(  # `starttime`, `videoid`
+
+COMPOUND_WORD = re.compile(  # the first half of `starttime` or `videoid`
     "(start|begin|end|stop|time|frame|video|clip|audio|file|youtube|yt)"
     "(?=(start|end|time|sec|ms|frame|rate|id|path|file|name|url))"
 )
 TIME_FORMAT_HINT = re.compile(r"\b(h+:)?m+:s+\b([.,:][a-z]+)?")  # as in `Start (hh:mm:ss)`
+# Columns of well-known datasets whose numbers are not times, so they are ignored without a warning.
 NON_TIME_COLUMN = re.compile(
     r"(?i)unnamed|label|class|categor|id$|index|idx|width|height|size|bytes|count|num|score|conf|split|fold|year|track|"
     r"quality|relevan|rating|valence|arousal|view|like|comment|annotat|lead_time|^frame_timestamp|^(age|lat|lon)|^[xywh]?\d?$"
 )
+# Columns that describe a segment, and so cannot identify its video.
 DESCRIPTION_COLUMN = re.compile(
     r"(?i)^(unnamed.*|index|)$|label|class|categor|text|caption|sentence|word|title|descri|note|comment|annotat|"
     r"action|event|type|speaker|score|conf|prob|scene|shot|chapter"
 )
+PACKED_COLUMN_WORDS = _words("action actions activities annotations events labels segments")
+
+PACKED_RANGE = re.compile(r"(\S.*?)\s+(-?\d+(?:\.\d+)?)\s+(-?\d+(?:\.\d+)?)")  # label, start, end: c092 0.0 1.5
+SEVERAL_NUMBERS = re.compile(r"(?i)(array\()?(?!\[\[)([^a-z]*\d[^a-z]+\d[^a-z]*|\[.*\d.*)")  # 1 2 3, but not [[1, 2]]
+# The web page of a video, which cannot be opened as a file.
 VIDEO_PAGE_URL = re.compile(
     r"(?i)https?://(www\.|m\.|music\.)?(youtube(-nocookie)?\.com|youtu\.be|(vimeo|dailymotion|bilibili|tiktok)\.com)/"
 )
@@ -91,10 +109,13 @@ NESTED_RANGES = re.compile(
 @functools.cache
 def column_words(column: str) -> frozenset[str]:
     """Split a column name into lowercase words."""
-    spaced = re.sub(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", " ", column.replace("YouTube", "Youtube"))
-    spaced = "video" if column == "FullName" else spaced  # PowerShell's name for a file's path
+    if column == "FullName":  # PowerShell's name for a file's path
+        return _words("video")
+    camel_case_boundary = r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])"
+    spaced = re.sub(camel_case_boundary, " ", column.replace("YouTube", "Youtube"))
     spaced = TIME_FORMAT_HINT.sub("", spaced.lower().replace("ss.msec", "sec"))
-    return _words(COMPOUND_WORD.sub(r"\1 ", " ".join(re.findall(r"[^\W_]+", spaced))))
+    without_punctuation = " ".join(re.findall(r"[^\W_]+", spaced))
+    return _words(COMPOUND_WORD.sub(r"\1 ", without_punctuation))
 
 
 @functools.cache
@@ -132,7 +153,7 @@ def column_unit(column: str) -> str:
 def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
     """Return whether a row is a header. Stricter unless `is_first`: below a title, `Video, part 2` may be a name."""
     named = [cell for cell in cells if cell]
-    roles = [role for cell in named if (role := column_role(cell))]
+    roles = [column_role(cell) for cell in named if column_role(cell)]
     if not roles or any(has_media_suffix(cell) or try_parse_time(cell) is not None for cell in named):
         return False
     if len(named) == 1:
@@ -162,36 +183,54 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict
 
 def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict[str, str]:
     by_role: dict[str, list[str]] = {}
+    names = list(rows[0])
     # PySceneDetect repeats each time in seconds as a frame number, which counts from 1.
-    names = [name for name in rows[0] if "Scene Number" not in rows[0] or column_unit(name) != "frames"]
+    if "Scene Number" in names:
+        names = [name for name in names if column_unit(name) != "frames"]
     pages = [name for name in names if any(VIDEO_PAGE_URL.match(cell_text(row[name])) for row in rows)]
     if any(column_role(name) in PATH_ROLES for name in names if name not in pages):
         names = [name for name in names if name not in pages]  # they only say where the videos were downloaded from
     for name in sorted(names, key=lambda name: list(UNIT_WORDS).index(column_unit(name))):
         by_role.setdefault(column_role(name), []).append(name)
 
-    def only(role: str) -> str:
+    def choose_column(role: str) -> str:
         first, *others = by_role.get(role, [""])
-        for other in others:  # the same time in another unit, or its remainder, as with `start_min` and `start_sec`
-            tenths = MIN_RATIO_TENTHS.get((column_unit(first), column_unit(other)), 0)
-            pairs = [(try_parse_time(row[first]) or 0, try_parse_time(row[other]) or tenths) for row in rows]
-            if not tenths or any(10 * second < tenths * time for time, second in pairs):
+        for other in others:
+            if not _repeats_time(rows, first, other):
                 raise SettingsError(f"{first!r} and {other!r} may both be a segment's {role}; rename or remove one")
         return first
 
-    start, end, length, offset = map(only, ("start", "end", "length", "offset"))
-    if offset and not (start and (end or length)):
+    start, end, length, offset = map(choose_column, ("start", "end", "length", "offset"))
+    if offset and not (start and (end or length)):  # it is the end after an `onset`, and the start before a length
         if "onset" not in column_words(start) and (start or end or not length):
             raise _ambiguity_error(offset, "where a segment starts, or where it ends")
-        start, end = (start, offset) if start else (offset, "")
+        if start:
+            end = offset
+        else:
+            start = offset
     if end and length and not start:
         meanings = f"the length of a segment that ends at {end!r}, or of the entire video"
         raise _ambiguity_error(length, meanings, "video_duration")
     columns = {"path": _find_path_column(by_role, rows[0], has_root=has_root), "fps": by_role.get("fps", [""])[0]}
-    columns |= {"start": start, "end": end, "length": start and length}  # without a start, it is the video's length
+    columns |= {"start": start, "end": end}
+    if start:  # otherwise it is the video's length
+        columns["length"] = length
     if column_role(columns["path"]) not in ("video_id", "id"):  # next to a `video_id`, `id` identifies the row
-        columns["id"] = only("id")
+        columns["id"] = choose_column("id")
     return {role: name for role, name in columns.items() if name}
+
+
+def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) -> bool:
+    """Return whether `other` has the same times as `column` in a finer unit, rather than their remainders."""
+    min_ratio = MIN_REPEAT_RATIOS.get((column_unit(column), column_unit(other)))
+    if min_ratio is None:
+        return False
+    for row in rows:
+        time = try_parse_time(row[column]) or 0
+        other_time = try_parse_time(row[other]) or 10 * min_ratio  # empty or 0 passes for a repeat of up to 10 s
+        if other_time < min_ratio * time:
+            return False
+    return True
 
 
 def check_units(cells: Mapping[str, Any]) -> None:
@@ -200,7 +239,8 @@ def check_units(cells: Mapping[str, Any]) -> None:
         unit = column_unit(other)
         if column_unit(name) or unit in ("", "s") or (unit == "frames" and column_words(name) & TIMESTAMP_WORDS):
             continue
-        if re.fullmatch(r"[\d.,]*[1-9][\d.,]*", text := cell_text(cells[name])):
+        text = cell_text(cells[name])
+        if re.fullmatch(r"[\d.,]*[1-9][\d.,]*", text):  # zero is the same in any unit
             word = {"m": "minutes", "h": "hours"}.get(unit, unit)
             meanings = f"{text} seconds, or {text} {word} like {other!r}"
             raise SettingsError(f"{name!r} may be {meanings}; rename it to {name}_seconds or {name}_{word}")
@@ -217,7 +257,9 @@ def find_nested_column(row: Mapping[str, Any]) -> str | None:
 
 def _has_time(column: str, cell: Any) -> bool:
     role = column_role(column)
-    return bool(cell_value(cell) if role in ("start", "end", "offset") else role == "when" and parse_time_pair(cell))
+    if role in ("start", "end", "offset"):
+        return bool(cell_value(cell))
+    return role == "when" and parse_time_pair(cell) is not None
 
 
 def is_label_table(names: Iterable[str]) -> bool:
@@ -236,9 +278,10 @@ def _find_path_column(by_role: Mapping[str, list[str]], row: Mapping[str, Any], 
     candidates = by_role.get(roles[0], [])
     texts = {name: cell_text(row[name]) for name in candidates if not isinstance(row[name], (list, dict))}
     if not texts or roles[0] == "id":  # recognize a column such as `name` or `Datei` by its values
-        texts = {name: text for name, cell in row.items() if has_media_suffix(text := cell_text(cell))} or texts
-    longest = max(texts, key=lambda name: len(texts[name]), default="")
-    if other := next((name for name, text in texts.items() if text not in texts[longest]), None):
+        texts = {name: cell_text(cell) for name, cell in row.items() if has_media_suffix(cell_text(cell))} or texts
+    longest = max(texts, key=lambda name: len(texts[name]), default="")  # a path rather than the name that it contains
+    other = next((name for name, text in texts.items() if text not in texts[longest]), None)
+    if other:
         raise SettingsError(f"{longest!r} and {other!r} name different files; rename or remove one column")
     return longest
 
@@ -252,13 +295,15 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
     Raises:
         SettingsError: A column may contain the missing time, so ignoring it would extract too much.
     """
-    ranges, unknown, has_time = list[str](), list[str](), {"start", "end"} & columns.keys()
+    ranges: list[str] = []
+    unknown: list[str] = []
+    has_time = "start" in columns or "end" in columns
     for name in rows[0]:
         role, words = column_role(name), column_words(name)
-        cells = [text for row in rows if (text := cell_value(row[name]))]
         if role not in ("", "when", "video") or name == columns.get("path") or NON_TIME_COLUMN.search(name):
             continue
-        pairs = list(filter(parse_time_pair, cells))
+        cells = [cell_value(row[name]) for row in rows if cell_value(row[name])]
+        pairs = [cell for cell in cells if parse_time_pair(cell)]
         are_times = cells and all(parse_time_pair(cell) or try_parse_time(cell) is not None for cell in cells)
         is_sure = words & CERTAIN_TIME_WORDS or "." in "".join(pairs) or re.search(r"\d:\d\d", " ".join(cells))
         if not has_time and ((pairs and words & RANGE_WORDS) or (role == "when" and not cells)):
@@ -269,7 +314,8 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
             unknown.append(name)
     if len(ranges) > 1:
         raise SettingsError(f"{ranges[0]!r} and {ranges[1]!r} may both be a segment's times; rename or remove one")
-    return "".join(ranges), unknown
+    range_column = ranges[0] if ranges else ""
+    return range_column, unknown
 
 
 def _ambiguity_error(name: str, meanings: str, new_name: str = "start_seconds or end_seconds") -> SettingsError:
@@ -306,13 +352,16 @@ def _is_packed(column: str, text: str) -> bool:
 
 
 def _unpack_column(rows: Iterable[TableRow], column: str, warn: Callable[[str], None]) -> Iterator[TableRow]:
-    empty_rows, empty_ranges = list[str](), list[str]()
+    """Yield a row for each range in a column of cells such as `c092 0.0 1.5;c147 2.2 4.0`."""
+    empty_rows: list[str] = []
+    empty_ranges: list[str] = []
     for row in rows:
         parts = _split_ranges(cell_value(row.cells.get(column)))
         if not parts:
             empty_rows.append(row.place)
         for part in parts:
-            if (match := PACKED_RANGE.fullmatch(part)) is None:
+            match = PACKED_RANGE.fullmatch(part)
+            if match is None:
                 raise SettingsError(
                     f"{row.place}: expected a label, a start and an end in {column!r}, such as c092 11.9 21.2, "
                     f"found {short_repr(part)}; correct or remove it"

@@ -35,7 +35,8 @@ def match_spelling_on_disk(path: str) -> str:
     for part in Path(path).relative_to(resolved).parts:
         forms = part, unicodedata.normalize("NFC", part), unicodedata.normalize("NFD", part), decode_cp1252(part)
         candidates = [os.path.join(resolved, form) for form in forms]  # noqa: PTH118
-        if not (resolved := next(filter(path_exists, candidates), "")):
+        resolved = next(filter(path_exists, candidates), "")
+        if not resolved:
             return path
     return resolved
 
@@ -73,7 +74,10 @@ class VideoRoot:
         if URL_PREFIX.match(joined) or has_media_suffix(path) or path_exists(joined):
             return joined
         candidates = (match_spelling_on_disk(joined + suffix) for suffix in IMPLIED_SUFFIXES)
-        first, *others = list(filter(path_exists, candidates)) or [joined]
+        existing = [candidate for candidate in candidates if path_exists(candidate)]
+        if not existing:
+            return joined
+        first, *others = existing
         others = [other for other in others if not Path(other).samefile(first)]  # most systems ignore letter case
         if others:
             raise SettingsError(f"{path} may be {first} or {others[0]}; give a pattern, such as videos/{{id}}.mp4")
@@ -87,14 +91,16 @@ def find_video_by_stem(stems: Sequence[str], folder: str) -> str | None:
     except OSError:
         return None
     for stem, suffixes in product(stems, (VIDEO_SUFFIXES, AUDIO_SUFFIXES)):
-        if matches := [path for path in files if stem in (path.stem, path.name) and path.suffix.lower() in suffixes]:
-            first, *others = matches
-            if others:
-                raise SettingsError(f"its video may be {first} or {others[0]}; give one as --video-root")
-            return str(first)
+        matches = [path for path in files if stem in (path.stem, path.name) and path.suffix.lower() in suffixes]
+        if len(matches) > 1:
+            raise SettingsError(f"its video may be {matches[0]} or {matches[1]}; give one as --video-root")
+        if matches:
+            return str(matches[0])
     return None
 
 
 def _format_cell(text: str, spec: str) -> str:
     """Apply a format spec. {time_start:06d} converts to an integer, even from 30.000, while {id} keeps 007."""
-    return format(int(re.sub(r"\.0*$", "", text)) if spec.endswith("d") else text, spec)
+    if spec.endswith("d"):
+        return format(int(re.sub(r"\.0*$", "", text)), spec)
+    return format(text, spec)

@@ -49,9 +49,11 @@ def read_text_rows(
     """
     numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
     preamble: list[tuple[int, str]] = []
-    names, separator = list[str](), ""  # a tentative header: from a comment, or a list's single column
+    names: list[str] = []  # a tentative header: from a comment, or a list's single column
+    separator = ""
     for number, line in numbered:
-        text, rest = line.strip(), chain([(number, line)], numbered)
+        text = line.strip()
+        rest = chain([(number, line)], numbered)
         if not text:
             continue
         if "\0" in text:
@@ -65,27 +67,34 @@ def read_text_rows(
             return _read_json_rows(rest)
         if is_edl_line(text):
             return read_edl_rows(rest, is_name)
-        malformed = (entry for entry in preamble if re.search(r"\t\d|>", entry[1]))  # broken labels, not a title
-        if not names and (labels := read_label_rows(text, chain(malformed, rest))) is not None:
-            return labels
+        if not names:
+            malformed = (entry for entry in preamble if re.search(r"\t\d|>", entry[1]))  # broken labels, not a title
+            labels = read_label_rows(text, chain(malformed, rest))
+            if labels is not None:
+                return labels
         if not preamble and CUT_LIST.fullmatch(text):
             preamble.append((number, line))
             continue
         is_comment = text.startswith("#") and not looks_like_path(text)
         is_first = not names and all(line.lstrip().startswith("#") for _, line in preamble)
         candidate = text.lstrip("# ") if is_comment else line.strip(" \r\n")
-        if header := _parse_header(candidate, separators, is_first=is_first):
-            if not is_comment or len(header[0]) > 1:
+        header = _parse_header(candidate, separators, is_first=is_first)
+        if header and is_comment:
+            if len(header[0]) > 1:
                 names, separator = header
-            if not is_comment and (len(names) > 1 or column_role(names[0]) not in PATH_ROLES):
+            continue
+        if header:
+            names, separator = header
+            if len(names) > 1 or column_role(names[0]) not in PATH_ROLES:
                 return _read_csv_rows(names, separator, numbered, is_name)
-            preamble = preamble if is_comment else []
+            preamble = []
             continue
         if not is_comment:
             if 1 < len(names) <= len(_split_cells(text, separator)):
                 return _read_csv_rows(names, separator, rest, is_name)
-            if pattern := next((pattern for pattern in HEADERLESS_FORMATS if re.fullmatch(pattern, text)), None):
-                return _read_headerless_rows(pattern, rest)
+            for pattern in HEADERLESS_FORMATS:
+                if re.fullmatch(pattern, text):
+                    return _read_headerless_rows(pattern, rest)
             _check_is_path(f"line {number}", text, separators)
             if looks_like_path(text):
                 return _read_list_rows(chain(preamble, rest), is_name)
@@ -106,10 +115,12 @@ def _split_cells(line: str, separator: str) -> list[str]:
 
 def _parse_header(text: str, separators: str, *, is_first: bool) -> tuple[list[str], str] | None:
     """Return (column names, separator) if the line is a header."""
-    names, separator = max(((_split_cells(text, sep), sep) for sep in separators), key=lambda split: len(split[0]))
+    separator = max(separators, key=lambda candidate: len(_split_cells(text, candidate)))
+    names = _split_cells(text, separator)
     if len(names) == 1:  # `path start end` or `path label`, but not a title such as `Start of the film`
-        roles = set(map(column_role, words := _split_cells(text, " ")))
-        is_known = words[1:] and (words[0] == "path" or words[:2] == ["start_seconds", "end_seconds"])
+        words = _split_cells(text, " ")
+        roles = {column_role(word) for word in words}
+        is_known = len(words) > 1 and (words[0] == "path" or words[:2] == ["start_seconds", "end_seconds"])
         if is_known or ("" not in roles and roles & set(PATH_ROLES) and roles & {"start", "end"}):
             return words, " "
     return (names, separator) if is_header(names, is_first=is_first) and not looks_like_path(text) else None
@@ -117,19 +128,25 @@ def _parse_header(text: str, separators: str, *, is_first: bool) -> tuple[list[s
 
 def _check_is_path(place: str, text: str, separators: str) -> None:
     """Raise SettingsError if a line of a headerless file is more than a path: `a.mp4,1,5` or `abc 1.5 4.0`."""
-    for separator in "" if has_media_suffix(text) else (*separators, " "):
-        path, *others = list(filter(None, _split_cells(text, separator))) or [""]
+    if has_media_suffix(text):
+        return
+    for separator in (*separators, " "):
+        cells = [cell for cell in _split_cells(text, separator) if cell]
+        if len(cells) < 2:
+            continue
+        path, *others = cells
         may_have_times = separator != " " or "." in text
         are_times = may_have_times and len(others) > 1 and None not in map(try_parse_time, others[:2])
-        is_pair = may_have_times and others and None not in map(try_parse_time, (path, others[0]))
+        is_pair = may_have_times and None not in map(try_parse_time, cells[:2])
         if is_pair and not are_times:
-            header = separator.join(("start_seconds", "end_seconds", "label")[: 1 + len(others)])
+            header = separator.join(("start_seconds", "end_seconds", "label")[: len(cells)])
             raise SettingsError(
                 f"{place}: {short_repr(text)} may be a start and an end, a start and a duration, or a name and a "
                 f"label; name the columns in a line above, such as {header}"
             )
-        if others and (has_media_suffix(path) or are_times):
-            header = separator.join(("path", "label") if len(others) == 1 else ("path", "start_seconds", "end_seconds"))
+        if has_media_suffix(path) or are_times:
+            names = ("path", "label") if len(others) == 1 else ("path", "start_seconds", "end_seconds")
+            header = separator.join(names)
             raise SettingsError(
                 f"{place}: {short_repr(separator.join(others))} after {path} may be a start and an end, a start and a "
                 f"duration, a label, or belong to the name; name the columns in a line above, such as {header}"
@@ -162,21 +179,28 @@ def _read_csv_rows(
     """Yield the rows below the header. Raises SettingsError if a row has more cells than there are columns."""
     while not names[-1]:  # spreadsheets export trailing empty columns
         names.pop()
-    if duplicate := next((name for name in names if names.count(name) > 1 and column_role(name)), None):
-        raise SettingsError(f"two columns are called {duplicate!r}; rename or remove one")
+    for name in names:
+        if names.count(name) > 1 and column_role(name):
+            raise SettingsError(f"two columns are called {name!r}; rename or remove one")
     first, line = next(lines, (0, ""))
     if re.match(r'"\d+"', line) and len(_split_cells(line, separator)) == len(names) + 1:  # R adds row numbers
         names = ["", *names]
-    marks = ("# ",) if not names[0] or column_role(names[0]) else ()  # the first cell of `tag,path` may be `# dog`
+    allows_comments = not names[0] or bool(column_role(names[0]))  # the first cell of `tag,path` may be `# dog`
     names = _number_repeated([name[1:] if is_escaped(name) else name for name in names])
     number = first
     texts = chain([line], (line for _, line in lines))
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
     try:
         for cells in reader:
-            place, number = f"line {number}", first + reader.line_num  # a quoted cell may span several lines
+            place = f"line {number}"
+            number = first + reader.line_num  # of the next row: a quoted cell may span several lines
             filled = [cell for cell in cells if cell.strip()]
-            if not filled or (cells[0].startswith(marks if len(filled) > 1 else "#") and not is_name(cells[0])):
+            if not filled:
+                continue
+            is_comment = allows_comments and cells[0].startswith("# ")
+            if len(filled) == 1:
+                is_comment = cells[0].startswith("#")
+            if is_comment and not is_name(cells[0]):
                 continue
             if "\n" in "".join(filled) and any(_contains_rows(cell, separator) for cell in filled):
                 raise SettingsError(f"{place}: a cell continues to line {number - 1}; double any quotes inside cells")
@@ -191,7 +215,11 @@ def _read_csv_rows(
 
 def _number_repeated(names: list[str]) -> list[str]:
     """Keep all columns of one name, as `label` and `label_2`."""
-    return [f"{name}_{k + 1}" if name and (k := names[:i].count(name)) else name for i, name in enumerate(names)]
+    numbered = []
+    for index, name in enumerate(names):
+        occurrence = names[: index + 1].count(name)
+        numbered.append(f"{name}_{occurrence}" if name and occurrence > 1 else name)
+    return numbered
 
 
 def _contains_rows(cell: str, separator: str) -> bool:
@@ -223,15 +251,23 @@ def _read_json_rows(lines: NumberedLines) -> Iterator[TableRow]:
             continue
         if isinstance(value, dict) and "OTIO_SCHEMA" in value:
             raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
-        items = _find_video_items(value) or (value if isinstance(value, list) else [value])
+        items = _find_video_items(value)
+        if not items:
+            items = value if isinstance(value, list) else [value]
         items = [{"path": item} if isinstance(item, str) else item for item in items]
         if not (items and all(isinstance(item, dict) for item in items)):
             raise SettingsError(f"line {number}: expected objects with a path, or a list of paths")
-        for k, item in enumerate(items, 1):  # flatten objects such as "segment": {"start": 1.5, "end": 4}
-            objects = {name: cell for name, cell in item.items() if isinstance(cell, dict)}
-            inner = {f"{name} {key}": cell for name, cells in objects.items() for key, cell in cells.items()}
-            known = {name: cell for name, cell in inner.items() if column_role(name)}
-            yield TableRow(f"line {number}, item {k}", item | known)
+        for position, item in enumerate(items, 1):
+            yield TableRow(f"line {number}, item {position}", item | _flatten_known_cells(item))
+
+
+def _flatten_known_cells(item: dict[str, Any]) -> dict[str, Any]:
+    """Turn `"segment": {"start": 1.5}` into `"segment start": 1.5`, for the names that have a role."""
+    flattened: dict[str, Any] = {}
+    for name, cell in item.items():
+        if isinstance(cell, dict):
+            flattened |= {f"{name} {key}": value for key, value in cell.items() if column_role(f"{name} {key}")}
+    return flattened
 
 
 def _find_video_items(value: Any) -> list[Any]:
@@ -240,7 +276,8 @@ def _find_video_items(value: Any) -> list[Any]:
         return value if any(map(_names_video, value)) else []
     if not isinstance(value, dict):
         return []
-    members, rows = list(value.values()), [value]
+    members = list(value.values())
+    rows = [value]
     columns = [list(member.values()) if isinstance(member, dict) else member for member in members]
     are_lists = all(isinstance(column, list) for column in columns)
     if are_lists and len(set(map(len, columns))) == 1 and any(map(column_role, value)):
@@ -291,15 +328,18 @@ def read_workbook_rows(file: IO[bytes], is_name: Callable[[str], bool]) -> Itera
             sheet.reset_dimensions()  # some programs declare wrong dimensions
         tables = {sheet.title: [list(map(_excel_cell_text, row)) for row in sheet.rows] for sheet in sheets}
     except ImportError:
-        raise SettingsError('a workbook needs an extra: pip install "video_features[xlsx]"; or save as CSV') from None
+        raise SettingsError(f"{missing_extra_message('a workbook', 'xlsx')}; or save as CSV") from None
     except Exception as error:  # a corrupt archive can raise anything
         raise SettingsError(f"not an Excel workbook ({one_line_message(error)}); save it as .xlsx or CSV") from None
-    if any(re.search(rb"</f>(<v ?/>)?</c>", text) for text in texts):
+    if any(re.search(rb"</f>(<v ?/>)?</c>", text) for text in texts):  # a cell that ends after its formula
         raise SettingsError("formulas without their values; open the workbook in Excel or LibreOffice, and save it")
-    tables = {title: rows for title, rows in tables.items() if any(map(any, rows))} or {"": []}
-    tops = {title: chain(*rows[:MAX_PREAMBLE_LINES]) for title, rows in tables.items()}
-    titles = [title for title, top in tops.items() if any(column_role(cell) or has_media_suffix(cell) for cell in top)]
-    titles = titles or [*tables]
+    tables = {title: rows for title, rows in tables.items() if any(any(row) for row in rows)} or {"": []}
+    titles = []
+    for title, rows in tables.items():
+        first_cells = chain.from_iterable(rows[:MAX_PREAMBLE_LINES])
+        if any(column_role(cell) or has_media_suffix(cell) for cell in first_cells):
+            titles.append(title)
+    titles = titles or list(tables)
     if len(titles) > 1:
         log.warning("only the sheet %r is read, not %s", titles[0], ", ".join(map(repr, titles[1:])))
     text = io.StringIO()
