@@ -142,8 +142,8 @@ def test_combination(seed: int, sources: dict[str, Any], tmp_path: Path, monkeyp
     if is_exact or not planned.is_estimate:
         assert planned.shapes[feature] == features.shapes
     else:
-        (rows_planned, _), margin = planned.shapes.get(feature, {feature: (0, 1)})[feature], 2 * len(rows)
-        assert abs(rows_planned - len(features)) <= margin
+        (planned_steps, _), margin = planned.shapes.get(feature, {feature: (0, 1)})[feature], 2 * len(rows)
+        assert abs(planned_steps - len(features)) <= margin
 
     saved = load_features(tmp_path / "out", feature=feature)
     assert np.array_equal(saved.values[feature], features.values[feature])

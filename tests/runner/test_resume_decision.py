@@ -64,7 +64,7 @@ def test_state_of_a_stored_output(
     for overwrite, expected in ((False, state), (True, state_with_overwrite)):
         check = check_output(sink, name, provenance, source, overwrite=overwrite)
         assert check.state is expected
-        assert (check.saved is not None) == (expected is OutputState.DONE)
+        assert (check.finished is not None) == (expected is OutputState.DONE)
         assert (check.error is not None) == (expected is OutputState.CONFLICTING)
         assert (check.damage is not None) == (expected is OutputState.DAMAGED)
 

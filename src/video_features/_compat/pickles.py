@@ -12,6 +12,8 @@ from ..outputs.readers.load_features import iter_features
 from ..results import Features, LazyArrays
 from ..results.lazy_features import LazyFeatures
 from ..runner import dry_run, status
+from .runner import RENAMED_STATUS_FIELDS
+from .signatures import rename_keywords
 
 
 class Values(LazyArrays):
@@ -25,7 +27,8 @@ class Status(status.Status):
     """A status of any release. Attributes that were added later get their defaults."""
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update({**vars(status.Status("", "", {}, None)), **state})
+        defaults = vars(status.Status("", "", {}, None))
+        vars(self).update(defaults | rename_keywords(state, RENAMED_STATUS_FIELDS))
 
 
 class Plan(dry_run.Plan):
@@ -63,6 +66,7 @@ class StoredFeatures(LazyFeatures):
 
 
 def _iter_parts(value: Any) -> Iterator[Any]:
+    """Yield a pickled loader and, recursively, the objects that it refers to."""
     yield value
     if isinstance(value, partial):
         parts = [getattr(value.func, "__self__", None), *value.args]
@@ -82,6 +86,7 @@ def _list_features(root: str, array_type: Any) -> dict[str, LazyFeatures]:
 
 
 def _load_by_metadata(root: str, key: str, array_type: str) -> Features:
-    if (features := _list_features(root, array_type).get(key)) is None:
+    features = _list_features(root, array_type).get(key)
+    if features is None:
         raise OutputError(f"{root}: the pickled features are no longer in this folder; extract them again")
     return vars(features)["load"]()

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from .signatures import adapt_class
+
+RENAMED_STATUS_FIELDS = {"otherwise": "conflicting"}
+
 
 def adapt_status(status: Any) -> None:
-    """Adapt the result."""
+    adapt_class(status.Status, RENAMED_STATUS_FIELDS)

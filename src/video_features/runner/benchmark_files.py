@@ -59,9 +59,10 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
                 f"recipe {run.recipe}: its files need {request.get_feature(name)} under that name, with one model; "
                 "extract other models in another run"
             )
-    recipe.check(
-        {extractor.feature: {stream.key: stream.crops for stream in extractor.streams} for extractor in extractors}
-    )
+    crops = {}  # by feature and stream
+    for extractor in extractors:
+        crops[extractor.feature] = {stream.key: stream.crops for stream in extractor.streams}
+    recipe.check(crops)
     if isinstance(run.output_path, str):
         log.warning(
             "the files of %s are written only to a local folder: download the outputs, and run the same "
@@ -85,15 +86,16 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
     for provenance in provenances:
         for output in _find_outputs(root, provenance):
             videos[output.name][output.feature] = output
-    files = [
-        _VideoFile(file, root / recipe.name, video, {name: outputs[name] for name in sorted(file.features)})
-        for video, outputs in videos.items()
-        for file in recipe.files
-        if file.features <= outputs.keys()
-    ]
+    files = []
+    for video, outputs in videos.items():
+        for file in recipe.files:
+            if file.features <= outputs.keys():
+                inputs = {name: outputs[name] for name in sorted(file.features)}
+                files.append(_VideoFile(file, root / recipe.name, video, inputs))
     index = _get_index_path(recipe, root)
     written = _read_index(recipe, root)
-    if not (outdated := [file for file in files if run.verify or not file.is_complete(written)]):
+    outdated = [file for file in files if run.verify or not file.is_complete(written)]
+    if not outdated:
         return 0
     with hold_claim(root, index, run.claim_seconds):
         written = _read_index(recipe, root)  # another process may have written the same files
@@ -162,9 +164,14 @@ class _VideoFile:
             where = self.folder / self.file.path.format(video=self.video, crop="N")
             log.warning("%s: %s; no file is written", where, error)
             return []
-        return self._paths(shape[1] if self.file.has_crops else 1)
+        num_crops = shape[1] if self.file.has_crops else 1
+        return self._crop_paths(num_crops)
 
-    def _paths(self, count: int) -> list[Path]:
+    def _written_paths(self, written: BenchmarkIndex) -> list[Path]:
+        _digest, *sizes = written.get(self.name, [""])
+        return self._crop_paths(len(sizes))
+
+    def _crop_paths(self, count: int) -> list[Path]:
         return [self.folder / self.file.path.format(video=self.video, crop=crop) for crop in range(count)]
 
     @cached_property
@@ -179,7 +186,7 @@ class _VideoFile:
 
     def remove(self, written: BenchmarkIndex, keep: int = 0) -> None:
         """Remove the files that were written, except for those of the first `keep` crops."""
-        for path in self._paths(len(written.get(self.name, [""])) - 1)[keep:]:
+        for path in self._written_paths(written)[keep:]:
             try:
                 path.unlink(missing_ok=True)
             except OSError as error:
@@ -192,7 +199,7 @@ class _VideoFile:
 
         Raises OutputError if another file is in the way, such as the benchmark's published one, unless `overwrite`.
         """
-        ours = self._paths(len(written.get(self.name, [""])) - 1)
+        ours = self._written_paths(written)
         self.remove(written, keep=len(self.paths))
         if not self.paths:
             return 0
@@ -237,7 +244,8 @@ def _dequantized_values(features: Features) -> dict[str, Array]:
     """Return the values, multiplied by their scales for `dtype=int8`."""
     values = dict(features.values)
     for key, scales in (features.scales or {}).items():
-        values[key] = values[key] * scales.reshape(-1, *[1] * (values[key].ndim - 1))
+        other_axes = [1] * (values[key].ndim - 1)
+        values[key] = values[key] * scales.reshape(-1, *other_axes)
     return values
 
 
@@ -249,7 +257,9 @@ def _build_array(spec: BenchmarkArray, features: Mapping[str, Mapping[str, Array
         array = array[:, list(spec.crops)]
     if spec.vectors:
         array = array.reshape(-1, array.shape[-1])
-    return array if spec.rows is None else array[np.arange(spec.rows) % len(array)]
+    if spec.rows is not None:  # cut or repeat to a fixed length
+        array = array[np.arange(spec.rows) % len(array)]
+    return array
 
 
 def _dump(suffix: str, video: str, arrays: Mapping[str, Any], file: IO[bytes]) -> None:

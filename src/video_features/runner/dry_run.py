@@ -105,6 +105,7 @@ def plan_videos(request: Request) -> Iterator[Plan]:
 
 
 def _with_keys(plan: Plan, keys: dict[str, str]) -> Plan:
+    """Rename the keys of a plan's dicts by {extractor name: new key}. The names remain valid as aliases."""
     changes: dict[str, Any] = {}
     for attribute in ("frames", "sound_seconds", "shapes", "reasons", "not_applicable"):
         items = {keys.get(name, name): value for name, value in getattr(plan, attribute).items()}
@@ -141,27 +142,33 @@ class DryRun:
         return self._known is not None and bool(self._known.index.videos)
 
     def iter_plans(self) -> Iterator[Plan]:
-        for task in iter_tasks(self._videos, self._run, None if self._known is None else self._known.choose_name):
+        choose_name = None if self._known is None else self._known.choose_name
+        for task in iter_tasks(self._videos, self._run, choose_name):
             if task.error is not None:
                 reasons = dict.fromkeys(self._names, task.failed_outcome("", task.error).reason)
                 plan = Plan(task.location, reasons=reasons)
             else:
                 plan = self._compare_with_outputs(task, _plan_video(task, self._extractors, self._run, self._recipe))
-            if plan.reasons and self._run.prune and (fingerprint := get_fingerprint(task.video.path)):
-                self._unprocessed.append(fingerprint)
+            if plan.reasons and self._run.prune:
+                fingerprint = get_fingerprint(task.video.path)
+                if fingerprint:
+                    self._unprocessed.append(fingerprint)
             yield replace(plan, reasons={**plan.reasons, **self._weights_errors})
 
     def _compare_with_outputs(self, task: Task, plan: Plan) -> Plan:
+        """Add to a plan how the video has changed since its extraction, and its conflicts with existing outputs."""
         if self._known is None:
             return plan
-        current, reasons = task.source_metadata(self._run.source_fps), dict(plan.reasons)
+        current = task.source_metadata(self._run.source_fps)
+        reasons = dict(plan.reasons)
         matches: dict[str, SourceMatch | None] = {}
         for extractor in self._extractors:
             source = self._known.get_source(task.name, extractor.feature, get_model_name(extractor.settings) or "")
-            match = None if source is None else compare_sources(source.metadata, current, task.fingerprint)
-            matches[extractor.name] = match
-            if source is None or match is None:
+            if source is None:
+                matches[extractor.name] = None
                 continue
+            match = compare_sources(source.metadata, current, task.fingerprint)
+            matches[extractor.name] = match
             if match is SourceMatch.MOVED:
                 self._updated_paths.add(source.path)
                 self._known.note_move(task)
@@ -169,7 +176,8 @@ class DryRun:
             if conflict and not self._run.overwrite:
                 reasons[extractor.name] = task.failed_outcome(extractor.feature, OutputError(conflict)).reason
         if len(reasons) == len(self._extractors):
-            return replace(plan, reasons=reasons, change="changed" if SourceMatch.CHANGED in matches.values() else "")
+            change: Change = "changed" if SourceMatch.CHANGED in matches.values() else ""
+            return replace(plan, reasons=reasons, change=change)
         needs_work = [matches[name] for name in plan.shapes if matches[name] not in UNCHANGED]
         has_no_output = any(match is not SourceMatch.MOVED for match in needs_work)
         origin = self._known.find_origin(task) if has_no_output and task.fingerprint.sample_digest else []
@@ -181,10 +189,11 @@ class DryRun:
         """After `iter_plans`, return what `prune` would remove, and how many videos would be missing and pruned."""
         if self._known is None:
             return [], 0, 0
-        index, removals = self._known.index, list[Removal]()
+        index = self._known.index
+        removals: list[Removal] = []
         if self._run.prune:
             removals = find_prunable(index, self._folders, self._run, self._unprocessed)
-            removals = [removal for removal in removals if removal[0].path not in self._updated_paths]
+            removals = [(source, outputs) for source, outputs in removals if source.path not in self._updated_paths]
         pruned = {source.path for source, _ in removals}
         missing = count_missing(index, self._features, self._found_paths | self._updated_paths | pruned)
         return list(map(describe_removal, removals)), missing, len(pruned)
@@ -217,9 +226,7 @@ def _plan_video(task: Task, extractors: list[Extractor], run: RunSettings, recip
     location = task.location
     try:
         with task.open(run.source_fps) as source:
-            names = (extractor.feature for extractor in extractors if extractor.feature in SEGMENTING_FEATURES.values())
-            saved = {name: features for name in names if (features := _load_saved(name, task, run)) is not None}
-            plan = _plan_source(location, source, extractors, saved)
+            plan = _plan_source(location, source, extractors, _load_segmenting_outputs(task, extractors, run))
             if recipe is not None:
                 by_feature = _with_keys(plan, {extractor.name: extractor.feature for extractor in extractors})
                 plan.files.update(_plan_recipe_files(recipe, run.output_path, task.name, by_feature))
@@ -228,11 +235,16 @@ def _plan_video(task: Task, extractors: list[Extractor], run: RunSettings, recip
         return Plan(location, reasons={extractor.name: failure_reason(error, location) for extractor in extractors})
 
 
-def _load_saved(feature: str, task: Task, run: RunSettings) -> Features | None:
-    with suppress(OutputError):
-        if run.output_path is not None:
-            return load_features(join_location(run.output_path, feature), video=task.name, feature=feature)
-    return None
+def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSettings) -> dict[str, Features]:
+    """Return a video's shots and speech, by feature, as far as they are in the output folder."""
+    outputs = {}
+    for extractor in extractors:
+        feature = extractor.feature
+        if run.output_path is not None and feature in SEGMENTING_FEATURES.values():
+            with suppress(OutputError):
+                folder = join_location(run.output_path, feature)
+                outputs[feature] = load_features(folder, video=task.name, feature=feature)
+    return outputs
 
 
 def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, plan: Plan) -> FileShapes:
@@ -252,29 +264,35 @@ def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, 
     return files
 
 
-def _plan_source(location: str, source: MediaSource, extractors: list[Extractor], saved: dict[str, Features]) -> Plan:
-    """`saved` has the shots and the speech of the video, as far as they are in the output folder."""
+def _plan_source(
+    location: str, source: MediaSource, extractors: list[Extractor], segmenting_outputs: dict[str, Features]
+) -> Plan:
+    """Predict each extractor's shapes from the video's header, and from its stored shots and speech, by feature."""
 
     @cache
     def frame_size(options: ReadOptions) -> tuple[int, int]:
         height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
         return height, width
 
-    seconds, fps, is_estimate = None, None, False
+    seconds = fps = None
+    is_estimate = False
     plan = Plan(location)
     for extractor in extractors:
         name, feature = extractor.name, extractor.feature
         try:
             track, sampler = extractor.track(source), extractor.sampler(source)
             segments, per = get_segmentation_settings(extractor.settings)
-            segmentation = extractor.create_segmentation(source, saved.get(SEGMENTING_FEATURES.get(segments or "", "")))
+            segmenting_feature = SEGMENTING_FEATURES.get(segments or "", "")
+            segmentation = extractor.create_segmentation(source, segmenting_outputs.get(segmenting_feature))
             samplers = map(segmentation.create_sampler, segmentation.segments) if segmentation else [sampler]
             counts = [segment_sampler.expected_count() for segment_sampler in samplers]  # frames or audio samples
             count = sum(counts)
-            seconds = max(filter(None, (seconds, track.end_seconds)), default=None)
+            if track.end_seconds and (seconds is None or track.end_seconds > seconds):
+                seconds = track.end_seconds
             is_estimate = is_estimate or not sampler.is_count_exact or feature == SHOTS or segments is not None
             if extractor.audio is None:
-                fps, plan.frames[name] = track.describe().fps, count
+                fps = track.describe().fps
+                plan.frames[name] = count
             else:
                 plan.sound_seconds[name] = count / extractor.audio.rate
             if not count:
@@ -283,9 +301,12 @@ def _plan_source(location: str, source: MediaSource, extractors: list[Extractor]
                 check_min_length(name, extractor.streams, sampler, max(counts))
             size = partial(frame_size, ReadOptions.of(extractor.settings))
             steps_per_segment = [count_embeddings(extractor.streams, sampler, n) for n in counts]
-            steps = sum(map(bool, steps_per_segment) if per else steps_per_segment)
-            if feature in saved:
-                steps = len(saved[feature])
+            if feature in segmenting_outputs:
+                steps = len(segmenting_outputs[feature])
+            elif per:  # each segment is pooled into one embedding
+                steps = sum(1 for segment_steps in steps_per_segment if segment_steps)
+            else:
+                steps = sum(steps_per_segment)
             plan.shapes[name] = {stream.key: (steps, *_step_shape(stream, size)) for stream in extractor.streams}
         except NotApplicableError as error:
             plan.not_applicable[name] = failure_reason(error, location)

@@ -99,7 +99,9 @@ class Job:
         request, self._folders = resolve_folders(request.with_segmenting_features())
         self.num_missing: int | None = None
         self.num_pruned = 0
-        self._request, self._run, self._checks_paths = request, request.run, checks_paths
+        self._request = request
+        self._run = request.run
+        self._checks_paths = checks_paths
         self.names = list(request.features)
         self.features = list(dict.fromkeys(map(request.get_feature, self.names)))
         self._config = WorkerConfig(request.features, request.run, feature_by_name=request.feature_by_name)
@@ -131,12 +133,7 @@ class Job:
         self.root: Location | None = sink.root
         if isinstance(sink, DatasetSink):
             for extractor in extractors:
-                shapes = [
-                    None if callable(stream.output_shape) else stream.output_shape for stream in extractor.streams
-                ]
-                settings = get_recorded_settings(extractor.settings)
-                provenance = Provenance(extractor.feature, settings, {}, {})
-                sink.check_compatible(provenance, shapes, extractor.extras, has_texts=extractor.has_texts)
+                _check_fits_dataset(extractor, sink)
         check_engine_output_path(run, self.root)
         self._config.with_weights(extractors)
         warn_once = cache(partial(log.warning, "%s; recomputing"))  # a video may be checked several times
@@ -147,7 +144,8 @@ class Job:
             for device in devices:
                 extractor.placement(device)  # fail early if the runtime does not support the device
         self._devices = devices
-        self._first_runs = {one.name: one.list_first_runs(CPU) for one in extractors} if CPU in devices else {}
+        cpu_extractors = extractors if CPU in devices else []
+        self._first_runs = {extractor.name: extractor.list_first_runs(CPU) for extractor in cpu_extractors}
         if self.root is None:
             self._check_needs_no_files()
         self._run_log = None if self.root is None else RunLog(self.root)
@@ -180,8 +178,10 @@ class Job:
         """Return False if a video is finished, or may get its features from the outputs of another name."""
         if not self._run.recursive and self._checker.is_finished(task):  # with it, the task lacks its name
             return False
-        if self._known is None or task.identity is None:
-            return task.identity is not None
+        if task.identity is None:  # it fails without being opened
+            return False
+        if self._known is None:
+            return True
         labels = [provenance.model_label for provenance in self._checker.provenance.values()]
         return not all(self._known.list_names(task, label) for label in labels)
 
@@ -191,14 +191,15 @@ class Job:
         An error before the first outcome, such as weights that no worker can load, leaves no new folders behind.
         """
         try:
-            yield from self._outcomes(observer or Observer())
+            yield from self._run_videos(observer or Observer())
         except Exception:
             if self._run_log is not None and not self._has_outcomes:
                 self._run_log.unregister_run()
                 self._remove_new_folders()
             raise
 
-    def _outcomes(self, observer: Observer) -> Iterator[Outcome]:
+    def _run_videos(self, observer: Observer) -> Iterator[Outcome]:
+        """Register the run and schedule its videos; then pack, prune and write the files of the recipe."""
         run = self._run
         if self._run_log is not None and not run.retry_failed:
             videos = None if run.streams_list else list(self.videos)
@@ -211,8 +212,10 @@ class Job:
         reuser = None if self._known is None else OutputReuser(self._checker, self._known, run)
         scheduler = Scheduler(self._checker, executor, claims, self._run_log, observer, reuser)
         packer = create_background_packer(self._checker.sink, self._checker.provenance.values(), run.claim_seconds)
-        tasks = iter_tasks(self.videos, run, None if self._known is None else self._known.choose_name)
-        has_saved_settings, failed_paths = False, list[str]()
+        choose_name = None if self._known is None else self._known.choose_name
+        tasks = iter_tasks(self.videos, run, choose_name)
+        has_saved_settings = False
+        failed_paths: list[str] = []
         for outcome in scheduler.outcomes(tasks):
             self._has_outcomes = True
             if not has_saved_settings and outcome.error != OutputError.__name__:  # a refused run has changed nothing
@@ -221,7 +224,7 @@ class Job:
             if run.prune and outcome.status == "failed":
                 failed_paths.append(outcome.location)
             if run.on_extraction == "print" and outcome.features:
-                print_features(outcome.features)
+                _print_features(outcome.features)
             if packer is not None:
                 packer.add(outcome)
             yield outcome
@@ -263,9 +266,9 @@ class Job:
 
     def _prune(self, failed_paths: Iterable[str]) -> None:
         index = open_run_index(self._run, self.features, with_unfinished=True)
-        removals = find_prunable(
-            index, self._folders, self._run, list(filter(None, map(get_fingerprint, failed_paths)))
-        )
+        fingerprints = (get_fingerprint(path) for path in failed_paths)
+        unprocessed = [fingerprint for fingerprint in fingerprints if fingerprint]
+        removals = find_prunable(index, self._folders, self._run, unprocessed)
         if self._recipe is not None and isinstance(self.root, Path):
             names = {output.name for _, outputs in removals for output in outputs}
             remove_benchmark_files(self._recipe, self.root, names, self._run)
@@ -273,9 +276,11 @@ class Job:
         self.num_pruned = len({source.path for source, _ in removals})
 
     def _write_benchmark_files(self) -> None:
-        if (recipe := self._recipe) is None or not isinstance(self.root, Path) or not self._has_outcomes:
+        recipe = self._recipe
+        if recipe is None or not isinstance(self.root, Path) or not self._has_outcomes:
             return
-        if count := write_benchmark_files(recipe, self.root, self._checker.provenance.values(), self._run):
+        count = write_benchmark_files(recipe, self.root, self._checker.provenance.values(), self._run)
+        if count:
             log.info("Wrote %s of %s into %s", pluralize(count, "file"), recipe.name, self.root / recipe.name)
 
     def _save_settings(self) -> None:
@@ -288,6 +293,7 @@ class Job:
                 log.warning("%s; the settings of this run are not saved", error)
 
     def _list_videos(self) -> list[Video]:
+        """Return the run's videos or, with `retry_failed`, those that have failed."""
         videos = collect_request_videos(self._request, self._folders)
         if self._folders:  # without the folders of frames, which are videos themselves
             paths = {video.key()[0] for video in videos}
@@ -353,13 +359,24 @@ def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) ->
         return
     first_names: dict[str, str] = {}
     for extractor in extractors:
-        folder = get_model_folder(Provenance(extractor.feature, get_recorded_settings(extractor.settings), {}, {}))
+        folder = get_model_folder(_describe_without_weights(extractor))
         first = first_names.setdefault(folder.casefold(), extractor.name)
         if first != extractor.name:
             raise SettingsError(
                 f"{first} and {extractor.name} would both be saved in {folder}: extract one of them in another run, "
                 "with another output_path (-o)"
             )
+
+
+def _check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
+    """Fail before any download if the dataset format cannot hold an extractor's outputs."""
+    # A callable shape depends on the size of the frames.
+    shapes = [None if callable(stream.output_shape) else stream.output_shape for stream in extractor.streams]
+    sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
+
+
+def _describe_without_weights(extractor: Extractor) -> Provenance:
+    return Provenance(extractor.feature, get_recorded_settings(extractor.settings), {}, {})
 
 
 def _list_missing_folders(root: Location | None) -> list[Path]:
@@ -390,7 +407,8 @@ def _is_missing_file(item: object) -> bool:
 
 def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:
     """Return an extractor's name and settings for a saved config, which works from any directory."""
-    key, settings = request.get_stored_key(extractor.name), extractor.settings
+    key = request.get_stored_key(extractor.name)
+    settings = extractor.settings
     model = getattr(request.features[extractor.name], "model_name", None)
     if model and Path(model).expanduser().is_dir():  # the extractor's settings name the folder without its path
         settings = replace(settings, model_name=model)  # type: ignore[call-arg]
@@ -410,7 +428,7 @@ def _describe_run(request: Request) -> str:
     return f"Extracting {escape_unprintable(features)}{escape_unprintable(where)}{devices}"
 
 
-def print_features(features: Features) -> None:
+def _print_features(features: Features) -> None:
     """Print each array with its key, maximum, mean and minimum, in the reference tool's format."""
     for key, array in features.arrays().items():
         print(key)

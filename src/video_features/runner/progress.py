@@ -65,7 +65,8 @@ class ProgressObserver(Observer):
         self._video_seconds = 0.0  # decoded seconds of all videos
         self._bar_class = _choose_bar_class()
         self._bar: Any = None
-        self._next_update = self._started_at + (BAR_DELAY_SECONDS if self._bar_class else LINE_DELAY_SECONDS)
+        delay = BAR_DELAY_SECONDS if self._bar_class else LINE_DELAY_SECONDS
+        self._next_update = self._started_at + delay
 
     def logged(self, message: str) -> None:
         self._step = message.partition(" ")[0]  # "Loading", "Converting"; the full message is logged elsewhere
@@ -108,9 +109,11 @@ class ProgressObserver(Observer):
         # A video counts nowhere between its decoding and its end; `max` keeps the bar from moving backward.
         self._position = max(self._position, self._num_ended + fractions)
         self._video_seconds = max(self._video_seconds, self._ended_seconds + sum(video.seconds for video in videos))
-        if (now := time.monotonic()) < self._next_update:
+        now = time.monotonic()
+        if now < self._next_update:
             return
-        self._next_update = now + (BAR_INTERVAL_SECONDS if self._bar_class else LINE_INTERVAL_SECONDS)
+        interval = BAR_INTERVAL_SECONDS if self._bar_class else LINE_INTERVAL_SECONDS
+        self._next_update = now + interval
         label = describe_worker_devices(self._devices.values()) if self._devices else self._step
         fraction = None
         if self._total:  # a decoded video is not finished yet, and 99.5% would be rounded up
@@ -125,8 +128,10 @@ class ProgressObserver(Observer):
         if self._bar is None:
             total = None if fraction is None else 1.0
             self._bar = bar_class(total=total, leave=False, dynamic_ncols=True, bar_format="{desc}")
-        is_narrow = isinstance(self._bar.ncols, int) and self._bar.ncols < FULL_TEXT_COLUMNS  # no int in a notebook
-        text = self._format_text(now, self._bar.ncols - len(f"{label}: 100%|{'':10}| ") if is_narrow else None)
+        max_columns = None
+        if isinstance(self._bar.ncols, int) and self._bar.ncols < FULL_TEXT_COLUMNS:  # no int in a notebook
+            max_columns = self._bar.ncols - len(f"{label}: 100%|██████████| ")
+        text = self._format_text(now, max_columns)
         # A notebook places its widget at the literal `{bar}`, which on a terminal would fill the rest of the line.
         bar = "{bar:10}" if bar_class is tqdm else "{bar}"
         meter = "" if fraction is None else f"{{percentage:3.0f}}%|{bar}| "
@@ -140,7 +145,8 @@ class ProgressObserver(Observer):
         has_estimate = working_seconds >= 1 and self._video_seconds >= 1  # any sooner, it would be erratic
         timing = tqdm.format_interval(now - self._started_at)
         if self._total is not None:
-            extracted, remaining = self._position - self._num_skipped, self._total - self._position
+            extracted = self._position - self._num_skipped
+            remaining = self._total - self._position
             eta = tqdm.format_interval(working_seconds / extracted * remaining) if has_estimate and extracted else "?"
             timing += f"<{eta}"
         if has_estimate:
@@ -160,7 +166,8 @@ class ProgressObserver(Observer):
 
 def _choose_bar_class() -> type[Any] | None:
     """Return the tqdm class for a notebook or a terminal, or None if stderr is neither."""
-    shell = getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)()
+    get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", None)
+    shell = get_ipython() if get_ipython else None
     if "IPKernelApp" in getattr(shell, "config", ()):
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", TqdmWarning)  # without ipywidgets, it falls back to a text bar

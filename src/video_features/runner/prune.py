@@ -30,7 +30,7 @@ from ..storage.locations import URL_PREFIX, Location, absolute_path, relative_pa
 
 log = logging.getLogger(__name__)
 
-Parts = tuple[str, ...]  # of a path
+PathParts = tuple[str, ...]
 Removal = tuple[SavedSource, list[SavedOutput]]  # a file that is gone, and its outputs
 
 
@@ -59,7 +59,7 @@ def find_prunable(
     Args:
         unprocessed: Videos that have not taken over their outputs, because they failed or this is a dry run.
     """
-    scope = PruneScope(index, folders, run)
+    scope = _PruneScope(index, folders, run)
     by_size = defaultdict[int | None, list[Fingerprint]](list)
     for fingerprint in unprocessed:
         by_size[fingerprint.size_bytes].append(fingerprint)
@@ -74,13 +74,15 @@ def find_prunable(
             unneeded = {output.version for output in video.former_outputs}
             sources = [source for source in video.sources if source.is_former and scope.contains(source)]
         else:
-            saved, sources = video.sources[0].metadata, video.sources
-            if any(may_be_same_content(saved, other) for other in by_size[saved.size_bytes]):
+            sources = video.sources
+            metadata = sources[0].metadata
+            if any(may_be_same_content(metadata, other) for other in by_size[metadata.size_bytes]):
                 continue
-            needed = _list_outputs_for_copies(video, copies[saved.sha256, video.segment])
+            needed = _list_outputs_for_copies(video, copies[metadata.sha256, video.segment])
             unneeded = {output.version for source in sources for output in source.outputs} - needed
         for source in sources:
-            if outputs := [output for output in source.outputs if output.version in unneeded]:
+            outputs = [output for output in source.outputs if output.version in unneeded]
+            if outputs:
                 removals.append((source, outputs))
     return removals
 
@@ -93,7 +95,7 @@ def _list_outputs_for_copies(deleted: SavedVideo, copies: Sequence[SavedVideo]) 
     return {output.version for label, output in deleted.outputs.items() if label not in labels}
 
 
-class PruneScope:
+class _PruneScope:
     """The files that a run may prune: those in its folders, and those that were there before a folder moved."""
 
     def __init__(self, index: OutputIndex, folders: Sequence[Location], run: RunSettings) -> None:
@@ -103,18 +105,20 @@ class PruneScope:
         self._get_former_roots = cache(self._find_former_roots)
 
     def contains(self, source: SavedSource) -> bool:
+        """Return whether a file was in one of the run's folders, at the folder's current or former location."""
         parts = tuple(split_path(source.path))
         for root in self._roots:
             if self._is_selected(_strip_prefix(parts, root)):
                 return True
             for former, is_evident in self._get_former_roots(root).items():
-                if self._is_selected(name := _strip_prefix(parts, former)):
+                name = _strip_prefix(parts, former)
+                if self._is_selected(name):
                     beside_outputs = get_relative_location(source.outputs[0]) or ""
                     if is_evident or tuple(split_path(beside_outputs)) == root + name:
                         return True
         return False
 
-    def _is_selected(self, name: Parts) -> bool:
+    def _is_selected(self, name: PathParts) -> bool:
         """Return whether the run would take a file at this place below one of its folders."""
         pattern = (self._run.pattern or "*").rstrip("/").lower()
         is_any_depth = self._run.recursive or "**" in pattern
@@ -123,28 +127,32 @@ class PruneScope:
         last_pattern = pattern.rpartition("**")[2].lstrip("/") or "*"
         return PurePosixPath("/".join(name).lower()).match(last_pattern)
 
-    def _find_former_roots(self, root: Parts) -> dict[Parts, bool]:
+    def _find_former_roots(self, root: PathParts) -> dict[PathParts, bool]:
         """Return the folders from which videos have moved to the same place in `root`.
 
         Each comes with whether it has evidently moved as a whole: it is gone, and most of its videos are in `root`.
         """
-        moved, examples = Counter[Parts](), dict[Parts, str]()
+        moved: Counter[PathParts] = Counter()  # the number of videos, by former folder
+        folder_paths: dict[PathParts, str] = {}
         for video in self._videos:
             name = _strip_prefix(tuple(split_path(video.path)), root)
-            for path in video.former_paths if name and not video.is_missing else ():
+            if not name or video.is_missing:
+                continue
+            for path in video.former_paths:
                 parts = tuple(split_path(path))
                 if parts[-len(name) :] == name:
-                    moved[parts[: -len(name)]] += 1
-                    examples[parts[: -len(name)]] = path[: -len("/".join(name))]
+                    former = parts[: -len(name)]
+                    moved[former] += 1
+                    folder_paths[former] = path[: -len("/".join(name))]
         missing = [tuple(split_path(video.path)) for video in self._videos if video.is_missing]
         roots = {}
         for former, num_moved in moved.items():
             num_missing = sum(1 for parts in missing if _strip_prefix(parts, former))
-            roots[former] = num_moved > num_missing and not os.path.lexists(examples[former])
+            roots[former] = num_moved > num_missing and not os.path.lexists(folder_paths[former])
         return roots
 
 
-def _strip_prefix(parts: Parts, prefix: Parts) -> Parts:
+def _strip_prefix(parts: PathParts, prefix: PathParts) -> PathParts:
     """Return the part of a path below a folder, which is empty if the path is not below it."""
     return parts[len(prefix) :] if parts[: len(prefix)] == prefix else ()
 
@@ -193,8 +201,10 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
         for names in (list_possible_files(output.stem, output.sidecar) & folder.files, [output.sidecar_name]):
             paths = [folder.path(name) for name in names]
             storage.remove(paths)
-            if storage.has_fast_size and (kept := [path for path in paths if storage.size(path) is not None]):
-                raise WriteError(f"{storage.location(kept[0])}: cannot be removed; check its permissions")
+            if storage.has_fast_size:
+                kept = [path for path in paths if storage.size(path) is not None]
+                if kept:
+                    raise WriteError(f"{storage.location(kept[0])}: cannot be removed; check its permissions")
 
 
 def _remove_from_dataset(sink: DatasetSink, outputs: Sequence[DatasetOutput], claim_seconds: float) -> None:

@@ -60,10 +60,11 @@ class Request:
         """
         settings = drop_empty_values(settings)
         recipe = None if settings.get("recipe") is None else find_recipe(settings["recipe"])
-        if features is None and recipe is None:
-            raise SettingsError(f"no features: give their names, such as {names()[0]!r}, or a recipe")
-        given = features if features is not None else recipe.features if recipe else ()
-        selections = select_all(given)
+        if features is None:
+            if recipe is None:
+                raise SettingsError(f"no features: give their names, such as {names()[0]!r}, or a recipe")
+            features = recipe.features
+        selections = select_all(features)
         if recipe is not None:
             settings = _apply_recipe(recipe, selections, settings)
         settings = resolve_settings(selections, settings)
@@ -122,10 +123,10 @@ class Request:
 
 def _apply_recipe(recipe: Recipe, selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the recipe's settings, overridden by the given ones."""
-    features = {
-        name if name in recipe.features else selection.feature: selection.feature
-        for name, selection in selections.items()
-    }
+    features = {}  # by the name that the recipe uses
+    for name, selection in selections.items():
+        key = name if name in recipe.features else selection.feature
+        features[key] = selection.feature
     recipe_settings = recipe.settings_for(list(features))
     known = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
@@ -137,9 +138,13 @@ def _apply_recipe(recipe: Recipe, selections: Mapping[str, Selection], settings:
 def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> None:
     """Raise SettingsError for `siglip,dinov2 --model NAME`, which does not say whose model to replace."""
     model = settings.get("model_name")
-    owners = {name: one for name, one in selections.items() if get_model_setting(family(one.feature).Settings)}
-    has_shared_feature = len({one.feature for one in owners.values()}) < len(owners)
-    if model is not None and has_shared_feature and all(one.model for one in owners.values()):
+    owners = {
+        name: selection
+        for name, selection in selections.items()
+        if get_model_setting(family(selection.feature).Settings)
+    }
+    has_shared_feature = len({selection.feature for selection in owners.values()}) < len(owners)
+    if model is not None and has_shared_feature and all(selection.model for selection in owners.values()):
         raise SettingsError(
             f"model_name (--model) is ambiguous, because {' and '.join(owners)} each name a model: "
             f"write {model} in place of one of them"
@@ -156,8 +161,8 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
     def replaces(other: str, name: str) -> bool:
         given_owner, given_setting = split_setting_name(other, prefixes)
         owner, setting = split_setting_name(name, prefixes)
-        is_same = f"{setting}.".startswith(f"{given_setting}.") or f"{given_setting}.".startswith(f"{setting}.")
-        return is_same and given_owner in ("", owner)
+        overlaps = f"{setting}.".startswith(f"{given_setting}.") or f"{given_setting}.".startswith(f"{setting}.")
+        return overlaps and given_owner in ("", owner)
 
     kept = {name: value for name, value in base.items() if not any(replaces(other, name) for other in given)}
     return {**kept, **given}

@@ -73,17 +73,19 @@ class Scheduler:
     def outcomes(self, tasks: Iterable[Task]) -> Iterator[Outcome]:
         """Yield each task's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable."""
         storage = self._checker.sink.storage
-        remaining = map_concurrently(self._check, tasks, 1 if storage is None else storage.concurrency)
+        concurrency = 1 if storage is None else storage.concurrency
+        remaining = map_concurrently(self._check, tasks, concurrency)
         has_more = True
         try:
             while True:
                 while has_more and self._accepts_more():
-                    if (checked := next(remaining, None)) is None:
+                    checked = next(remaining, None)
+                    if checked is None:
                         has_more = False
                         break
                     task, finished = checked
                     yield from self._report(task, self._start(task, finished))
-                    yield from self._collect(0)
+                    yield from self._collect(timeout=0)
                 for task in self._take_deferred():
                     finished = self._checker.known_outcomes(task, with_moved=False)
                     yield from self._report(task, self._start(task, finished))
@@ -91,14 +93,15 @@ class Scheduler:
                     continue
                 if self._executor.is_idle() and not self._deferred and not has_more:
                     return
-                yield from self._collect(POLL_SECONDS if self._deferred else None)
+                timeout = POLL_SECONDS if self._deferred else None
+                yield from self._collect(timeout)
         finally:
             with ExitStack() as stack:  # runs every callback, in reverse order, even if some raise
                 stack.callback(remaining.close)
                 stack.callback(self._observer.close)
                 if self._run_log is not None:
                     stack.callback(self._run_log.close)
-                stack.callback(self._flush)
+                stack.callback(self._flush_log)
                 if self._reuser is not None:
                     stack.callback(self._reuser.close)
                 if self._claims is not None:
@@ -164,7 +167,9 @@ class Scheduler:
         return True
 
     def _release_similar(self, task: Task) -> None:
-        if (key := self._similarity_keys.pop(task.index, None)) is None:
+        """Let the next possible copy of a finished task's video start."""
+        key = self._similarity_keys.pop(task.index, None)
+        if key is None:
             return
         if self._waiting[key]:
             self._released.append(self._waiting[key].popleft())
@@ -204,7 +209,8 @@ class Scheduler:
 
     def _merge_outcomes(self, completed: Completed) -> list[Outcome]:
         """Combine a worker's outcomes with what was settled before the task was submitted."""
-        finished, outcomes = self._finished_at_start.pop(completed.task.index, {}), []
+        finished = self._finished_at_start.pop(completed.task.index, {})
+        outcomes = []
         for outcome in completed.outcomes:
             if outcome.extractor_name in finished and outcome.status == "skipped":
                 outcome = finished[outcome.extractor_name]
@@ -232,7 +238,7 @@ class Scheduler:
                 if not self._is_logged(task, outcome)
             ]
             if claim is not None or time.monotonic() - self._flushed_at > FLUSH_INTERVAL_SECONDS:
-                self._flush()
+                self._flush_log()
         except WriteError:
             yield from outcomes  # their reasons are more informative than this error
             raise
@@ -257,7 +263,10 @@ class Scheduler:
         """Return True if a previous run or another process has logged the same outcome."""
         if outcome.status == "skipped" and self._run_log is not None and not self._run_log.has_read:
             return True  # by the run that wrote the outputs
-        if outcome.status == "done" or (logged := self._last_logged(task, outcome.extractor_name)) is None:
+        if outcome.status == "done":
+            return False
+        logged = self._last_logged(task, outcome.extractor_name)
+        if logged is None:
             return False
         if outcome.status == "skipped":
             return logged.status in ("done", "skipped") and not self._legacy_audit.needs_audit(task, outcome)
@@ -270,7 +279,7 @@ class Scheduler:
         provenance = self._checker.provenance[name]
         return self._run_log.get_latest_outcome(provenance.feature, provenance.model_name, task.video)
 
-    def _flush(self) -> None:
+    def _flush_log(self) -> None:
         if self._run_log is not None and self._pending_entries:
             entries, self._pending_entries = self._pending_entries, []
             self._run_log.append(entries)

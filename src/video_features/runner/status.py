@@ -82,14 +82,9 @@ class Status:
     extractor_name: str = ""
 
     def as_json(self) -> dict[str, Any]:
-        """Return the status as a JSON-serializable dict, including the alias `otherwise`."""
+        """Return the status as a JSON-serializable dict, with `conflicting` also under its legacy key."""
         began = None if self.began is None else self.began.isoformat()
         return {**vars(self), "began": began, "otherwise": self.conflicting}
-
-    @property
-    def otherwise(self) -> Counter[str]:
-        """A legacy alias of `conflicting`."""
-        return self.conflicting
 
 
 def status(output_path: str | PathLike[str], *, verify: bool = False) -> list[Status]:
@@ -151,7 +146,8 @@ def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
 
 def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple[Status, int]:
     """Return the status of a group of runs without the finished videos that are gone, and the number of those."""
-    latest, logged = group.runs[0], group.provenance
+    latest = group.runs[0]
+    logged = group.provenance
     settings = {**logged.settings, **latest.get_recorded_settings()}
     report = Status(logged.feature, logged.model_name, settings, latest.started_at)
     provenance, report.notes = _with_current_weights(logged)
@@ -159,7 +155,9 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     sink = create_sink(run, cache_listings=True)
     concurrency = 1 if sink.storage is None else sink.storage.concurrency
     # The index settles most videos. The others are checked one by one, as a rerun would check them.
-    videos, others, num_missing = list(group.iter_videos(index)), [], 0
+    videos = list(group.iter_videos(index))
+    others = []
+    num_missing = 0
     is_done = partial(_is_done, sink=sink, provenance=provenance, run=run)
     for expected, done in zip(videos, map_concurrently(is_done, videos, concurrency), strict=True):
         if not done:
@@ -193,16 +191,17 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
 
 def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run: RunSettings) -> bool:
     """Return whether the index has an intact output of a local video, with the run's settings and format."""
-    saved, wanted = expected.saved, provenance.get_compared_settings()
-    if saved is None or not expected.outputs or not saved.sources[0].metadata.is_local or saved.is_changed:
+    video = expected.saved
+    if video is None or not expected.outputs or not video.sources[0].metadata.is_local or video.is_changed:
         return False
+    wanted = provenance.get_compared_settings()
     for output in expected.outputs:
         metadata = output.metadata
         if metadata.provenance.get_compared_settings() != wanted or metadata.provenance.is_approximation_of(provenance):
             continue
         has_other_rate = run.source_fps is not None and metadata.source.fps != float(as_fraction(run.source_fps))
-        if has_other_rate and not saved.is_missing:
-            continue  # a conflict only for images, which the check of a rerun knows
+        if has_other_rate and not video.is_missing:
+            continue  # a conflict only for images, which the check of a rerun detects
         with suppress(OutputError):  # that check reports it
             if sink.is_intact(output):
                 return True
@@ -212,6 +211,8 @@ def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run
 def _count_video(
     report: Status, task: Task, check: OutputCheck, holder: ClaimHolder | None, logged: LoggedOutcome | None
 ) -> None:
+    """Add a video to one of the report's counts, by its output, the process that holds it and its last outcome."""
+
     def categorize(error: Exception) -> str:
         return failure_category(failure_reason(error, task.location), task.location)
 
@@ -219,7 +220,7 @@ def _count_video(
     logged_status = None if logged is None else logged.status
     if task.error is not None:
         report.failed[categorize(task.error)] += 1
-    elif check.saved is not None or (check.lacks_metadata and logged_status == "skipped"):
+    elif check.finished is not None or (check.lacks_metadata and logged_status == "skipped"):
         report.done += 1  # arrays without metadata count once a run has compared them with the video
     elif check.error is not None:
         counts = report.failed if isinstance(check.error, LongNameError) else report.conflicting

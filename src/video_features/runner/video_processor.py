@@ -65,7 +65,7 @@ class WorkerConfig:
     def max_in_progress(self) -> int:
         """How many videos a worker may hold at once: the one being decoded, and those with pending embeddings."""
         if not self.run.batch_across_videos:
-            return 2
+            return 2  # the previous video finishes while the next is decoded
         # A batch holds windows of at most `batch_size` videos.
         sizes = [settings.batch_size or LARGEST_DEFAULT_BATCH for settings in self.by_feature.values()]
         return 1 + min(max(sizes), MAX_WAITING_VIDEOS)
@@ -89,7 +89,8 @@ class WorkerConfig:
         """Build a processor that uses `threads` CPU threads, by default all. Its models are not loaded yet."""
         if threads is not None:
             set_num_cores(threads)
-        extractors, run = self.with_weights(self.build()), self.run
+        run = self.run
+        extractors = self.with_weights(self.build())
         return VideoProcessor(ResumeChecker(extractors, create_sink(run), run.source_fps, overwrite=run.overwrite), run)
 
 
@@ -112,16 +113,18 @@ class VideoProcessor:
         Raises:
             WeightsError: A checkpoint does not match its model.
         """
-        if not self._is_loaded:
-            with timed("loading networks"):  # a key of the JSON output of --profile
-                for extractor in self.checker.extractors:
-                    if models := ", ".join(stream.model for stream in extractor.all_streams()):
-                        runtime = describe_runtime(extractor.placement(device))
-                        if extractor.list_first_runs(device):
-                            runtime = "PyTorch (first run)"
-                        log.info("Loading %s on %s with %s", models, describe_device(device), runtime)
-                    extractor.load_on(device)
-            self._is_loaded = True
+        if self._is_loaded:
+            return
+        with timed("loading networks"):  # a key of the JSON output of --profile
+            for extractor in self.checker.extractors:
+                models = ", ".join(stream.model for stream in extractor.all_streams())
+                if models:
+                    runtime = describe_runtime(extractor.placement(device))
+                    if extractor.list_first_runs(device):
+                        runtime = "PyTorch (first run)"
+                    log.info("Loading %s on %s with %s", models, describe_device(device), runtime)
+                extractor.load_on(device)
+        self._is_loaded = True
 
     def read(self, task: Task, on_progress: ProgressCallback) -> VideoInProgress:
         """Decode a video to its end, for every feature that is not done yet.
@@ -178,14 +181,19 @@ class VideoProcessor:
         on_progress: ProgressCallback,
     ) -> None:
         """Decode the video once, and again for features that cannot start before its shots or sentences are known."""
-        start, until = video.task.video.start_seconds or 0.0, video.task.video.end_seconds
-        end = max((end for _, end in readable if end is not None), default=until)
-        duration = None if end is None else max(0.0, (end if until is None else min(end, until)) - start)
+        start = video.task.video.start_seconds or 0.0
+        requested_end = video.task.video.end_seconds
+        end = max((end for _, end in readable if end is not None), default=requested_end)
+        if end is not None and requested_end is not None:
+            end = min(end, requested_end)
+        duration = None if end is None else max(0.0, end - start)
 
         passes: dict[str, list[Extractor]] = {}  # by the feature that gives the segments, or ""
         for extractor, _ in readable:
-            passes.setdefault(extractor.segmenter.feature if extractor.segmenter else "", []).append(extractor)
+            key = extractor.segmenter.feature if extractor.segmenter else ""
+            passes.setdefault(key, []).append(extractor)
         first_pass = self._create_pipelines(video, source, passes.get("", []))
+        # Some extractors can take the shots as the first pass detects them, which saves their own pass.
         follower = ShotFollower(source, video.pipelines.get(SHOTS))
         following = [extractor for extractor in passes.get(SHOTS, []) if extractor.can_follow(follower, source)]
         if following:
@@ -202,7 +210,7 @@ class VideoProcessor:
         if first_pass:
             feed_pipelines(source, first_pass, partial(report, ""))
         if self.checker.sink.root is not None:
-            self._fingerprint(video, source, readable, lambda: on_progress(video.read_seconds, duration))
+            self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.read_seconds, duration))
         for segments, feature in SEGMENTING_FEATURES.items():
             if feature not in passes:
                 continue
@@ -216,10 +224,11 @@ class VideoProcessor:
             if feature == SHOTS and following and outcome.features is not None:
                 follower.finish(outcome.features, partial(report, ""))
             remaining = [extractor for extractor in passes[feature] if extractor.name not in video.pipelines]
-            if pipelines := self._create_pipelines(video, source, remaining, outcome.features):
+            pipelines = self._create_pipelines(video, source, remaining, outcome.features)
+            if pipelines:
                 feed_pipelines(source, pipelines, partial(report, feature))
 
-    def _fingerprint(
+    def _hash_if_mostly_read(
         self,
         video: VideoInProgress,
         source: MediaSource,
@@ -233,7 +242,9 @@ class VideoProcessor:
             segments: Sequence[Segment] = [source.segment] if source.segment else []
             if extractor.table is not None:
                 segments = extractor.table.get_segments(source)
-            seconds = sum(float((one.end or end or 0) - one.start) for one in segments) if segments else None
+            seconds = None  # the entire video
+            if segments:
+                seconds = sum(float((segment.end or end or 0) - segment.start) for segment in segments)
             settings = self.checker.provenance[extractor.name].settings
             if reads_most_of_file(settings, source.identity.size_bytes, seconds, end):
                 video.task.fingerprint.compute_sha256(on_block)
@@ -245,6 +256,7 @@ class VideoProcessor:
         extractors: Sequence[Extractor],
         shots: Features | ShotFollower | None = None,
     ) -> list[FeaturePipeline]:
+        """Give each extractor a pipeline in `video`, and return them. An extractor that cannot start fails."""
         pipelines = []
         for extractor in extractors:
             name = extractor.name
@@ -304,14 +316,16 @@ class VideoInProgress:
 
     def fail(self, extractors: Sequence[Extractor], error: BaseException) -> None:
         for extractor in extractors:
-            if (pipeline := self.pipelines.pop(extractor.name, None)) is not None:
+            pipeline = self.pipelines.pop(extractor.name, None)
+            if pipeline is not None:
                 pipeline.cancel()
             self.outcomes[extractor.name] = self.task.failed_outcome(extractor.feature, error, extractor.name)
 
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""
         values = {stream.key: stream.make_empty_values() for stream in extractor.streams}
-        name, shapes = extractor.name, {key: list(array.shape) for key, array in values.items()}
+        name = extractor.name
+        shapes = {key: list(array.shape) for key, array in values.items()}
         metadata = {**self._checker.provenance[name].as_json(), "shapes": shapes}
         texts: list[str] | None = [] if extractor.has_texts else None
         features = Features(values, np.zeros(0), np.zeros(0), fps=np.nan, record=metadata, texts=texts)
@@ -329,14 +343,15 @@ class VideoInProgress:
         self.pipelines, self.staging = {}, {}
 
     def _write(self, name: str) -> Outcome:
+        """Wait for an extractor's embeddings, write them, and return its outcome: done or failed."""
         feature = self._checker.provenance[name].feature
         result = self.pipelines[name].finish()
         if isinstance(result, Features):
             try:
                 with timed("writing"):
-                    saved = self._checker.sink.write(self.task.name, self._with_identity(result), self.staging[name])
+                    written = self._checker.sink.write(self.task.name, self._with_identity(result), self.staging[name])
                 return Outcome(
-                    self.task.location, feature, "done", "", saved.features, saved.files, extractor_name=name
+                    self.task.location, feature, "done", "", written.features, written.files, extractor_name=name
                 )
             except OutputError as error:
                 result = error

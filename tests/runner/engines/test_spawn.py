@@ -17,7 +17,7 @@ from video_features import extract
 
 @pytest.mark.usefixtures("installed_families")
 def test_spawned_workers_extract_and_exit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("worker_process", "forkserver"):
+    for module in ("process_executor", "forkserver"):
         monkeypatch.setattr(f"video_features.runner.engines.{module}.get_start_method", lambda: "spawn")
     colors = {"a": (10, 20, 30), "b": (200, 100, 50)}
     videos = [

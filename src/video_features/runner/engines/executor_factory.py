@@ -1,5 +1,4 @@
 """Checks the requirements of a run's engine, and creates its executor."""
-# MERGED local_executor: Chooses the executor for a single machine: a thread, or worker processes.
 
 from __future__ import annotations
 
@@ -70,7 +69,7 @@ def choose_executor(config: WorkerConfig, processor: VideoProcessor, observer: O
 def create_local_executor(
     config: WorkerConfig, processor: VideoProcessor, observer: Observer, *, threads: int | None = None
 ) -> Executor:
-    """Create the executor that the run's settings ask for. See `ProcessExecutor` for `threads`."""
+    """Create an executor for this machine: worker processes or a thread. `threads` limits a single process's CPUs."""
     if config.run.in_processes:
         return ProcessExecutor(config, observer, processor.checker.remove_temporary_files, threads=threads)
     return ThreadExecutor(processor, choose_device(config.run.device), observer, config.max_in_progress)

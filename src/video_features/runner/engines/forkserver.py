@@ -37,7 +37,8 @@ def start_forkserver(*, on_cpu: bool = False) -> None:
     # Preload the likely runtime; a worker that needs another imports it itself. The first run after installation needs
     # PyTorch, because no model metadata is cached and no model is converted yet.
     is_first_run = not (cache_folder() / "facts").exists()
-    runtime = "openvino" if not is_first_run and has_openvino() and (on_cpu or not may_have_gpu()) else "pytorch"
+    uses_openvino = not is_first_run and has_openvino() and (on_cpu or not may_have_gpu())
+    runtime = "openvino" if uses_openvino else "pytorch"
     multiprocessing.set_forkserver_preload([f"{PACKAGE}.runner.engines.worker_loop", f"{PACKAGE}.runtimes.{runtime}"])
     resource_tracker.ensure_running()  # before blocking signals, because starting it unblocks them
     with signals_blocked(always=True):

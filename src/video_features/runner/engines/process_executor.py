@@ -1,5 +1,4 @@
 """Runs tasks in worker processes, one per device, so that a decoder that crashes or hangs fails only one video."""
-# MERGED worker_process: The parent's handle to a worker process.
 
 from __future__ import annotations
 
@@ -39,8 +38,7 @@ from .worker_pool import WorkerLostCallback, WorkerPool
 log = logging.getLogger(__name__)
 
 MAX_STARTS = 3  # failed starts after which the run continues without that process
-
-PROBE_EXIT_SECONDS = 1.0
+PROBE_EXIT_SECONDS = 1.0  # grace period before an unused probe process is killed
 
 
 def prepare_worker_processes(*, on_cpu: bool) -> None:
@@ -84,7 +82,9 @@ class ProcessExecutor(WorkerPool):
         devices = config.run.device_names
         self._max_in_progress = config.max_in_progress
         self._threads = max(1, available_cpus() // len(devices)) if len(devices) > 1 else threads
-        self._processes = [WorkerProcess(device, f"{k + 1}: {device or 'default'}") for k, device in enumerate(devices)]
+        self._processes = [
+            _WorkerProcess(device, name=f"{number}: {device or 'default'}") for number, device in enumerate(devices, 1)
+        ]
         self.keeps_order = len(devices) == 1
 
     def has_room(self) -> bool:
@@ -98,7 +98,7 @@ class ProcessExecutor(WorkerPool):
         self._dispatch(min(free, key=lambda process: len(process.tasks)), task)
 
     def shutdown(self) -> None:
-        stop_probe_process()
+        _stop_probe_process()
         running = [process for process in self._processes if process.is_started]
         for process in running:
             process.request_stop()
@@ -107,10 +107,10 @@ class ProcessExecutor(WorkerPool):
             process.join(max(0.0, deadline - time.monotonic()))
             self._kill(process)
 
-    def _has_room(self, process: WorkerProcess) -> bool:
+    def _has_room(self, process: _WorkerProcess) -> bool:
         return process.reading is None and len(process.tasks) < self._max_in_progress
 
-    def _dispatch(self, process: WorkerProcess, task: Task) -> None:
+    def _dispatch(self, process: _WorkerProcess, task: Task) -> None:
         if process.is_started and not process.is_alive:
             self._kill(process)
         if not process.is_started:
@@ -123,7 +123,7 @@ class ProcessExecutor(WorkerPool):
                 self._dispatch(process, self._waiting.popleft())
 
     def _listen(self, seconds: float) -> None:
-        by_connection: dict[Any, WorkerProcess] = {
+        by_connection: dict[Any, _WorkerProcess] = {
             process.connection: process for process in self._processes if process.tasks
         }
         for connection in wait(list(by_connection), seconds):
@@ -134,11 +134,13 @@ class ProcessExecutor(WorkerPool):
             except (EOFError, OSError):
                 self._handle_exit(process)
 
-    def _handle(self, process: WorkerProcess, message: WorkerMessage) -> None:
+    def _handle(self, process: _WorkerProcess, message: WorkerMessage) -> None:
         process.last_message_at = time.monotonic()
         match message:
             case ModelsLoaded():
-                process.is_ready, process.reading_since, process.failed_starts = True, process.last_message_at, 0
+                process.is_ready = True
+                process.reading_since = process.last_message_at
+                process.failed_starts = 0
                 self._observer.ready(process.name, message.device)
             case ReadProgress():
                 self._observer.progress(process.name, process.suspect, message.seconds, message.length)
@@ -158,13 +160,15 @@ class ProcessExecutor(WorkerPool):
             case StartFailed():
                 self._drop_process(process, message.error)
 
-    def _take_tasks(self, process: WorkerProcess) -> deque[Task]:
+    def _take_tasks(self, process: _WorkerProcess) -> deque[Task]:
         """Remove and return the tasks of a process that will not finish them."""
-        tasks, process.tasks, process.reading = process.tasks, deque(), None
+        tasks = process.tasks
+        process.tasks = deque()
+        process.reading = None
         self._observer.idle(process.name)
         return tasks
 
-    def _handle_exit(self, process: WorkerProcess) -> None:
+    def _handle_exit(self, process: _WorkerProcess) -> None:
         """Retry the tasks of a dead process, suspecting the one that it was decoding."""
         suspect, was_ready = process.suspect, process.is_ready
         process.join(SHUTDOWN_SECONDS)  # so that its exit code is known
@@ -179,14 +183,15 @@ class ProcessExecutor(WorkerPool):
                 self._drop_process(process, error)
                 return
         others = [task for task in self._take_tasks(process) if task is not suspect]
-        retried = self._select_retries([suspect, *others], [suspect] if was_ready else [], cause)
+        suspects = [suspect] if was_ready else []
+        retried = self._select_retries([suspect, *others], suspects, cause)
         if suspect in retried:
             log.warning(
                 "%s: the process reading it died (%s); retrying once", escape_unprintable(suspect.location), cause
             )
         self._waiting.extend(retried)
 
-    def _drop_process(self, process: WorkerProcess, error: VideoFeaturesError) -> None:
+    def _drop_process(self, process: _WorkerProcess, error: VideoFeaturesError) -> None:
         """Continue without a process that cannot start. Raises `error` if it was the last process."""
         if process.is_started:
             self._kill(process)
@@ -197,8 +202,10 @@ class ProcessExecutor(WorkerPool):
         log.warning("%s: %s; continuing with the other processes", process.name, error)
 
     def _check_workers(self) -> None:
+        """Kill the processes that have exceeded the time limit for a video, or have stopped making progress."""
         now = time.monotonic()
-        time_limit, stall_limit = self._config.run.time_limit_seconds, self._config.run.stall_limit_seconds
+        time_limit = self._config.run.time_limit_seconds
+        stall_limit = self._config.run.stall_limit_seconds
         for process in self._processes:
             if not process.tasks or not process.is_ready:
                 continue
@@ -211,7 +218,7 @@ class ProcessExecutor(WorkerPool):
                 reason = f"no new frame within stall_limit_seconds={stall_limit:g}: the decoder or the model hangs"
                 self._kill_timed_out(process, reason)
 
-    def _kill_timed_out(self, process: WorkerProcess, reason: str) -> None:
+    def _kill_timed_out(self, process: _WorkerProcess, reason: str) -> None:
         """Kill a process, fail the task that it is stuck on, and requeue its other tasks."""
         suspect = process.suspect
         self._kill(process)
@@ -219,7 +226,7 @@ class ProcessExecutor(WorkerPool):
         others = [task for task in self._take_tasks(process) if task is not suspect]
         self._waiting.extend(self._select_retries(others, [], reason))
 
-    def _kill(self, process: WorkerProcess) -> str:
+    def _kill(self, process: _WorkerProcess) -> str:
         """Kill a process, remove its partially written files, and return a description of its exit."""
         cause = process.kill()
         self._on_worker_lost(process.tasks)
@@ -236,7 +243,7 @@ _probe_processes: list[_Child] = []  # at most one: the process that has probed 
 
 
 @dataclass
-class WorkerProcess:
+class _WorkerProcess:
     """A worker process that is started on first use, and restarted after it dies.
 
     Attributes:
@@ -279,7 +286,8 @@ class WorkerProcess:
 
     def send_task(self, task: Task) -> None:
         self.tasks.append(task)
-        self.reading, self.reading_since, self.last_message_at = task, time.monotonic(), time.monotonic()
+        self.reading = task
+        self.reading_since = self.last_message_at = time.monotonic()
         with suppress(OSError):  # a dead process is detected by the next read
             self.connection.send(task)
 
@@ -319,7 +327,7 @@ def _describe_exit(exit_code: int | None) -> str:
 def probe_models_in_worker(config: WorkerConfig) -> None:
     """Have a worker process cache the model metadata. If it dies, nothing is cached.
 
-    The next `WorkerProcess` reuses this process, which has already imported its libraries.
+    The next `_WorkerProcess` reuses this process, which has already imported its libraries.
 
     Raises:
         VideoFeaturesError: No model matches the settings.
@@ -333,8 +341,8 @@ def probe_models_in_worker(config: WorkerConfig) -> None:
             raise reply.error
 
 
-def stop_probe_process() -> None:
-    """Stop the process of `probe_models_in_worker`, unless a `WorkerProcess` has taken it."""
+def _stop_probe_process() -> None:
+    """Stop the process of `probe_models_in_worker`, unless a `_WorkerProcess` has taken it."""
     while _probe_processes:
         process, connection, liveness = _probe_processes.pop()
         connection.close()
@@ -344,6 +352,7 @@ def stop_probe_process() -> None:
 
 
 def _take_or_start_process() -> _Child:
+    """Return the process that has probed the models if there is one, or else start a new worker process."""
     if _probe_processes:
         return _probe_processes.pop()
     context: Any = multiprocessing.get_context(get_start_method())

@@ -48,9 +48,11 @@ class ThreadExecutor:
         self._submitted.put(task)
 
     def completed(self, timeout: float | None = None) -> Iterator[Completed]:
+        """Yield the next task that completes. Without a timeout, also return once there is room for another."""
+        wait_seconds = MAX_WAIT_SECONDS if timeout is None else timeout
         while self._tasks:
             try:
-                message = self._messages.get(timeout=MAX_WAIT_SECONDS if timeout is None else timeout)
+                message = self._messages.get(timeout=wait_seconds)
             except Empty:
                 self._observer.waiting()
                 if timeout is None:

@@ -1,13 +1,13 @@
 """The worker side: the task loop of a thread or a process, and the entry point of a worker process.
 
-The next video is decoded while the last embeddings of the previous ones are computed.
+The next video is decoded while the last embeddings of the previous ones are computed. A worker and the scheduling
+process exchange these messages, over a pipe or a queue:
+
+    scheduler -> worker    worker -> scheduler
+    ProbeModels            ProbeDone                                 processes only, optional
+    LoadModels             ModelsLoaded or StartFailed               processes only
+    Task                   ReadProgress ..., VideoRead, TaskDone     the next task may follow `VideoRead`
 """
-# MERGED messages: Messages between the scheduling process and a worker, sent over a pipe or a queue.
-#
-# scheduler -> worker    worker -> scheduler
-# ProbeModels            ProbeDone                                 processes only, optional
-# LoadModels             ModelsLoaded or StartFailed               processes only
-# Task                   ReadProgress ..., VideoRead, TaskDone     the next task may follow `VideoRead`
 
 from __future__ import annotations
 
@@ -31,6 +31,10 @@ from ...results import Outcome
 from ...runtimes.devices import available_devices, choose_device, describe_device, limit_gpu_memory
 from ...runtimes.timing import pop_timings
 from ..video_processor import VideoInProgress, VideoProcessor, WorkerConfig
+
+PROGRESS_INTERVAL_SECONDS = 0.2
+LINGER_SECONDS = 0.02  # how long a video's last windows wait for the next video to fill their batch
+PACKAGE = __name__.partition(".")[0]
 
 
 @dataclass(frozen=True)
@@ -102,11 +106,6 @@ class WorkerFailed:
 
 
 WorkerMessage = ProbeDone | ModelsLoaded | ReadProgress | VideoRead | LogMessage | TaskDone | StartFailed | WorkerFailed
-
-
-PROGRESS_INTERVAL_SECONDS = 0.2
-LINGER_SECONDS = 0.02  # how long a video's last windows wait for the next video to fill their batch
-PACKAGE = __name__.partition(".")[0]
 Receive = Callable[[float | None], Task | None]  # takes a timeout (None: wait forever); returns None when it expires
 Send = Callable[[WorkerMessage], object]
 
@@ -116,7 +115,7 @@ class WorkerStopped(Exception):
 
 
 def run_worker_process(connection: Connection, parent: Connection) -> None:
-    """Serve the parent process at the other end of `connection`. See `messages` for the protocol.
+    """Serve the parent at the other end of `connection`: probe the models if asked, load them, then run tasks.
 
     Args:
         parent: A pipe whose other end only the parent holds, so that it closes when the parent exits.
@@ -131,8 +130,10 @@ def run_worker_process(connection: Connection, parent: Connection) -> None:
     logging.getLogger().setLevel(logging.WARNING)  # the parent has already logged the building of the extractors
     with suppress(KeyboardInterrupt, EOFError):
         unblock_signals()
-        while isinstance(request := connection.recv(), ProbeModels):
+        request = connection.recv()
+        while isinstance(request, ProbeModels):
             _send(connection, ProbeDone(_probe_models(request.config)))
+            request = connection.recv()
         device_name = request.device
         try:
             processor = request.config.create_processor(request.threads)
@@ -186,7 +187,8 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
 
     try:
         while True:
-            task = receive(LINGER_SECONDS if in_progress else None)
+            timeout = LINGER_SECONDS if in_progress else None
+            task = receive(timeout)
             if task is not None:
                 in_progress.append(processor.read(task, report))
                 send(VideoRead())

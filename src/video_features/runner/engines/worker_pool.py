@@ -63,6 +63,7 @@ class WorkerPool(ABC):
         """Assign waiting tasks to free workers."""
 
     def completed(self, timeout: float | None = None) -> Iterator[Completed]:
+        """Run the event loop until a task completes, there is room for another, or `timeout` seconds have passed."""
         deadline = float("inf") if timeout is None else time.monotonic() + timeout
         had_room = self.has_room()
         while True:
@@ -79,7 +80,8 @@ class WorkerPool(ABC):
         yield from completed
 
     def _complete(self, task: Task, outcomes: list[Outcome]) -> None:
-        self._completed.append(Completed(task, outcomes, was_retried=self._deaths.pop(task.index, None) is not None))
+        was_retried = self._deaths.pop(task.index, None) is not None
+        self._completed.append(Completed(task, outcomes, was_retried))
 
     def _fail(self, task: Task, error: Exception) -> None:
         features = zip(self._config.by_feature, self._config.features, strict=True)
@@ -89,7 +91,9 @@ class WorkerPool(ABC):
         """Return the tasks of a dead worker that should be retried, and fail the suspects that have no tries left."""
         retried: list[Task] = []
         for task in tasks:
-            self._deaths[task.index] = self._deaths.get(task.index, 0) + (task in suspects)
+            self._deaths.setdefault(task.index, 0)
+            if task in suspects:
+                self._deaths[task.index] += 1
             if self._deaths[task.index] < self.tries:
                 retried.append(task)
             else:

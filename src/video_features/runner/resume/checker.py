@@ -51,7 +51,10 @@ class ResumeChecker:
             with_moved: Include the outputs whose metadata still has the video's old path or modification time.
         """
         if task.error is not None:
-            return {one.name: task.failed_outcome(one.feature, task.error, one.name) for one in self.extractors}
+            return {
+                extractor.name: task.failed_outcome(extractor.feature, task.error, extractor.name)
+                for extractor in self.extractors
+            }
         outcomes = {}
         for extractor in self.extractors:
             check = self.check(task, extractor)
@@ -65,10 +68,12 @@ class ResumeChecker:
 
     def sidecar_paths(self, task: Task) -> list[Path]:
         """Return the local files, one per feature, that mark a video's outputs as complete."""
-        if (storage := self.sink.storage) is None:
+        storage = self.sink.storage
+        if storage is None:
             return []
         names = (self.sink.record(task.name, provenance) for provenance in self.provenance.values())
-        return [path for name in names if (path := storage.local_path(name)) is not None]
+        paths = (storage.local_path(name) for name in names)
+        return [path for path in paths if path is not None]
 
     def remove_temporary_files(self, tasks: Iterable[Task]) -> None:
         """Clean up after a process that died while it worked on these tasks."""
@@ -95,10 +100,10 @@ class ResumeChecker:
         if check.error is not None:
             outcome = task.failed_outcome(extractor.feature, check.error, extractor.name)
             return replace(outcome, change="changed") if check.match is SourceMatch.CHANGED else outcome
-        if check.saved is None:
+        if check.finished is None:
             return None
         reason = SKIPPED_WITHOUT_METADATA if check.lacks_metadata else "already extracted"
-        features, files = check.saved.features, check.saved.files
+        features, files = check.finished.features, check.finished.files
         return Outcome(
             task.location, extractor.feature, "skipped", reason, features, files, extractor_name=extractor.name
         )

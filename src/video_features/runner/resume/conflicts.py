@@ -92,9 +92,12 @@ def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, s
         return None
     changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
     # With other segments, the settings of the feature that finds them, such as `shots.threshold`, follow suit.
-    typed = [key for key in changed if "." not in key or "segments" not in changed]
-    changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in typed))
-    text = ", ".join(changes[:MAX_NAMED_SETTINGS]) + ", …" * (len(changes) > MAX_NAMED_SETTINGS)
+    if "segments" in changed:
+        changed = [key for key in changed if "." not in key]
+    changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in changed))
+    text = ", ".join(changes[:MAX_NAMED_SETTINGS])
+    if len(changes) > MAX_NAMED_SETTINGS:
+        text += ", …"
     return (
         f"was extracted with other settings ({text}); choose another output_path (-o), or set overwrite (--overwrite) "
         "to replace the features"
@@ -103,12 +106,14 @@ def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, s
 
 def _describe_change(key: str, old: Any, new: Any) -> str:
     """Name a setting by its option. Values that are saved as digests are left out."""
-    feature, _, setting = key.rpartition(".") if "weights of " not in key else ("", "", "weights")
-    if setting == "weights":
+    feature, _, setting = key.rpartition(".")
+    if setting == "weights" or "weights of " in key:
         return "other weights"
     if setting == "configuration":
         return "another configuration of the model"
-    option = preferred_option(setting).replace("--", f"--{feature}." if feature else "--")
+    option = preferred_option(setting)
+    if feature:
+        option = option.replace("--", f"--{feature}.")
     old_text, new_text = _describe_value(old), _describe_value(new)
     if old_text == new_text:
         return f"{option} had another table"

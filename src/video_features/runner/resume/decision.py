@@ -11,9 +11,9 @@
     arrays without metadata that match the run            DONE           MISSING
     any other arrays without metadata                     CONFLICTING    MISSING
 
-Sinks only report what is stored.
+Sinks only report what is stored. Arrays without metadata, as the reference tool writes them, match a run if their keys,
+shapes and frame rate do.
 """
-# MERGED reference_match: Compares arrays without metadata, as the reference tool writes them, with what a run would produce.
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class OutputCheck:
     """The result of `check_output`.
 
     Attributes:
-        saved: The finished output. Set only for DONE and MOVED.
+        finished: The finished output. Set only for DONE and MOVED.
         error: Why the output must not be written. Set only for CONFLICTING.
         damage: The location and cause of the damage, if any was found.
         lacks_metadata: Whether the state refers to arrays without metadata.
@@ -66,11 +66,16 @@ class OutputCheck:
     """
 
     state: OutputState
-    saved: SinkResult | None = None
+    finished: SinkResult | None = None
     error: VideoFeaturesError | None = None
     damage: str | None = None
     lacks_metadata: bool = False
     match: SourceMatch | None = None
+
+    @property
+    def saved(self) -> SinkResult | None:
+        """The former name of `finished`."""
+        return self.finished
 
 
 def check_output(
@@ -99,11 +104,13 @@ def check_output(
     damage, match = None, None
     try:
         if getattr(type(sink), "find", Sink.find) is Sink.find:  # the legacy interface, in which the sink decides
-            saved = cast(Any, sink).existing(name, provenance, source, extras)
-            return _check_finished(saved, probe, overwrite) if saved else OutputCheck(OutputState.MISSING)
+            finished = cast(Any, sink).existing(name, provenance, source, extras)
+            return _check_finished(finished, probe, overwrite) if finished else OutputCheck(OutputState.MISSING)
         try:
-            if (stored := sink.find(name, provenance, extras)) is None:
-                if not overwrite and (arrays := sink.find_bare_arrays(name, provenance)):
+            stored = sink.find(name, provenance, extras)
+            if stored is None:
+                arrays = None if overwrite else sink.find_bare_arrays(name, provenance)
+                if arrays:
                     return _check_bare_arrays(arrays, probe)
             else:
                 known = fingerprints.complete(stored.metadata.source) if fingerprints else stored.metadata.source
@@ -112,23 +119,26 @@ def check_output(
                 conflict = conflict or describe_settings_conflict(stored.metadata, provenance, source)
                 if conflict and not overwrite:
                     return OutputCheck(OutputState.CONFLICTING, error=OutputError(conflict), match=match)
-                if not conflict and (saved := stored.open()):
-                    return _check_finished(saved, probe, overwrite, match)
+                finished = None if conflict else stored.open()
+                if finished:
+                    return _check_finished(finished, probe, overwrite, match)
         except DamagedError as error:
             damage = error.problem
         sink.check_name(name, provenance, extras)
     except OutputError as error:
         return OutputCheck(OutputState.CONFLICTING, error=error, damage=damage)
-    return OutputCheck(OutputState.MISSING if damage is None else OutputState.DAMAGED, damage=damage, match=match)
+    state = OutputState.MISSING if damage is None else OutputState.DAMAGED
+    return OutputCheck(state, damage=damage, match=match)
 
 
 def _check_finished(
-    saved: SinkResult, probe: VideoProbe | None, overwrite: bool, match: SourceMatch = SourceMatch.SAME
+    finished: SinkResult, probe: VideoProbe | None, overwrite: bool, match: SourceMatch = SourceMatch.SAME
 ) -> OutputCheck:
     """Keep a matching output even with `overwrite`, so that such a run can resume, unless it has a legacy defect."""
-    if overwrite and probe and find_legacy_defect(probe, saved.features):
+    if overwrite and probe and find_legacy_defect(probe, finished.features):
         return OutputCheck(OutputState.MISSING, match=match)
-    return OutputCheck(OutputState.DONE if match is SourceMatch.SAME else OutputState.MOVED, saved, match=match)
+    state = OutputState.DONE if match is SourceMatch.SAME else OutputState.MOVED
+    return OutputCheck(state, finished, match=match)
 
 
 def _check_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> OutputCheck:
@@ -142,19 +152,21 @@ def _check_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> OutputCh
     if probe is not None:
         try:
             features = arrays.output.load()
-            mismatch = find_array_mismatch(features, probe)
+            mismatch = _find_array_mismatch(features, probe)
         except VideoFeaturesError as read_error:  # of the arrays or of the video
             error = OutputError(f"{read_error}; {KEPT_HINT}") if isinstance(read_error, OutputError) else read_error
         else:
-            if not arrays.is_native and not (mismatch := mismatch or find_unverifiable_setting(probe.extractor)):
-                return OutputCheck(OutputState.DONE, SinkResult(features, files), lacks_metadata=True)
+            if not arrays.is_native:  # the reference tool's
+                mismatch = mismatch or _find_unverifiable_setting(probe.extractor)
+                if not mismatch:
+                    return OutputCheck(OutputState.DONE, SinkResult(features, files), lacks_metadata=True)
             error = OutputError(f"{message} ({mismatch})")
     if arrays.is_native and mismatch is None:
         return OutputCheck(OutputState.MISSING)
     return OutputCheck(OutputState.CONFLICTING, error=error, lacks_metadata=True)
 
 
-def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
+def _find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
     extractor = probe.extractor
     for stream in extractor.streams:
@@ -165,7 +177,8 @@ def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
             return f"the embeddings of {stream.key} have shape {shape}, and this run gives {stream.output_shape}"
     with probe.task.open(probe.source_fps) as source:
         sampler = extractor.sampler(source)
-        fps, expected = float(sampler.fps), count_embeddings(extractor.streams, sampler, sampler.expected_count())
+        fps = float(sampler.fps)
+        expected = count_embeddings(extractor.streams, sampler, sampler.expected_count())
     tolerance = REQUESTED_FPS_TOLERANCE if getattr(extractor.settings, "extraction_fps", None) else HEADER_TOLERANCE
     if not math.isnan(stored.fps) and not math.isclose(stored.fps, fps, rel_tol=tolerance):
         return f"they are at {stored.fps:.4g} fps, and this run is at {fps:.4g} fps"
@@ -174,7 +187,7 @@ def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     return None
 
 
-def find_unverifiable_setting(extractor: Extractor) -> str | None:
+def _find_unverifiable_setting(extractor: Extractor) -> str | None:
     """Describe a setting of the run that cannot be confirmed from the arrays alone, or return None."""
     if extractor.predicts:
         return "they have no predictions"

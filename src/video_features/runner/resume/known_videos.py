@@ -98,8 +98,11 @@ class KnownVideos:
         if not candidates:
             return task
         at_path = self._sources_by_path.get((task.identity.address, task.video.segment), [])
-        if current := [source for source in at_path if not source.is_former]:
-            source = min(current, key=lambda source: len(current) > 1 and source.is_gone)
+        current = [source for source in at_path if not source.is_former]
+        if current:
+            source = current[0]
+            if len(current) > 1:  # prefer a file that still exists
+                source = min(current, key=lambda source: source.is_gone)
             names = [output.name for output in source.outputs]  # a link to the file may have outputs too
             name = next((name for name in candidates if name in names), names[0])
         else:
@@ -111,7 +114,8 @@ class KnownVideos:
         """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path."""
         assert task.identity is not None
         for folder in self._folders:
-            if (parent := relative_parent(folder, task.video.path)) is None:
+            parent = relative_parent(folder, task.video.path)
+            if parent is None:
                 continue
             name = task.name
             if self._run.input_root is None:
@@ -122,7 +126,7 @@ class KnownVideos:
         return []
 
     def _is_free(self, name: str, task: Task) -> bool:
-        """Letter case is ignored, as by the file systems of macOS and Windows."""
+        """Return whether a task may take an output name. Letter case is ignored, as on macOS and Windows."""
         folded = name.casefold()
         if not self._assigned_names.isdisjoint([folded, *get_colliding_names(folded)]):
             return False
@@ -147,10 +151,10 @@ class KnownVideos:
         assert task.identity is not None
         fingerprint = task.fingerprint
         for source in self._sources_by_path.get((task.identity.address, task.video.segment), ()):
-            saved = source.metadata
-            is_unchanged = (saved.size_bytes, saved.modified_ns) == (fingerprint.size_bytes, fingerprint.modified_ns)
-            if is_unchanged and saved.path == task.identity.address:
-                fingerprint.assume(saved)
+            stored = source.metadata
+            is_unchanged = (stored.size_bytes, stored.modified_ns) == (fingerprint.size_bytes, fingerprint.modified_ns)
+            if is_unchanged and stored.path == task.identity.address:
+                fingerprint.assume(stored)
                 return []
         for key in self._list_content_keys(task):
             # Of identical files, the one with the same modification time is the one that was renamed.
@@ -199,7 +203,8 @@ class KnownVideos:
 
     def _list_content_keys(self, task: Task) -> list[Hashable]:
         """Return the keys under which a video may be known. It is read in full only if a sample of it is known."""
-        fingerprint, segment = task.fingerprint, _get_segment_key(task.video.segment)
+        fingerprint = task.fingerprint
+        segment = _get_segment_key(task.video.segment)
         if fingerprint.sample_digest is None:
             return []
         if not self._has_read_index:
@@ -215,6 +220,7 @@ class KnownVideos:
         return keys
 
     def _read_index(self) -> None:
+        """Fill the tables that find the folder's local videos, and their output names, by content."""
         self._has_read_index = True
         sources = [source for video in self.index.videos for source in video.sources if source.metadata.is_local]
         for source in sorted(sources, key=lambda source: -len(source.known_paths)):  # the latest name first
@@ -246,4 +252,7 @@ class KnownVideos:
 
 def _get_segment_key(segment: Segment | None) -> Hashable:
     """Time ranges are compared as they are stored, as floats."""
-    return None if segment is None else (float(segment.start), segment.end and float(segment.end))
+    if segment is None:
+        return None
+    end = None if segment.end is None else float(segment.end)
+    return float(segment.start), end

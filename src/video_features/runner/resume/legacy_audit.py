@@ -47,7 +47,8 @@ class LegacyOutputAudit:
             return False
         if outcome.features is None:
             return False
-        metadata, model = outcome.features.record, self._checker.provenance[outcome.extractor_name].model_name
+        metadata = outcome.features.record
+        model = self._checker.provenance[outcome.extractor_name].model_name
         lacks_corrections = bool(list_missing_corrections(self._extractors[outcome.extractor_name], metadata))
         may_have_defect = may_have_decoding_defect(task, metadata)
         if not lacks_corrections and not may_have_defect:

@@ -1,12 +1,11 @@
 """Detects finished outputs that an older release got wrong.
 
-`legacy_decoding` covers the reading of videos. For a correction of anything later, increment `REVISION` and add
-a row to `CORRECTIONS`.
+There are three kinds of defect:
+
+- Decoding: the stored frame rate or number of embeddings contradicts the video's header.
+- Time ranges: a sampler selects other frames under the legacy rule than under `FrameRange`.
+- Any later step: `CORRECTIONS` lists these. To add one, increment `REVISION`.
 """
-# MERGED legacy_decoding: Detects finished outputs whose video an older release decoded incorrectly.
-# MERGED legacy_ranges: Detects stored outputs for which the legacy rule selected other frames in a time range than `FrameRange` does.
-#
-# The sampler runs over the video's timestamps twice, once with each rule.
 
 from __future__ import annotations
 
@@ -53,7 +52,9 @@ LEGACY_CLASS_FAMILIES = ("i3d_resnet50", "r21d", "s3d", "slowfast", "sscd", "syn
 MIN_STEP_RATIO = 0.95  # stored / expected embeddings; headers may be slightly off
 WAV_LIKE_FORMATS = {"wav", "w64", "aiff"}  # FFmpeg's names for a WAV file whose header we have replaced
 
-FLOAT_ERROR = Fraction(1, 100_000)  # seconds
+MAX_FPS_RATIO = 1.25  # between stored and actual frame rates; a misread rate is off by more, such as a factor of 2
+MAX_WAV_BYTES = 2**32 - 1  # the size field of a WAV header has 32 bits
+FLOAT_ERROR = Fraction(1, 100_000)  # seconds; the tolerance that the legacy rule gave the start of a frame
 
 
 @dataclass(frozen=True)
@@ -76,8 +77,10 @@ class Correction:
 def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
     """Describe what an older release got wrong in a stored output, or return None."""
     metadata = features.record
-    if may_have_decoding_defect(probe.task, metadata) and (defect := find_decoding_defect(probe, metadata)):
-        return f"an older release read this file incorrectly ({defect})"
+    if may_have_decoding_defect(probe.task, metadata):
+        defect = _find_decoding_defect(probe, metadata)
+        if defect:
+            return f"an older release read this file incorrectly ({defect})"
     for correction in list_missing_corrections(probe.extractor, metadata):
         with suppress(Exception):  # a check that fails is no evidence of a defect
             if correction.changes(probe, features):
@@ -105,7 +108,8 @@ def _had_padded_crop(extractor: Extractor) -> bool:
 
 def _had_wrong_sizes(extractor: Extractor) -> bool:
     """Whether `ModelFamily` made a plug-in's crop square, or did not apply `resize` to the shorter side."""
-    settings, transform = extractor.settings, extractor.streams[0].preprocess
+    settings = extractor.settings
+    transform = extractor.streams[0].preprocess
     if not isinstance(settings, SizeSettings) or not isinstance(transform, ImageTransform) or not transform.crop:
         return False
     is_square = transform.crop[0] == transform.crop[1]
@@ -195,7 +199,8 @@ def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mappin
 
 def _finds_detail(sampler: FrameSampler, frame: Frame | None) -> bool:
     """Give the sampler its next frame, or None at the end of the video."""
-    list(sampler.finish() if frame is None else sampler.push(frame))
+    sampled = sampler.finish() if frame is None else sampler.push(frame)
+    list(sampled)  # runs the change filter
     assert isinstance(sampler.change_filter, _DetailDetector)
     return sampler.change_filter.has_found_detail
 
@@ -206,7 +211,8 @@ def _takes_task_from_checkpoint(extractor: Extractor) -> bool:
         return False
     from ...models.speech.transcriber import Transcriber  # other runs need not load this family
 
-    transcriber, settings = getattr(extractor.streams[0], "transcriber", None), vars(extractor.settings)
+    transcriber = getattr(extractor.streams[0], "transcriber", None)
+    settings = vars(extractor.settings)
     if not isinstance(transcriber, Transcriber):  # a plug-in
         return False
     declares_language = transcriber.language is not None and settings["language"] is None
@@ -214,6 +220,7 @@ def _takes_task_from_checkpoint(extractor: Extractor) -> bool:
 
 
 def _had_other_task(probe: VideoProbe, features: Features) -> bool:
+    """Whether the checkpoint's own language or task (translating) gives another transcript than the stored one."""
     transcriber = vars(probe.extractor.streams[0])["transcriber"]
     languages = set(features.record["source"].get("languages", ()))
     if transcriber.translate != vars(probe.extractor.settings)["translate"] and languages - {"en"}:
@@ -239,15 +246,19 @@ def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
     return "weights" in metadata and is_legacy and not is_remote(task.video.path)
 
 
-def find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | None:
+def _find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | None:
     """Describe what an older release got wrong, judging by the video's header and timestamps, or return None."""
     has_legacy_decoder = metadata.get("source", {}).get("reader") != DECODER_VERSION
     try:
         with probe.task.open(probe.source_fps) as source:
-            if has_legacy_decoder and (defect := _find_header_defect(source, probe.extractor, metadata)):
-                return defect
-            if has_legacy_ranges(metadata) and (segment := find_changed_range(source, probe.extractor, metadata)):
-                return f"it selected wrong frames for the range {segment.describe()}"
+            if has_legacy_decoder:
+                defect = _find_header_defect(source, probe.extractor, metadata)
+                if defect:
+                    return defect
+            if has_legacy_ranges(metadata):
+                segment = _find_changed_range(source, probe.extractor, metadata)
+                if segment:
+                    return f"it selected wrong frames for the range {segment.describe()}"
             return None
     except MediaError as error:  # the video is rejected today, for example because it is encrypted
         path = probe.task.video.shown
@@ -257,16 +268,19 @@ def find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str 
 
 
 def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> str | None:
+    """Describe how the stored frame rate or number of embeddings contradicts the video's header, or return None."""
     sampler = extractor.sampler(source)
     track: Any = sampler.track
-    fps, stored_fps = getattr(track, "fps", None), metadata["source"].get("fps")
+    fps = getattr(track, "fps", None)
+    stored_fps = metadata["source"].get("fps")
     if fps is None:  # audio
-        has_wrapped_size = (source.identity.size_bytes or 0) >> 32 > 0  # older releases handled files above 4 GiB
+        has_wrapped_size = (source.identity.size_bytes or 0) > MAX_WAV_BYTES  # older releases handled these
         if track.container.format in WAV_LIKE_FORMATS and not track.container.is_local and not has_wrapped_size:
             return "it trusted an inaccurate audio header"
         is_length_known = track.is_length_stated
     else:
-        if stored_fps and getattr(track, "fields", None) is not None and not 0.8 < stored_fps / float(fps) < 1.25:
+        has_fields = getattr(track, "fields", None) is not None
+        if stored_fps and has_fields and not 1 / MAX_FPS_RATIO < stored_fps / float(fps) < MAX_FPS_RATIO:
             return f"it assumed {stored_fps:g} fps instead of {float(fps):g}"
         gaps = getattr(track, "gaps", None)  # gaps yield no embeddings; None for stills, whose decoding is unchanged
         is_length_known = bool(getattr(extractor.settings, "extraction_fps", None) and gaps and not gaps.may_exist)
@@ -314,22 +328,25 @@ def has_legacy_ranges(metadata: Mapping[str, Any]) -> bool:
     return ("segment" in source or has_table) and "fps" in source and source.get("range_rule") != RANGE_RULE_VERSION
 
 
-def find_changed_range(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> Segment | None:
+def _find_changed_range(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> Segment | None:
     """Return the first stored time range whose embeddings would get different frames under the current rule."""
     has_own_grid = "segments" in metadata["source"]
     segments = [source.segment]
     if has_own_grid:
         segments = [make_segment(start, end) for start, end in metadata["source"]["segments"] if start < end]
-    get_times = (
-        source.read_frame_times if source.identity.is_stills else partial(_read_presentation_times, source.identity)
-    )
+    get_times: Callable[[ReadOptions], FrameTimes] = source.read_frame_times
+    if not source.identity.is_stills:
+        get_times = partial(_read_presentation_times, source.identity)
     with suppress(MediaError):  # the file may be damaged outside the ranges
         for segment in segments:
-            current, legacy = (
-                extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid) for _ in range(2)
-            )
+            current = extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid)
+            legacy = extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid)
             assert isinstance(current, FrameSampler) and isinstance(legacy, FrameSampler)
-            rule = _LegacySegment if has_own_grid else _LegacySampledRange if legacy.has_rate else _LegacyRange
+            rule = _LegacyRange
+            if has_own_grid:
+                rule = _LegacySegment
+            elif legacy.has_rate:
+                rule = _LegacySampledRange
             legacy.frame_range = rule(legacy.segment, legacy.track.fps)
             times = get_times(ReadOptions.of(extractor.settings))
             if _used_frame_indices(extractor, current, times) != _used_frame_indices(extractor, legacy, times):
@@ -349,6 +366,7 @@ def _used_frame_indices(extractor: Extractor, sampler: FrameSampler, times: Fram
     if any(stream.window.tail != "drop" for stream in extractor.all_streams()):
         return indices
     count_steps = partial(count_embeddings, extractor.streams, sampler)
+    # The fewest frames that give as many embeddings as all of them.
     used = bisect_left(range(len(indices)), count_steps(len(indices)), key=count_steps)
     windows = [stream.chain()[0].window for stream in extractor.streams]
     return [index for k, index in enumerate(indices[:used]) if any(window.holds(k) for window in windows)]
@@ -356,8 +374,8 @@ def _used_frame_indices(extractor: Extractor, sampler: FrameSampler, times: Fram
 
 def _sample_frames(sampler: FrameSampler, times: FrameTimes) -> Iterator[Frame]:
     """Run a sampler over frames that hold their index instead of pixels."""
-    count = len(times.starts)
-    for k in range(max(0, bisect_left(times.starts, sampler.segment.start) - 2), count):
+    first = max(0, bisect_left(times.starts, sampler.segment.start) - 2)  # earlier frames may reach into the range
+    for k in range(first, len(times.starts)):
         yield from sampler.push(Frame(times.start_of(k), times.start_of(k + 1), partial(np.asarray, k)))
         if sampler.is_done:
             break

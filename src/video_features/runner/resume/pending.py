@@ -43,9 +43,13 @@ def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[
                 yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
             elif not expected.outputs and (logged is None or logged.status != NOT_APPLICABLE):
                 pending.append(expected)
-        # Naming the outputs of a remote video would take a request.
-        yield from (UnfinishedOutput(one.video, group.provenance) for one in pending if is_remote(one.video.path))
-        if local := [expected for expected in pending if not is_remote(expected.video.path)]:
+        local = []
+        for expected in pending:
+            if is_remote(expected.video.path):  # naming its outputs would take a request
+                yield UnfinishedOutput(expected.video, group.provenance)
+            else:
+                local.append(expected)
+        if local:
             sink = create_sink(group.runs[0].settings)
             for task in iter_expected_tasks(local, index):
                 holder = None if task.error else get_claim_holder(sink, task.name, group.provenance)
@@ -56,11 +60,11 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
     """Yield the videos where they are now, with the output names that they have or that their runs would give them."""
     by_run = defaultdict[int, list[ExpectedVideo]](list)
     for expected in videos:
-        saved = expected.saved
-        if saved is None or not expected.outputs or not saved.sources[0].metadata.is_local:
+        saved_video = expected.saved
+        if saved_video is None or not expected.outputs or not saved_video.sources[0].metadata.is_local:
             by_run[id(expected.run)].append(expected)
             continue
-        (task,) = iter_tasks([replace(expected.video, source=saved.path)], RunSettings())
+        (task,) = iter_tasks([replace(expected.video, source=saved_video.path)], RunSettings())
         yield task if task.error else replace(task, name=expected.outputs[0].name)
     for group in by_run.values():
         run = group[0].run

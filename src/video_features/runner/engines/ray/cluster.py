@@ -89,16 +89,21 @@ def get_worker_resources(run: RunSettings, nodes: Sequence[Mapping[str, Any]]) -
         gpus = 1.0 if with_gpus and run.device != "cpu" else 0.0
     if run.cpus_per_worker is not None:
         return run.cpus_per_worker, gpus
-    if gpus and with_gpus:
-        return max(1.0, min(node.get("CPU", 0) * gpus / node["GPU"] for node in with_gpus) // 1), gpus
+    if gpus and with_gpus:  # a node's CPUs are shared among its GPUs
+        cpus = min(node.get("CPU", 0) * gpus / node["GPU"] for node in with_gpus)
+        return max(1.0, cpus // 1), gpus
     largest = max((node["Resources"].get("CPU", 0) for node in nodes), default=0)
-    return max(1.0, min(DEFAULT_CPUS_PER_WORKER, largest)) if largest else DEFAULT_CPUS_PER_WORKER, gpus
+    if not largest:  # an autoscaling cluster may have no worker nodes yet
+        return DEFAULT_CPUS_PER_WORKER, gpus
+    return max(1.0, min(DEFAULT_CPUS_PER_WORKER, largest)), gpus
 
 
 def count_worker_slots(cpus: float, gpus: float, nodes: Sequence[Mapping[str, Any]]) -> int:
     """Return how many workers fit on the nodes, if each reserves `cpus` and `gpus`."""
-    per_node = []
+    total = 0
     for node in nodes:
-        by_cpus = node["Resources"].get("CPU", 0) / cpus
-        per_node.append(int(min(by_cpus, node["Resources"].get("GPU", 0) / gpus) if gpus else by_cpus))
-    return sum(per_node)
+        slots = node["Resources"].get("CPU", 0) / cpus
+        if gpus:
+            slots = min(slots, node["Resources"].get("GPU", 0) / gpus)
+        total += int(slots)
+    return total

@@ -8,6 +8,7 @@ computes and writes by itself.
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections import deque
 from concurrent.futures import Future
@@ -108,7 +109,7 @@ class RayExecutor(WorkerPool):
             if self._retried:
                 worker.bundle = [self._retried.popleft()]
             else:
-                share = -(-len(self._waiting) // (len(self._free) + 1))
+                share = math.ceil(len(self._waiting) / (len(self._free) + 1))  # among this and the other free workers
                 worker.bundle = [self._waiting.popleft() for _ in range(min(share, self._bundle_size))]
             self._await(worker, worker.actor.extract.remote(worker.bundle), is_bundle=True)
         if (self._retried or self._waiting) and time.monotonic() - self._scaled_up_at > SCALE_UP_INTERVAL_SECONDS:
@@ -121,6 +122,7 @@ class RayExecutor(WorkerPool):
             self._has_connected = connect_to_cluster(self._ray, self._config.run.address)
             self._observer.ready("ray", "Ray cluster")
             cpus, gpus = get_worker_resources(self._config.run, self._nodes())
+            # Two concurrent calls, so that `stop` can interrupt a bundle.
             options = {"num_cpus": cpus, "num_gpus": gpus, "max_restarts": MAX_STARTS - 1, "max_concurrency": 2}
             self._actor_class = self._ray.remote(**options, scheduling_strategy="SPREAD")(RayWorker)
             self._cpus, self._gpus = cpus, gpus
@@ -148,6 +150,7 @@ class RayExecutor(WorkerPool):
             self._stop_workers([self._free.popleft()])
 
     def _stop_workers(self, workers: list[WorkerHandle]) -> None:
+        """Ask workers to stop, kill them after a grace period, and clean up after those that did not answer."""
         calls = {worker.actor.stop.remote(): worker for worker in workers if worker.is_ready}
         unanswered = list(calls)
         if unanswered:
@@ -176,8 +179,10 @@ class RayExecutor(WorkerPool):
                 self._handle(self._results.get_nowait())
 
     def _handle(self, result: CallResult) -> None:
-        worker, error = result.worker, result.future.exception()
-        match result.future.result() if error is None else error:
+        worker = result.worker
+        error = result.future.exception()
+        reply = result.future.result() if error is None else error
+        match reply:
             case WorkerReady() as ready:
                 worker.node = ready.node
                 worker.is_ready = self._has_any_started = True
@@ -186,7 +191,7 @@ class RayExecutor(WorkerPool):
                 self._set_free(worker)
             case BundleDone() as done:
                 self._handle_bundle(worker, done)
-            case self._ray.exceptions.RayTaskError():
+            case self._ray.exceptions.RayTaskError():  # the worker is alive, but its code raised
                 self._remove(worker, _last_error_line(error))
             case _ if result.is_bundle:
                 self._handle_exit(worker, _last_error_line(error))
@@ -213,7 +218,8 @@ class RayExecutor(WorkerPool):
         is_node_lost = worker.node not in [node["NodeID"] for node in self._nodes()]
         bundle, worker.bundle = worker.bundle, []
         self._on_worker_lost(bundle)
-        self._retried.extend(self._select_retries(bundle, [] if is_node_lost else bundle, reason))
+        suspects = [] if is_node_lost else bundle
+        self._retried.extend(self._select_retries(bundle, suspects, reason))
         others = f" and {len(bundle) - 1} more" if len(bundle) > 1 else ""
         log.warning("%s%s: the worker died (%s)", escape_unprintable(bundle[0].location), others, reason)
         self._await_ready(worker)

@@ -58,6 +58,7 @@ class RayWorker:
         return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged())
 
     def _initialize(self) -> None:
+        """Set up logging and the working directory, check the output folder, and create the executor."""
         forwarder = LogForwarder(self._logged.append)
         # The stream handler writes to Ray's logs, in case the worker dies before it returns its messages.
         logging.getLogger().handlers = [logging.StreamHandler(), forwarder]
@@ -81,7 +82,9 @@ class RayWorker:
     def extract(self, tasks: list[Task]) -> BundleDone:
         if self._processor is None:  # Ray restarted the worker, which died while it was idle
             self._initialize()
-        started_at, executor, waiting = time.monotonic(), self._executor, deque(tasks)
+        started_at = time.monotonic()
+        executor = self._executor
+        waiting = deque(tasks)
         outcomes: dict[int, list[Outcome]] = {}
         while waiting or not executor.is_idle():
             while waiting and executor.has_room():
