@@ -141,11 +141,11 @@ def measure_mode(mode: str, extractor: Extractor, exact: Features, case: Case, f
         wall, features = time_call(partial(extractor.extract, video, end_seconds=end))
     spent, megabytes = pop_timings(), torch.cuda.max_memory_reserved() / 1e6 if device == "cuda" else 0
     alone = min(workload.seconds(PASSES) for _ in range(2)) if run_seconds else workload.seconds(1)
-    ((key, rows),) = (compared or features).values.items()
+    ((key, embeddings),) = (compared or features).values.items()
     waits = {name: spent.get(activity, 0) / wall for activity, name in WAITS.items()}
     return Run(
         mode=mode,
-        difference=max_difference(rows, exact.values[key]),
+        difference=max_difference(embeddings, exact.values[key]),
         alone=len(features) / alone,
         decoding=len(features) / time_decoding(extractor, video, end),
         rows=len(features) / wall,
@@ -222,8 +222,8 @@ def measure_processes(folder: Path, device: str, counts: Sequence[int]) -> Itera
         for _ in range(count):  # the first video of each process, which loads its model
             next(outcomes)
         with sample_utilization(torch.device(device).type) as samples:
-            wall, rows = time_call(partial(sum, map(count_embeddings, outcomes)))
-        yield Throughput(decoder, count, rows / wall, mean_utilization(samples))
+            wall, num_embeddings = time_call(partial(sum, map(count_embeddings, outcomes)))
+        yield Throughput(decoder, count, num_embeddings / wall, mean_utilization(samples))
 
 
 def count_embeddings(outcome: Outcome) -> int:

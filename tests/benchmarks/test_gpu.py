@@ -110,12 +110,12 @@ def test_long_run_is_compared_with_fp32(tmp_path: Path) -> None:
 def test_model_time_assumes_full_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     def seconds(calls: list[stage_timing.Call]) -> float:
         """8 s a pass, and a second for each value."""
-        return sum(8 + np.size(rows) for _, (rows, _) in calls)
+        return sum(8 + np.size(inputs) for _, (inputs, _) in calls)
 
     monkeypatch.setattr(stage_timing, "time_model", seconds)
     workload = stage_timing.Workload()
-    for rows, values in ((4, 10), (1, 10), (2, 3)):
-        workload.add((print, ([np.zeros(values)] * rows, 4)))
+    for batch_size, values in ((4, 10), (1, 10), (2, 3)):
+        workload.add((print, ([np.zeros(values)] * batch_size, 4)))
     assert workload.seconds(passes=3) == 5 * (2 + 10) + 2 * (2 + 3)
 
 
