@@ -157,7 +157,6 @@ MOVED_MODULES = {
     "inputs.segment_file": "inputs.segment_tables",
     "inputs.tables.edl": "inputs.tables.label_files",
     "inputs.tables.timecode_origins": "inputs.video_lists",
-    "media.audio.channel_layouts": "media.audio.downmix",
     "media.checks.archives": "media.open_source",
     "media.checks.gaps": "media.video.video_metadata",
     "media.encoding.frame_formatter": "media.encoding.video_encoder",
@@ -222,7 +221,7 @@ MOVED_MODULES = {
     "viewer.duplicate_samples": "viewer.overview",
     "viewer.folder_watcher": "viewer.catalog",
     "viewer.segment_lanes": "viewer.payloads",
-    "weights.checkpoint_formats": "weights.checkpoint",
+    "weights.checkpoint_formats": "weights.unpickler",
     "weights.revisions": "weights.hub_cache",
 }
 

@@ -15,7 +15,7 @@ import av.error
 import av.logging
 
 from ..errors import MediaError
-from .audio.downmix import detach_custom_layouts
+from .audio.channel_layouts import detach_custom_layouts
 from .identity import Identity
 from .parsers.container_elements import iter_boxes
 from .source import SourceWarnings

@@ -26,7 +26,7 @@ from ..settings.parsing import drop_empty_values, get_model_setting, get_setting
 from ..settings.validation import find_close_names, unknown_name_message
 from ..weights import Weights
 from ..weights.hub_cache import is_hub_name, split_revision
-from ..weights.resolve import OFFLINE_ADVICE_START, resolve_weights
+from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
 
 CONFIG_FILE = "config.json"
@@ -202,13 +202,11 @@ def _find_close_repositories(name: str, repositories: Sequence[str]) -> list[str
 
 def _raise_if_misspelled(model: str, listed: Sequence[str], error: VideoFeaturesError) -> None:
     """If a download failed and a listed model has a similar name, suggest it instead of fetching `model`."""
-    problem, advice, _ = str(error).partition(OFFLINE_ADVICE_START)
     repository = model.partition("@")[0]
-    if not advice or repository in listed:
+    if not isinstance(error, DownloadError) or repository in listed:
         return
     if close := _find_close_repositories(repository, listed):
-        cause = problem.partition(f"{model}: ")[2] or problem
-        raise WeightsError(f"{model}: did you mean {' or '.join(close)}? {cause}") from error
+        raise WeightsError(f"{model}: did you mean {' or '.join(close)}? {error.problem}") from error
 
 
 def _check_has_owner(entry: Entry, requested: str) -> None:

@@ -42,8 +42,10 @@ class Features:
     Attributes:
         values: `{key: (N, …)}` as stored: float32 by default, and memory-mapped if loaded from `.npy` files. For a
             model with a single output, the key is the feature name.
-        start_seconds: float64 (N,). The start of each step's first frame, or of its audio. The container starts at 0.
-        end_seconds: float64 (N,). The end of each step's last frame, or of its audio.
+        start_seconds: float64 (N,). The start of each step, from the start of the container. Without
+            `extraction_fps`, it is the presentation time of the step's first frame. With it, it is a point of the
+            sampling grid, and the frame is the one that FFmpeg's `fps` filter selects there.
+        end_seconds: float64 (N,). The end of each step.
         fps: The rate of the sampled frames: `extraction_fps`, or else the source's average rate. For audio, the number
             of steps per second.
         padded_frames: int64 (N,) with `tail="pad"`, else None. For video, how many frames of each step repeat the last

@@ -49,9 +49,7 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
     if recipe is None or run.on_extraction == "print":
         return None
     if recipe.files and (recipe.name in (*names(), CONFIGS_FOLDER) or recipe.name.startswith(".")):
-        raise SettingsError(
-            f"recipe {run.recipe}: OUTPUT_PATH/{recipe.name} is reserved for other files; rename the recipe"
-        )
+        raise SettingsError(f"recipe {run.recipe}: OUTPUT/{recipe.name} is reserved for other files; rename the recipe")
     features = [request.get_feature(name) for name in request.features]
     for name in sorted({name for file in recipe.files for name in file.features}):
         if features.count(name) > 1 or name in request.feature_by_name:

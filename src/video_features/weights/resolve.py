@@ -38,7 +38,12 @@ REFERENCE_WEIGHTS_URL = (
 
 MIN_HASH_DIGITS = 8  # of the SHA-256 in the name of a PyTorch checkpoint
 FETCH_COMMAND = "video-features weights fetch"
-OFFLINE_ADVICE_START = " On another machine, "  # follows the cause in the message of a failed download
+
+
+class DownloadError(WeightsError):
+    """A download failed. `problem` is the message without the model's name and the advice for offline machines."""
+
+    problem = ""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -299,10 +304,11 @@ def _download(weights: Weights, model: str, setting: str | None, command: str) -
         from ..storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
 
         advice = f"; {CERTIFICATE_ADVICE}" if is_certificate_error(error) else ""
-        raise WeightsError(
-            f"{model}: {_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}."
-            f"{OFFLINE_ADVICE_START}{_manual_download_hint(weights, command)}{_setting_hint(setting, prefix=', or')}."
-        ) from error
+        problem = f"{_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}."
+        alternatives = _manual_download_hint(weights, command) + _setting_hint(setting, prefix=", or")
+        failure = DownloadError(f"{model}: {problem} On another machine, {alternatives}.")
+        failure.problem = problem
+        raise failure from error
 
 
 def _describe_missing(weights: Weights) -> str:

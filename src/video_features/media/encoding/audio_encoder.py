@@ -12,7 +12,7 @@ from av.audio.frame import AudioFrame
 from av.container import OutputContainer
 
 from ..audio.audio_track import MAX_OVERSHOOT, AudioFileTrack
-from ..audio.downmix import is_custom
+from ..audio.channel_layouts import is_custom
 
 AudioCodec = Literal["aac", "flac", "pcm_s24le", "pcm_f32le"]
 

@@ -26,7 +26,7 @@ from av.video.reformatter import VideoReformatter
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
-from ..audio.downmix import detach_custom_layouts
+from ..audio.channel_layouts import detach_custom_layouts
 from ..container import MP4, iter_packets
 from ..file_track import MAX_MISSING_SECONDS, FileTrack, decode_track
 from ..parsers.container_elements import Element, find_matroska_track, iter_elements, parse_ebml_element, unpack_at

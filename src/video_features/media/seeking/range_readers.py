@@ -16,7 +16,7 @@ from av.audio.resampler import AudioResampler
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
-from ..audio.downmix import is_custom
+from ..audio.channel_layouts import is_custom
 from ..container import FFMPEG_ERRORS
 from ..encoding.audio_encoder import to_audio_frame
 from ..file_track import decode_track

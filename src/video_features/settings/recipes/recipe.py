@@ -134,7 +134,7 @@ def describe_recipe(recipe: Recipe) -> str:
     sections = {
         "Features": ", ".join(recipe.features),
         "Settings": settings or "the defaults",
-        f"Files, in OUTPUT_PATH/{recipe.name}/": files,
+        f"Files, in OUTPUT/{recipe.name}/": files,
         **{name.capitalize(): getattr(recipe, name) for name in PROSE_KEYS if name != "about"},
     }
     texts = [f"{title}:\n{textwrap.indent(_wrap(text), '  ')}" for title, text in sections.items() if text]

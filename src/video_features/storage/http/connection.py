@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import logging
 import os
-import ssl
 import sys
 import urllib.parse
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ...errors import iter_causes
+
+if TYPE_CHECKING:
+    import ssl  # slow to import, and most runs read only local files
 
 log = logging.getLogger(__name__)
 
@@ -28,6 +31,8 @@ CERTIFICATE_ADVICE = "if your network has its own certificate authority, set SSL
 @cache
 def ssl_context() -> ssl.SSLContext:
     """Return a context that trusts the system, certifi, and the files or folders in `CA_VARIABLES`."""
+    import ssl
+
     import certifi
 
     # Not `create_default_context`: since Python 3.13 it rejects the certificates of many corporate proxies.
@@ -52,6 +57,8 @@ def ssl_context() -> ssl.SSLContext:
 
 
 def is_certificate_error(error: BaseException) -> bool:
+    import ssl
+
     return any(isinstance(cause, ssl.SSLCertVerificationError) for cause in iter_causes(error))
 
 

@@ -1,0 +1,64 @@
+"""FFmpeg's channel layouts: those without a standard name, and the weight of each channel in a downmix."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import cast
+
+import numpy as np
+import numpy.typing as npt
+from av.audio.frame import AudioFrame
+from av.container import InputContainer
+from av.error import FFmpegError
+from av.filter import Graph
+
+PROBE_SAMPLE_RATE = 48_000  # Hz; the weights do not depend on it
+PROBE_LEVEL = 1 << 30  # of the int32 impulses that measure the weights; half of full scale
+
+
+def is_custom(layout: str) -> bool:
+    """Return whether a layout has no standard name, and lists its channels instead: "3 channels (FL+FC+FR)"."""
+    return " channels (" in layout
+
+
+def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
+    """Reduce the decoders' custom layouts to a channel count, and return them as {stream index: layout}.
+
+    PyAV 17 frees the channel map of such a layout with every object that refers to it, which aborts the process. So no
+    codec context, frame or resampler may have one, and they are passed around only by name.
+    """
+    names = {}
+    for stream in container.streams.audio:
+        if stream.codec_context is None:
+            continue
+        layout = stream.codec_context.layout  # in PyAV 17, the only owner of the map after the assignment below
+        if is_custom(layout.name):
+            count = f"{layout.nb_channels} channels"
+            stream.codec_context.layout = count
+            names[stream.index] = layout.name if layout.name.endswith(")") else count  # PyAV truncates long names
+    return names
+
+
+@cache
+def measure_downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float32] | None:
+    """Return the weights (channels,) of FFmpeg's 16-bit `-ac 1` downmix, or None if FFmpeg cannot mix the layout.
+
+    They are measured by sending an impulse through each channel.
+    """
+    impulses = np.diag(np.full(channels, PROBE_LEVEL, np.int32)).reshape(1, -1)
+    unnamed = f"{channels} channels" if is_custom(layout) else layout  # see `detach_custom_layouts`
+    try:
+        frame = AudioFrame.from_ndarray(impulses, format="s32", layout=unnamed)
+        frame.sample_rate = PROBE_SAMPLE_RATE
+        graph = Graph()
+        graph.threads = 1
+        filters = [graph.add("abuffer", f"sample_rate={PROBE_SAMPLE_RATE}:sample_fmt=s32:channel_layout={unnamed}")]
+        if is_custom(layout):
+            filters.append(graph.add("channelmap", map="|".join(map(str, range(channels))), channel_layout=layout))
+        filters += [graph.add("aformat", "sample_fmts=s32:channel_layouts=mono"), graph.add("abuffersink")]
+        graph.link_nodes(*filters).configure()
+        graph.push(frame)
+        mixed = cast(AudioFrame, graph.pull())
+    except (FFmpegError, ValueError):
+        return None
+    return (mixed.to_ndarray()[0] / PROBE_LEVEL).astype(np.float32)
