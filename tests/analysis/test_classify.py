@@ -247,7 +247,7 @@ def test_command_ranks_features_and_saves_its_results(events):
         save(video, np.ones((12, 1)), "shots")
     save("new", one_hot("bbbbbaaaaaaa"))
     table(*events).save("labels.csv")
-    command = "classify out --labels labels.csv --save p.csv --figure f.png --save-classifier c.safetensors"
+    command = "classify out --labels labels.csv -o p.csv --figure f.png --save-classifier c.safetensors"
     report = json.loads(CliRunner().invoke(cli, f"{command} --json").stdout)
     assert report["accuracy"] == 1 and [one["feature"] for one in report["features"]] == ["net", "a_noise"]
     with Path("p.csv").open(newline="") as file:
@@ -255,7 +255,7 @@ def test_command_ranks_features_and_saves_its_results(events):
     assert Image.open("f.png").format == "PNG"
     lines = [line.split() for line in CliRunner().invoke(cli, command).stdout.splitlines()]
     assert ["net", "100.0%", "100.0%", "50.0%"] in lines and ["B", "16", "1.000", "0", "16"] in lines
-    assert CliRunner().invoke(cli, "classify out --labels labels.csv --save labels.csv").exit_code == 2
+    assert CliRunner().invoke(cli, "classify out --labels labels.csv -o labels.csv").exit_code == 2
     assert read_segment_table("labels.csv") == table(*events)
 
 
@@ -349,3 +349,82 @@ def test_planted_events_are_found_in_real_videos(bikes, bigbuckbunny, carphone):
     result = classify("out", table(*rows), background="none")
     assert spans(result) == [("v4", pytest.approx(2.5, abs=0.5), pytest.approx(5, abs=0.5), "phone")]
     assert result.accuracy > result.evaluations[0].majority_baseline
+
+
+def save_noisy(names, classes, seed, output="out"):
+    """Save one overlapping cluster per class, a single time step per video, and return the embeddings."""
+    vectors = np.float32(one_hot(classes) + np.random.default_rng(seed).normal(0, 0.7, (len(classes), 4)))
+    for name, vector in zip(names, vectors, strict=True):
+        save(name, vector[None], output=output)
+    return vectors
+
+
+def assert_equals_scikit_learn(evaluation, training, training_classes, test, truth):
+    reference = make_pipeline(StandardScaler(), LogisticRegression(max_iter=1000))
+    predicted = reference.fit(training, list(training_classes)).predict(test)
+    truth = list(truth)
+    assert 0 < evaluation.accuracy == pytest.approx(metrics.accuracy_score(truth, predicted)) != 1
+    assert evaluation.confusion_matrix == metrics.confusion_matrix(truth, predicted).tolist()
+    assert list(evaluation.f1.values()) == pytest.approx(metrics.f1_score(truth, predicted, average=None))
+    recall = metrics.recall_score(truth, predicted, labels=sorted(set(truth)), average="macro")
+    assert evaluation.balanced_accuracy == pytest.approx(recall)
+
+
+@pytest.mark.parametrize("held_out", ["test", "val", "Validation"])
+def test_split_folders_train_on_one_and_evaluate_on_the_other(held_out):
+    classes, truth = "abc" * 5, "aab" * 4  # c is only ever predicted
+    training = save_noisy([f"data/train/{label}/v{k}" for k, label in enumerate(classes)], classes, 0)
+    test = save_noisy([f"data/{held_out}/{label}/w{k}" for k, label in enumerate(truth)], truth, 1)
+    save("new", one_hot("a"))
+    result = classify("out", "data/", save_classifier="c.safetensors")
+    assert_equals_scikit_learn(result.evaluations[0], training, classes, test, truth)
+    assert (result.classifier.classes, result.folds) == (["a", "b", "c"], {})
+    assert (result.num_held_out, result.num_predicted) == (12, 1)
+    again = classify("out", "data/", classifier="c.safetensors")
+    assert again.evaluations == result.evaluations and "trained on" not in " ".join(again.warnings)
+
+
+def test_test_folder_is_preferred_to_validation_folder():
+    for split in ("train", "val", "test"):
+        for label in "ab":
+            save(f"data/{split}/{label}/{split}_{label}", one_hot("a" if split == "val" else label))
+    result = classify("out", "data/")
+    assert (result.accuracy, result.num_held_out, result.num_predicted) == (1, 2, 2)
+    assert "outside train/CLASS or test/CLASS" in result.warnings[-1]
+
+
+@pytest.mark.parametrize("folders", [("train", "test"), ("train/night", "car/night")])
+def test_train_may_be_a_class(folders):
+    for folder, letter in zip(folders, "ab", strict=True):
+        for video in range(2):
+            save(f"data/{folder}/{letter}{video}", one_hot(letter))
+    assert classify("out", "data/").classifier.classes == sorted(folder.partition("/")[0] for folder in folders)
+
+
+def test_saved_classifier_is_evaluated_on_held_out_labels(caplog):
+    classes, truth = "ab" * 6, "abc" * 4
+    training = save_noisy([f"v{k}" for k in range(12)], classes, 0)
+    test = save_noisy([f"w{k}" for k in range(12)], truth, 1, output="new")
+    labels = table(*((f"v{k}", None, None, label) for k, label in enumerate(classes)))
+    table(*((f"w{k}", None, None, label) for k, label in enumerate(truth))).save("truth.csv")
+    classify("out", labels, save_classifier="c.safetensors")
+
+    result = classify("new", "truth.csv", classifier="c.safetensors")
+    assert_equals_scikit_learn(result.evaluations[0], training, classes, test, truth)
+    (warning,) = result.warnings
+    assert "such as 'c', can only score 0" in warning and caplog.messages.count(warning) == 1
+    printed = CliRunner().invoke(cli, "classify new --labels truth.csv --classifier c.safetensors --figure f.svg")
+    assert "Evaluation on 12 held-out videos" in printed.stdout and Path("f.svg").exists()
+    assert caplog.messages.count(warning) == 2
+    assert "trained on 12 of the 12" in classify("out", labels, classifier="c.safetensors").warnings[0]
+    with pytest.raises(SettingsError, match="labels whole videos"):
+        classify("new", table(("w0", 0, 1, "a")), classifier="c.safetensors")
+
+
+def test_saved_classifier_keeps_its_background_class(events):
+    classify("out", table(*events), background="none", save_classifier="c.safetensors")
+    save("w", one_hot("--aab"), output="new")
+    result = classify("new", table(("w", 2, 5, "A")), classifier="c.safetensors", predict="all", output="p.csv")
+    assert result.evaluations[0].confusion_matrix == [[2, 1, 0], [0, 0, 0], [0, 0, 2]]  # A, B, none
+    assert result.evaluations[0].balanced_accuracy == pytest.approx((2 / 3 + 1) / 2)
+    assert read_segment_table("p.csv") == result.predictions and result.predictions

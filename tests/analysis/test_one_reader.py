@@ -95,7 +95,7 @@ def test_all_commands_agree(format, caplog):
     assert [row.path for row in call(table, "out")] == paths
     assert sorted(video.path for video in call(find_duplicates, "out", 1.0, with_flat=True).keep) == paths
     assert sorted({hit.path for hit in call(search, "out", like="day1/a.mp4@2", top=99, merge=False)}) == paths
-    assert len(call(compare, "out", scores=["consistency"]).scores["consistency"].per_video) == len(paths)
+    assert len(call(compare, "out", metrics=["consistency"]).scores["consistency"].per_video) == len(paths)
     assert status("out")[0].done == len(paths)
     assert "| 5 | 25 |" in call(push, "out", "hf://datasets/me/videos", dry_run=True)[0]  # videos and steps
     assert all(outcome.status != "failed" for outcome in call(convert, "out", "npy", "copy"))

@@ -184,16 +184,16 @@ def test_duplicate_groups(run: Path, format: str) -> None:
     vectors = np.eye(16)
     for video, values in {"a.mp4": vectors[:4], "b.mp4": vectors[:4], "c.mp4": vectors[4:8]}.items():
         save(run, video, "other", values, range(5))
-    (pair,) = find_duplicates(run, 0.9, with_flat=True, save_to=run / "duplicates", format=format).pairs
+    (pair,) = find_duplicates(run, 0.9, with_flat=True, output=run / "duplicates", format=format).pairs
     rows = table(run)
     assert column(rows, "duplicate_group") == [pair.group, pair.group, None]
-    assert column(table(run, where="is_duplicate"), "path") == [pair.video]
+    assert column(table(run, where="is_duplicate"), "path") == [pair.path]
 
 
 def test_no_duplicates_found(run: Path) -> None:
     save(run, "a.mp4", "other", np.eye(4), range(5))
     save(run, "b.mp4", "other", -np.eye(4), range(5))
-    find_duplicates(run, 0.9, with_flat=True, save_to=run / "duplicates")
+    find_duplicates(run, 0.9, with_flat=True, output=run / "duplicates")
     assert len(table(run, where="not is_duplicate")) == 2
 
 
@@ -311,7 +311,7 @@ def test_numpy_values_compare_as_numbers(run: Path) -> None:
         ({"per": "shot", "segments": []}, "omit one"),
         ({"feature": "clip"}, '--feature "quality"'),
         ({"text": "a dog"}, "no embeddings"),
-        ({"save_to": "keep.xyz"}, r"\.csv"),
+        ({"output": "keep.xyz"}, r"\.csv"),
     ],
 )
 def test_errors_name_the_next_step(run: Path, arguments: dict[str, Any], message: str) -> None:
@@ -347,7 +347,7 @@ def test_saved_table_reads_back(run: Path, suffix: str) -> None:
     for name in "ab":
         (run.parent / f"{name}.mp4").touch()
     for per in ("video", "shot"):
-        assert command("table", run, "--per", per, "--save", file := run.parent / f"keep.{suffix}").exit_code == 0
+        assert command("table", run, "--per", per, "-o", file := run.parent / f"keep.{suffix}").exit_code == 0
         assert read_segment_table(file) == table(run, per=per)
 
 
@@ -363,7 +363,7 @@ def test_every_format_gives_the_same_table(run: Path, format: str) -> None:
 def test_remote_folder_and_file(run: Path) -> None:
     url = f"memory://{run.parent.name}"
     list(convert(run, to="numpy", into=f"{url}/run"))
-    table(f"{url}/run", per="shot", save_to=f"{url}/keep.json")
+    table(f"{url}/run", per="shot", output=f"{url}/keep.json")
     with fsspec.open(f"{url}/keep.json") as file:
         assert json.load(file) == table(run, per="shot").to_dicts()
 

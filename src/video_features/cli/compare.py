@@ -13,6 +13,7 @@ import click
 from ..analysis.metrics.comparison import Comparison, Score, format_score
 from ..errors import escape_unprintable
 from . import completion
+from .hidden_aliases import AliasedOption
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
 log = logging.getLogger(__name__)
@@ -24,12 +25,24 @@ VIDEOS_AT_EACH_END = 3  # per-video results are shortened to the first and last 
 @click.argument("reference", type=click.Path())
 @click.argument("generated", required=False, shell_complete=completion.complete_folder)
 @click.option(
-    "--metrics", "--scores", "scores", metavar="NAME,…", multiple=True, help="[default: fd,kd; for audio, fd,kad]"
+    "--metrics",
+    cls=AliasedOption,
+    aliases=("--scores",),
+    metavar="NAME,…",
+    multiple=True,
+    help="[default: fd,kd; for audio, fd,kad]",
 )
 @click.option("--texts", metavar="FILE", help="The prompt of each video: a table with the columns video and text.")
 @click.option("--feature", metavar="NAME", help="The feature or model to use, if the runs share several.")
 @click.option("--key", metavar="NAME", help="The feature's output to use, such as flow.  [default: the first]")
-@click.option("--save-summary", metavar="FILE.npz", help="Save the statistics of REFERENCE, for use in its place.")
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--save-summary",),
+    metavar="FILE.npz",
+    help="Save the statistics of REFERENCE, for use in its place.",
+)
 @click.option(
     "--sample-rows",
     metavar="N",
@@ -68,10 +81,8 @@ def compare(as_json: bool, **options: Any) -> None:
         click.echo(json.dumps(comparison.as_json(), indent=2))
     elif comparison.scores:
         click.echo("\n".join(_format_comparison(comparison)))
-    for text in (*(f"the sets differ in their {text}" for text in comparison.differences), *comparison.warnings):
-        log.warning(text)
-    if options["save_summary"]:
-        log.info("saved %s, which can be used in place of %s", options["save_summary"], options["reference"])
+    if options["output"]:
+        log.info("saved %s, which can be used in place of %s", options["output"], options["reference"])
 
 
 def _format_comparison(comparison: Comparison) -> Iterator[str]:
@@ -81,9 +92,10 @@ def _format_comparison(comparison: Comparison) -> Iterator[str]:
     if any(score.interval is None for score in scores):
         yield "An interval needs at least four videos, with enough samples for the metric in each half."
     for score in scores:
-        if videos := [f"{escape_unprintable(name)} {format_score(value)}" for name, value in score.per_video.items()]:
-            if len(videos) > 2 * VIDEOS_AT_EACH_END:
-                videos[VIDEOS_AT_EACH_END:-VIDEOS_AT_EACH_END] = ["… (--json has all)"]
+        videos = [f"{escape_unprintable(name)} {format_score(value)}" for name, value in score.per_video.items()]
+        if len(videos) > 2 * VIDEOS_AT_EACH_END:
+            videos[VIDEOS_AT_EACH_END:-VIDEOS_AT_EACH_END] = ["… (--json has all)"]
+        if videos:
             yield f"\n{score.name} by video: {', '.join(videos)}"
     yield "\nProtocol"
     yield textwrap.indent(comparison.protocol, "  ")

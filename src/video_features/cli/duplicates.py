@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import logging
+import json
 from collections.abc import Iterator
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
@@ -14,16 +14,15 @@ from .._utils.hints import shell_quote
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location, join_location, parse_location
 from . import completion
+from .hidden_aliases import AliasedOption
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
     from ..analysis.duplicates.duplicate_pairs import Duplicates
 
-log = logging.getLogger(__name__)
-
 
 @click.command(short_help="Find near-duplicate videos and excerpts.", context_settings={"allow_extra_args": True})
-@completion.output_path_argument
+@click.argument("folder", shell_complete=completion.complete_folder)
 @click.option("--threshold", type=float, metavar="COSINE", help="Minimum cosine similarity of matching embeddings.")
 @click.option(
     "--against",
@@ -42,10 +41,18 @@ log = logging.getLogger(__name__)
 @click.option("--feature", metavar="NAME", help="The feature or model to use, if the run has several.")
 @click.option("--key", metavar="NAME", help="The feature's output to use, if it has several.  [default: the first]")
 @click.option("--with-flat", is_flag=True, help="Also compare black, uniform and silent inputs. Loads no model.")
-@click.option("--save-to", metavar="DIR", help="Folder or URL for the results.  [default: OUTPUT_PATH/duplicates]")
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--save-to",),
+    metavar="DIR",
+    help="Folder or URL for the results.  [default: FOLDER/duplicates]",
+)
 @click.option("--format", metavar="csv|parquet", default="csv", show_default=True, help="Format of the table of pairs.")
-def duplicates(output_path: str, save_to: str | None, **options: Any) -> None:
-    """Find videos that are near-duplicates or excerpts of others, using the features in OUTPUT_PATH. Deletes nothing.
+@click.option("--json", "as_json", is_flag=True, help="Print JSON on standard output.")
+def duplicates(folder: str, output: str | None, as_json: bool, **options: Any) -> None:
+    """Find videos that are near-duplicates or excerpts of others, using the features in FOLDER. Deletes nothing.
 
     \b
     The right threshold depends on the model, so inspect sample pairs first:
@@ -59,17 +66,25 @@ def duplicates(output_path: str, save_to: str | None, **options: Any) -> None:
     Outputs of --per shot are compared shot by shot.
     """
     if extra := click.get_current_context().args:
-        first, second = (shell_quote(display_location(path)) for path in (output_path, extra[0]))
+        first, second = (shell_quote(display_location(path)) for path in (folder, extra[0]))
         raise click.UsageError(
             f"expected one output folder, got {len(extra) + 1}; to check one against another, use "
             f"`video-features duplicates {first} --against {second}`"
         )
     from ..analysis.duplicates.find_duplicates import find_duplicates
 
-    if save_to is None and options["threshold"] is not None:
+    if output is None and options["threshold"] is not None:
         name = "duplicates" if options["against"] is None else "duplicates/against"
-        save_to = str(join_location(parse_location(output_path), name))
-    result = find_duplicates(output_path, save_to=save_to, **options, progress=True)
+        output = str(join_location(parse_location(folder), name))
+    result = find_duplicates(folder, output=output, **options, progress=True)
+    if as_json:
+        click.echo(json.dumps(result.as_json(), indent=2))
+    else:
+        _print_report(result, folder, options)
+
+
+def _print_report(result: Duplicates, folder: str, options: dict[str, Any]) -> None:
+    """Print the sample pairs, followed by the files that were written or by the command that writes them."""
     click.echo(f"{_describe_totals(result)}\n")
     headers = "threshold", "duplicates", "lowest similarities", "duplicate", "original"
     click.echo("\n".join(format_table(headers, list(_table_rows(result)), UNLIMITED_WIDTH)))
@@ -80,29 +95,36 @@ def duplicates(output_path: str, save_to: str | None, **options: Any) -> None:
         click.echo(f"\n{pairs}: {pluralize(len(result.pairs), 'pair')}")
         click.echo(f"{keep}: {_describe_kept(result)} to keep, for `extract --from-list`")
     else:
-        folder = shell_quote(display_location(output_path))
+        folder = shell_quote(display_location(folder))
         click.echo()
         if options["against"] is None:
             click.echo(f"To play these pairs side by side, open Duplicates in\n  video-features view {folder}")
         click.echo("To write the pairs and the videos to keep, pass the lowest threshold whose pairs are duplicates:")
-        click.echo(f"  video-features duplicates {' '.join([folder, *_explicit_options(options)])} --threshold COSINE")
-    for text in result.warnings:
-        log.warning(text)
+        arguments = " ".join([folder, *_quote_explicit_options(options)])
+        click.echo(f"  video-features duplicates {arguments} --threshold COSINE")
 
 
-def _explicit_options(options: dict[str, Any]) -> Iterator[str]:
+def _quote_explicit_options(options: dict[str, Any]) -> Iterator[str]:
+    """Yield the options that the user has passed, quoted for a shell."""
     for name, value in options.items():
-        if click.get_current_context().get_parameter_source(name) != ParameterSource.DEFAULT:
-            option = f"--{name.replace('_', '-')}"
-            for one in value if isinstance(value, tuple) else [value]:
-                yield shell_quote(option) if one is True else shell_quote(option, display_location(str(one)))
+        if click.get_current_context().get_parameter_source(name) == ParameterSource.DEFAULT:
+            continue
+        option = f"--{name.replace('_', '-')}"
+        if value is True:
+            yield option
+        elif isinstance(value, tuple):  # a repeated option
+            yield from (shell_quote(option, display_location(item)) for item in value)
+        else:
+            yield shell_quote(option, display_location(str(value)))
 
 
 def _describe_totals(result: Duplicates) -> str:
     checked, against = result.videos
     text = pluralize(checked, "video")
-    text = text if result.shots is None else f"{pluralize(result.shots, 'shot')} of {text}"
-    text += f" against {pluralize(against, 'video')}" if against else ""
+    if result.shots is not None:
+        text = f"{pluralize(result.shots, 'shot')} of {text}"
+    if against:
+        text += f" against {pluralize(against, 'video')}"
     return f"{text}; {result.flat_rows:,} of {pluralize(result.rows, 'embedding')} ignored as blank or silent."
 
 
@@ -118,8 +140,8 @@ def _table_rows(result: Duplicates) -> Iterator[list[str]]:
         if not sample.pairs:
             yield [*leading, "", "", ""]
         for pair in sample.pairs:
-            video = _format_segment(pair.video, pair.start, pair.end)
-            match = _format_segment(pair.twin, pair.twin_start, pair.twin_end)
+            video = _format_segment(pair.path, pair.start_seconds, pair.end_seconds)
+            match = _format_segment(pair.match_path, pair.match_start_seconds, pair.match_end_seconds)
             yield [*leading, f"{pair.similarity:.3f}", video, match]
             leading = ["", ""]
 

@@ -15,6 +15,7 @@ from .._utils.hints import shell_quote
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
+from .hidden_aliases import AliasedOption
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
 
 
 @click.command(short_help="Find moments by text, image, example or spoken words.")
-@completion.output_path_argument
+@click.argument("folder", shell_complete=completion.complete_folder)
 @click.argument("text", nargs=-1)
 @click.option("--image", metavar="FILE", multiple=True, help="Find frames that resemble an image.")
 @click.option("--like", metavar="VIDEO[@TIME]", multiple=True, help="Find moments like a.mp4@12, a.mp4@12-15 or a.mp4.")
@@ -33,22 +34,36 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
     "--queries", metavar="FILE", help="One text per line, or JSON Lines or CSV with query, image, like or said."
 )
 @click.option("--top", type=int, metavar="N", help="Hits per query.  [default: 10; with --said, all]")
-@click.option("--save", "save_to", metavar="FILE", help="Save the hits as .csv, .json, .parquet, .edl or .otio.")
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--save",),
+    metavar="FILE",
+    help="Save the hits as .csv, .json, .parquet, .edl or .otio.",
+)
 @click.option("--contact-sheet", metavar="FILE", help="Save one frame per hit in a .jpg or .png image.")
 @click.option("--json", "as_json", is_flag=True, help="Print the hits as JSON instead of a table.")
-@click.option("--pad", "pad_seconds", default=0.0, metavar="SECONDS", help="Widen each hit on both sides.")
+@click.option(
+    "--pad-seconds",
+    cls=AliasedOption,
+    aliases=("--pad",),
+    default=0.0,
+    metavar="SECONDS",
+    help="Widen each hit on both sides.",
+)
 @click.option("--feature", metavar="NAME", help="The feature or model to use, if several fit the query.")
 @click.option("--min-score", type=float, metavar="COSINE", help="Omit hits with a lower score.")
 @click.option("--min-probability", type=float, metavar="P", help="With SigLIP: omit less probable hits, e.g. 0.01.")
 @click.option("--merge/--no-merge", default=True, help="Merge neighboring time steps into one hit.  [default: merge]")
-def search(output_path: str, as_json: bool, **options: Any) -> None:
-    """Find the moments that match each TEXT, using the features in OUTPUT_PATH.
+def search(folder: str, as_json: bool, **options: Any) -> None:
+    """Find the moments that match each TEXT, using the features in FOLDER.
 
     \b
     Index videos once, then search them and cut the hits out:
       video-features extract siglip videos/ --fps 1 -o index
-      video-features search index "a dog jumps over a fence" --top 5 --save hits.csv
-      video-features cut hits.csv --into clips/
+      video-features search index "a dog jumps over a fence" --top 5 -o hits.csv
+      video-features cut hits.csv -o clips/
     Other kinds of queries, each of which may be repeated:
       video-features search index --image photo.jpg
       video-features search index --like videos/a.mp4@12-15
@@ -56,37 +71,44 @@ def search(output_path: str, as_json: bool, **options: Any) -> None:
     """
     from ..analysis.search.search import search as search_folder
 
-    hits = search_folder(output_path, **options, progress=True)
-    click.echo(json.dumps(hits.to_dicts(), indent=2) if as_json else "\n\n".join(_format_hits(hits)) or "No hits.")
-    if sheet := options["contact_sheet"]:
-        click.echo(f"{escape_unprintable(display_location(sheet))}: contact sheet", err=True)
-    if saved := options["save_to"]:
-        name = escape_unprintable(display_location(saved))
-        next_step = f"; `video-features cut {shell_quote(name)} --into clips` writes them as videos"
-        if not hits or not saved.lower().endswith(CUT_SUFFIXES):
-            next_step = ""
-        click.echo(f"{name}: {pluralize(len(hits), 'hit')}{next_step}", err=True)
+    hits = search_folder(folder, **options, progress=True)
+    if as_json:
+        click.echo(json.dumps(hits.to_dicts(), indent=2))
+    else:
+        click.echo("\n\n".join(_format_hits(hits)) or "No hits.")
+    if options["contact_sheet"]:
+        click.echo(f"{escape_unprintable(display_location(options['contact_sheet']))}: contact sheet", err=True)
+    if options["output"]:
+        name = escape_unprintable(display_location(options["output"]))
+        message = f"{name}: {pluralize(len(hits), 'hit')}"
+        if hits and options["output"].lower().endswith(CUT_SUFFIXES):
+            message += f"; `video-features cut {shell_quote(name)} -o clips` writes them as videos"
+        click.echo(message, err=True)
 
 
 def _format_hits(hits: Sequence[SegmentRow]) -> Iterator[str]:
     """Yield one table per query."""
     for (query, names), group in groupby(hits, lambda hit: (hit.query, tuple(hit.columns))):
         extras = [name for name in ("probability", "sentence") if name in names]
-        rows = [[*_format_cells(hit), *(_format_extra(hit.columns[name]) for name in extras)] for hit in group]
+        rows = [_format_cells(hit, extras) for hit in group]
         lines = format_table(["#", "video", "start", "end", "score", *extras], rows, UNLIMITED_WIDTH)
         yield "\n".join([click.style(escape_unprintable(query), bold=True), *lines])
 
 
-def _format_cells(hit: SegmentRow) -> list[str]:
+def _format_cells(hit: SegmentRow, extra_columns: Sequence[str]) -> list[str]:
     path = display_location(hit.path)
     with suppress(ValueError):  # not below the working directory
         path = str(Path(path).relative_to(Path.cwd()))
     times = (_format_clock(seconds or 0) for seconds in (hit.start_seconds, hit.end_seconds))
-    return [str(hit.rank), escape_unprintable(path), *times, f"{hit.score:.3f}"]
+    extras = (_format_extra(hit.columns[name]) for name in extra_columns)
+    return [str(hit.rank), escape_unprintable(path), *times, f"{hit.score:.3f}", *extras]
 
 
 def _format_extra(value: str | float) -> str:
-    return escape_unprintable(value) if isinstance(value, str) else f"{value:.1%}" if value >= 0.001 else "<0.1%"
+    """Format a sentence or a probability."""
+    if isinstance(value, str):
+        return escape_unprintable(value)
+    return f"{value:.1%}" if value >= 0.001 else "<0.1%"
 
 
 def _format_clock(seconds: float) -> str:

@@ -11,35 +11,44 @@ import click
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
+from .hidden_aliases import AliasedOption
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
     from ..analysis.table.row_store import RowStore
 
 MOST_COMMON = 3  # texts per column
+MAX_TEXT_LENGTH = 30
 
 
 @click.command(short_help="Tabulate and filter videos or shots by quality, labels and more.")
-@completion.output_path_argument
+@click.argument("folder", shell_complete=completion.complete_folder)
 @click.option("--per", type=click.Choice(["video", "shot", "segment", "step"]), help="What a row is.  [default: video]")
 @click.option("--segments", metavar="FILE", help="A table of time ranges, whose rows and columns are kept.")
 @click.option("--where", metavar="SQL", help="Keep only the rows that meet this condition.")
 @click.option("--text", metavar="TEXT", multiple=True, help="Add the cosine similarity to this text. Can be repeated.")
-@click.option("--save", metavar="FILE", help="Write the rows to a file or URL: .csv, .json, .parquet, .edl or .otio.")
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--save",),
+    metavar="FILE",
+    help="Write the rows to a file or URL: .csv, .json, .parquet, .edl or .otio.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print the summary as JSON.")
 @click.option("--feature", metavar="NAME", help="The feature for steps, predictions and --text, if several could be.")
-@click.option("--duplicates", metavar="FILE", help="A table of pairs.  [default: the one in OUTPUT_PATH/duplicates]")
+@click.option("--duplicates", metavar="FILE", help="A table of pairs.  [default: the one in FOLDER/duplicates]")
 @click.option("--source-fps", type=float, metavar="FPS", help="Frame rate, if --segments has frame numbers.")
 @click.option("--video-root", metavar="DIR", help="Folder or URL that the paths in --segments are relative to.")
-def table(where: str | None, save: str | None, as_json: bool, **options: Any) -> None:
-    """Build a table from the features in OUTPUT_PATH, with one row per video, shot, segment or time step.
+def table(as_json: bool, **options: Any) -> None:
+    """Build a table from the features in FOLDER, with one row per video, shot, segment or time step.
 
     \b
-    Without --save, it prints the percentiles of each column, to choose thresholds by:
+    Without -o, it prints the percentiles of each column, to choose thresholds by:
       video-features extract shots,quality footage/ -o run
       video-features table run --per shot
-      video-features table run --per shot --where "seconds > 2 and object_motion > 0.01" --save keep.csv
-      video-features cut keep.csv --into clips/
+      video-features table run --per shot --where "seconds > 2 and object_motion > 0.01" -o keep.csv
+      video-features cut keep.csv -o clips/
 
     \b
     The columns, besides path, start_seconds and end_seconds:
@@ -51,20 +60,21 @@ def table(where: str | None, save: str | None, as_json: bool, **options: Any) ->
       --text          similarity, similarity_2, …
     """
     from ..analysis.table.columns import name_similarity_columns
-    from ..analysis.table.table import guard_table, prepare_table, select_rows
-    from ..outputs.segments import save_segments
+    from ..analysis.table.table import open_table
 
-    guard = guard_table(options["output_path"], options["segments"], options["duplicates"], save)
-    builder = prepare_table(**options)
-    with select_rows(builder, where, progress=True) as rows:
-        summary = {"per": options["per"] or ("segment" if options["segments"] else "video"), **rows.count_matches()}
-        if save is not None:
-            save_segments(rows, save, builder.columns, guard)
-            summary["file"] = display_location(save)
-        if save is None or as_json:
-            summary["texts"] = dict(zip(name_similarity_columns(len(options["text"])), options["text"], strict=True))
-            summary["columns"] = {name: _summarize_column(rows, name) for name in builder.columns}
-    click.echo(json.dumps(summary, indent=2) if as_json else "\n".join(_describe(summary)))
+    output, texts = options["output"], options["text"]
+    row_kind = options["per"] or ("segment" if options["segments"] else "video")
+    with open_table(**options, progress=True) as (rows, columns, _):
+        summary = {"per": row_kind, **rows.count_matches()}
+        if output is not None:
+            summary["file"] = display_location(output)
+        if output is None or as_json:
+            summary["texts"] = dict(zip(name_similarity_columns(len(texts)), texts, strict=True))
+            summary["columns"] = {name: _summarize_column(rows, name) for name in columns}
+    if as_json:
+        click.echo(json.dumps(summary, indent=2))
+    else:
+        click.echo("\n".join(_describe(summary)))
 
 
 def _summarize_column(rows: RowStore, name: str) -> dict[str, Any]:
@@ -86,17 +96,19 @@ def _describe(summary: dict[str, Any]) -> Iterator[str]:
         yield ""
         yield from _describe_columns(summary["columns"])
         yield from (f"{name} is that to {text!r}" for name, text in summary["texts"].items())
-        yield '\nFilter with --where "CONDITION", and write the rows with --save FILE.csv.'
+        yield '\nFilter with --where "CONDITION", and write the rows with -o FILE.csv.'
 
 
 def _describe_columns(columns: dict[str, dict[str, Any]]) -> Iterator[str]:
     numeric = {name: values for name, values in columns.items() if "count" in values}
     lines = [[escape_unprintable(name), *map(_format_number, values.values())] for name, values in numeric.items()]
-    yield from format_table(["column", *next(iter(numeric.values()), ())], lines, UNLIMITED_WIDTH)
+    statistics = next(iter(numeric.values()), ())  # count, min, p5 and so on: the same keys for every column
+    yield from format_table(["column", *statistics], lines, UNLIMITED_WIDTH)
     for name, values in columns.items():
         if name not in numeric:
             common = ", ".join(f"{_shorten(text)!r} ({count})" for text, count in values["most_common"].items())
-            yield f"{escape_unprintable(name)}: {f'most often {common}' if common else 'no values'}"
+            description = f"most often {common}" if common else "no values"
+            yield f"{escape_unprintable(name)}: {description}"
 
 
 def _format_number(number: float) -> str:
@@ -104,4 +116,4 @@ def _format_number(number: float) -> str:
 
 
 def _shorten(text: str) -> str:
-    return text if len(text) <= 30 else f"{text[:29]}…"
+    return text if len(text) <= MAX_TEXT_LENGTH else f"{text[: MAX_TEXT_LENGTH - 1]}…"

@@ -23,13 +23,16 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def write(output: str, videos: dict[str, str], feature: str = "net", dim: int = 128, **more: Any) -> None:
     for name, letters in videos.items():
-        rows = np.eye(dim, dtype=np.float32)[list(letters.encode())]
-        write_features(Path(output), Path(f"{name}.mp4").resolve(), feature, rows, seconds=len(rows), **more)
+        embeddings = np.eye(dim, dtype=np.float32)[list(letters.encode())]
+        write_features(
+            Path(output), Path(f"{name}.mp4").resolve(), feature, embeddings, seconds=len(embeddings), **more
+        )
 
 
 def find_pairs(output: str, **options: Any) -> set[str]:
     return {
-        f"{Path(pair.video).stem} {pair.start:g}-{pair.end:g} {Path(pair.twin).stem} {pair.twin_start:g}"
+        f"{Path(pair.path).stem} {pair.start_seconds:g}-{pair.end_seconds:g} "
+        f"{Path(pair.match_path).stem} {pair.match_start_seconds:g}"
         for pair in find_duplicates(output, 0.9, with_flat=True, **options).pairs
     }
 
@@ -106,7 +109,7 @@ def test_per_shot_outputs_are_compared_shot_by_shot() -> None:
     write("out", {"film": "abcada", "trailer": "dxby", "copy": "cb", "other": "z"}, settings=PER_SHOT)
     expected = {"trailer 0-1 film 4", "trailer 2-3 film 1", "copy 0-1 film 2", "copy 1-2 film 1"}
     assert find_pairs("out") == expected, "in any order, but not within one video"
-    found = find_duplicates("out", 0.9, with_flat=True, save_to="lists")
+    found = find_duplicates("out", 0.9, with_flat=True, output="lists")
     kept = {(Path(video.path).stem, video.start_seconds, video.end_seconds) for video in read_list("lists/keep.csv")}
     assert found.shots == 13
     assert kept == {("film", None, None), ("other", None, None), ("trailer", 1, 2), ("trailer", 3, 4)}

@@ -35,15 +35,17 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def write(name: str, rows: Any, **more: Any) -> None:
-    if isinstance(rows, str):
-        rows = np.eye(128)[list(rows.encode())]
-    values = np.array(rows, np.float32)
-    write_features(Path("out"), Path(f"/videos/{name}.mp4"), "net", values, **{"seconds": len(rows), **more})
+def write(name: str, embeddings: Any, **more: Any) -> None:
+    if isinstance(embeddings, str):
+        embeddings = np.eye(128)[list(embeddings.encode())]
+    values = np.array(embeddings, np.float32)
+    write_features(Path("out"), Path(f"/videos/{name}.mp4"), "net", values, **{"seconds": len(embeddings), **more})
 
 
 def find_originals(threshold: float = 0.9, **options: Any) -> dict[str, str]:
-    return {Path(pair.video).stem: Path(pair.twin).stem for pair in find_duplicates("out", threshold, **options).pairs}
+    return {
+        Path(pair.path).stem: Path(pair.match_path).stem for pair in find_duplicates("out", threshold, **options).pairs
+    }
 
 
 CASES = {
@@ -64,8 +66,8 @@ CASES = {
 @pytest.mark.parametrize("case", CASES)
 def test_copies_and_excerpts_are_duplicates(case: str) -> None:
     videos, expected = CASES[case]
-    for number, rows in enumerate(videos.split()):
-        write(f"{number:02}", rows)
+    for number, embeddings in enumerate(videos.split()):
+        write(f"{number:02}", embeddings)
     assert {int(video): int(original) for video, original in find_originals().items()} == expected
 
 
@@ -151,9 +153,9 @@ def test_keep_list_resolves_to_the_same_outputs(films: None) -> None:
     shutil.copy("films/a.mp4", "films/copy.mp4")
     parts = [Video("films/a.mp4", start_seconds=0.2), Video("films/copy.mp4", start_seconds=0.8)]
     extract_statuses([*parts, Video("films/b.mp4", id="own"), "films/black.mp4"])
-    (pair,) = find_duplicates("out", 0.9, save_to="lists").pairs
+    (pair,) = find_duplicates("out", 0.9, output="lists").pairs
     kept = read_list("lists/keep.csv")
-    assert (pair.start, pair.end, kept[0].start_seconds) == (0.88, 1, 0.2)
+    assert (pair.start_seconds, pair.end_seconds, kept[0].start_seconds) == (0.88, 1, 0.2)
     assert extract_statuses(kept) == ["skipped"] * 3
 
 
@@ -190,10 +192,10 @@ def test_parquet_report_inside_a_dataset_folder(place: str, request: pytest.Fixt
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"threshold": 95}, "threshold must be a number above 0 and at most 1, got 95"),
+        ({"threshold": 95}, "threshold must be a number from 0 to 1, got 95"),
         ({"share": float("nan")}, "share must be"),
         ({"format": "xlsx"}, "unknown format"),
-        ({"save_to": "lists"}, "needs a threshold"),
+        ({"output": "lists"}, "needs a threshold"),
         ({}, "a and b differ in their weights of net"),
     ],
 )
@@ -205,21 +207,21 @@ def test_invalid_input_is_rejected(options: dict[str, Any], words: str) -> None:
 
 
 def test_mostly_blank_or_unextracted_videos_are_kept() -> None:
-    rows, black = np.eye(128), np.zeros((15, 128))
-    write("film", rows[:20])
-    write("cut", [*rows[:17], *black])
-    write("podcast", [*rows[:2], *black])
-    write("annotated", rows[:2], seconds=10, segments=[[0, 2]])
+    embeddings, black = np.eye(128), np.zeros((15, 128))
+    write("film", embeddings[:20])
+    write("cut", [*embeddings[:17], *black])
+    write("podcast", [*embeddings[:2], *black])
+    write("annotated", embeddings[:2], seconds=10, segments=[[0, 2]])
     assert find_originals() == {"cut": "film"}
 
 
 def test_existing_file_is_kept_and_long_copy_matches_end_to_end() -> None:
-    rows, there = np.random.default_rng(0).standard_normal((600, 64)), Path("renamed.mp4").absolute()
+    embeddings, there = np.random.default_rng(0).standard_normal((600, 64)), Path("renamed.mp4").absolute()
     there.touch()
-    write("gone", rows, width=640, height=480)
-    write_features(Path("out"), there, "net", rows, seconds=600)
+    write("gone", embeddings, width=640, height=480)
+    write_features(Path("out"), there, "net", embeddings, seconds=600)
     (pair,) = find_duplicates("out", 0.9).pairs
-    assert (pair.twin, pair.start, pair.end) == (str(there), 0, 600)
+    assert (pair.match_path, pair.start_seconds, pair.end_seconds) == (str(there), 0, 600)
 
 
 def test_videos_without_features_are_counted(films: None) -> None:

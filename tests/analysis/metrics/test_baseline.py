@@ -22,8 +22,8 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def draw(seed: int, videos: int, dim: int, steps: int = 1) -> Any:
     """Return (videos, steps, dim): Gaussian with decaying variances, and correlated within each video."""
     random = np.random.default_rng(seed)
-    rows = random.standard_normal((videos, 1, dim)) + 0.5 * random.standard_normal((videos, steps, dim))
-    return (rows * np.arange(1, dim + 1) ** -0.25).astype(np.float32)
+    embeddings = random.standard_normal((videos, 1, dim)) + 0.5 * random.standard_normal((videos, steps, dim))
+    return (embeddings * np.arange(1, dim + 1) ** -0.25).astype(np.float32)
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_baseline_does_not_depend_on_the_generated_values() -> None:
 
 
 def test_summary_gives_a_baseline_only_with_enough_samples() -> None:
-    compare(write_run(Path("real"), draw(0, 200, 24)), save_summary="real.npz")
+    compare(write_run(Path("real"), draw(0, 200, 24)), output="real.npz")
     score = compare("real.npz", write_run(Path("fresh"), draw(1, 200, 24))).scores["fd"]
     assert score.baseline == pytest.approx(score.value, rel=0.25)
     few = compare("real.npz", write_run(Path("few"), draw(1, 20, 24)))

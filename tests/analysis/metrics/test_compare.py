@@ -34,7 +34,7 @@ def test_command_reports_confounders() -> None:
     lines = CliRunner().invoke(cli, ["compare", "real", "made"]).stdout.splitlines()
     assert lines[1].split()[:3] == ["fd-net", "lower", "4"] and lines[2].startswith("kd-net")
     assert "".join(lines).count("24 embeddings of 8 generated videos against 24 embeddings of 8 reference videos") == 1
-    found = json.loads(CliRunner().invoke(cli, ["compare", "real", "made", "--scores", "FVD", "--json"]).stdout)
+    found = json.loads(CliRunner().invoke(cli, ["compare", "real", "made", "--metrics", "FVD", "--json"]).stdout)
     assert (
         found["scores"]["fd"]["value"] == pytest.approx(4) and "24 embeddings for 4 dimensions" in found["warnings"][0]
     )
@@ -103,7 +103,7 @@ def test_other_formats_and_summaries_give_equal_results(place: str, request: pyt
         20,
     )
     assert direct.protocol.count("20 random generated embeddings") == 1, "kd is subsampled, but not fd"
-    assert compare("real", save_summary=f"{root}/real.npz").scores == {}
+    assert compare("real", output=f"{root}/real.npz").scores == {}
     (score,) = compare(f"{root}/real.npz", "made").scores.values()
     assert (score.value, score.floor, *score.videos) == pytest.approx((4, direct.scores["fd"].floor, 8, 8))
     with pytest.raises(SettingsError, match="kd needs the embeddings themselves"):
@@ -113,7 +113,7 @@ def test_other_formats_and_summaries_give_equal_results(place: str, request: pyt
 
 
 @pytest.mark.parametrize(
-    ("rows", "given", "message"),
+    ("embeddings", "given", "message"),
     [
         (VIDEOS[:1, :1], {}, "expected at least 2 per set, but real has 24 and other has 1$"),
         (VIDEOS[:, :1], {"scores": "consistency"}, "expected videos with at least 2 embeddings"),
@@ -123,14 +123,14 @@ def test_other_formats_and_summaries_give_equal_results(place: str, request: pyt
         (VIDEOS, {"scores": "prd"}, "did you mean prdc"),
         (VIDEOS, {"scores": "clip_score"}, "pass --texts FILE"),
         (VIDEOS, {"texts": {"v0": "a dog"}}, "no text for 7 videos, such as 'v1'"),
-        (VIDEOS, {"reference": "theirs.npz"}, "not written by `compare --save-summary`"),
+        (VIDEOS, {"reference": "theirs.npz"}, "not written by `compare --output`"),
         (VIDEOS, {"generated": None}, "pass a second folder"),
     ],
 )
-def test_invalid_input_is_reported(rows: Any, given: dict[str, Any], message: str) -> None:
+def test_invalid_input_is_reported(embeddings: Any, given: dict[str, Any], message: str) -> None:
     np.savez("theirs.npz", mu=np.zeros(4), sigma=np.eye(4))
     with pytest.raises((SettingsError, OutputError), match=message):
-        compare(**{"reference": "real", "generated": write_run(Path("other"), rows), **given})
+        compare(**{"reference": "real", "generated": write_run(Path("other"), embeddings), **given})
 
 
 @pytest.mark.parametrize(
@@ -166,16 +166,16 @@ def test_inception_score_uses_the_classifier_head() -> None:
     )
     classes = model.fc(torch.tensor(done.features.values["resnet"])).double().softmax(dim=1)
     divergence = (classes * (classes / classes.mean(dim=0)).log()).sum(dim=1).mean().item()
-    found = compare("out", scores="inception_score")
+    found = compare("out", metrics="inception_score")
     assert np.log(found.scores["inception_score"].value) == pytest.approx(divergence, rel=1e-4)
     assert "out: no features for 1 video" in found.warnings[0]
 
 
 @pytest.mark.slow
 def test_memory_does_not_grow_with_the_set_size() -> None:
-    rows, peaks = np.random.default_rng(0).standard_normal((3000, 64), np.float32), []
+    embeddings, peaks = np.random.default_rng(0).standard_normal((3000, 64), np.float32), []
     for videos in (16, 160):
-        write_run(Path("large"), [rows] * videos)
+        write_run(Path("large"), [embeddings] * videos)
         tracemalloc.start()
         compare("large", "large", sample_rows=500)
         peaks.append(tracemalloc.get_traced_memory()[1])

@@ -44,7 +44,7 @@ def oracle_value(case: str, variant: str) -> Any:
 @pytest.mark.parametrize("in_blocks", [False, True])
 @pytest.mark.parametrize("case", CASES)
 def test_metrics_match_the_published_packages(case: str, in_blocks: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    if in_blocks:  # as with a million rows
+    if in_blocks:  # as with a million embeddings
         for name in (
             "analysis.metrics.moments.MAX_CENTERED_ROWS",
             "analysis.metrics.video_groups.MAX_PENDING_ROWS",
@@ -73,10 +73,10 @@ def test_fad_inf_extrapolates_to_infinite_samples() -> None:
     assert extrapolate_to_infinity(*ORACLE["fad_inf/points"].T) == pytest.approx(
         oracle_value("fad_inf", "fad_inf"), rel=1e-6
     )
-    rows = np.random.default_rng(0).standard_normal((2000, 32))
-    found = metric_values(rows, rows + 0.25, "fad_inf")
-    assert found == {"fad_inf": pytest.approx(32 / 16, abs=0.15)}, "a draw of 500 rows has 2.6"
-    assert metric_values(rows, rows[::-1] + 0.25, "fad_inf", files=2) == pytest.approx(found)
+    embeddings = np.random.default_rng(0).standard_normal((2000, 32))
+    found = metric_values(embeddings, embeddings + 0.25, "fad_inf")
+    assert found == {"fad_inf": pytest.approx(32 / 16, abs=0.15)}, "a draw of 500 embeddings has 2.6"
+    assert metric_values(embeddings, embeddings[::-1] + 0.25, "fad_inf", files=2) == pytest.approx(found)
 
 
 def test_consistency_matches_vbench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -91,7 +91,7 @@ def test_consistency_matches_vbench(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 def test_inception_score_from_logits(tmp_path: Path) -> None:
     write_run(tmp_path, np.array_split(ORACLE["logits/fake"], 7), settings={"logits": True})
-    score = compare(tmp_path, scores="inception_score").scores["inception_score"]
+    score = compare(tmp_path, metrics="inception_score").scores["inception_score"]
     assert score.value == pytest.approx(oracle_value("logits", "inception score, 1 split")["mean"], rel=1e-6)
 
 
@@ -141,10 +141,10 @@ def test_intervals_match_the_variation_between_sets() -> None:
     """A video's ten embeddings are nearly equal: an interval over embeddings would be a third as wide."""
     random = np.random.default_rng(0)
 
-    def rows() -> Any:
+    def embeddings() -> Any:
         return random.standard_normal((32, 3)).repeat(10, axis=0) + 0.1 * random.standard_normal((320, 3))
 
-    trials = [compare_arrays(rows(), rows() + 1, "fd,kad", files=32).scores for _ in range(40)]
+    trials = [compare_arrays(embeddings(), embeddings() + 1, "fd,kad", files=32).scores for _ in range(40)]
     for name in ("fd", "kad"):
         found, low, high = np.array([(trial[name].value, *trial[name].interval) for trial in trials]).T
         assert ((low < found.mean()) & (found.mean() < high)).mean() >= 0.85

@@ -39,7 +39,9 @@ UNKNOWN_WEIGHTS = "the weights are not known to be the published ones"
 
 
 def load_embeddings(folder: Path) -> npt.NDArray[np.float64]:
-    return np.concatenate([rows for found in iter_features(folder) for rows in found.values.values()], dtype=np.float64)
+    return np.concatenate(
+        [array for found in iter_features(folder) for array in found.values.values()], dtype=np.float64
+    )
 
 
 @pytest.mark.parametrize(
@@ -128,13 +130,13 @@ def test_i3d_reads_only_the_tensors_of_torchscript(tmp_path: Path, synthetic_che
                 copy.writestr(name, content if name.endswith(suffix) else whole.read(name))
         return tmp_path / f"{suffix}.pt"
 
-    def rows(weights: Path) -> Any:
+    def embed(weights: Path) -> Any:
         extractor = load("i3d", streams="rgb", stack_size=10, logits=True, weights=weights)
         return extractor.extract(sets.frames("bikes", 0, 10), source_fps=25).values["rgb"]
 
-    np.testing.assert_array_equal(rows(changed("py", b"no code")), rows(synthetic_checkpoint("i3d", "i3d_rgb")))
+    np.testing.assert_array_equal(embed(changed("py", b"no code")), embed(synthetic_checkpoint("i3d", "i3d_rgb")))
     with pytest.raises(WeightsError, match="not a checkpoint that can be read safely"):
-        rows(changed("data.pkl", b"cargparse\nNamespace\n)R."))
+        embed(changed("data.pkl", b"cargparse\nNamespace\n)R."))
 
 
 def test_incompatible_weights_and_settings_are_rejected(tmp_path: Path) -> None:

@@ -215,7 +215,7 @@ def test_queries_from_a_file(name: str, content: str, labels: list[str]) -> None
 
 def test_table_json_saved_file_and_contact_sheet() -> None:
     options = ["--image", "cyan.png", "--like", "a@0", "--top", "1"]
-    table = run("out", *options, "--save", "hits.csv", "--contact-sheet", "hits.png").splitlines()
+    table = run("out", *options, "-o", "hits.csv", "--contact-sheet", "hits.png").splitlines()
     assert table[0] == "cyan.png" and table[1].split() == ["#", "video", "start", "end", "score"]
     assert table[2].split()[1].endswith("b.mp4") and table[2].split()[2:4] == ["0:01.0", "0:02.0"]
     with Path("hits.csv").open() as file:
@@ -287,7 +287,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         ({"text": "cyan.png"}, "pass it as --image"),
         ({"text": "rain", "top": 0}, "top must be"),
         ({"text": "rain", "min_score": 30}, "min_score must be"),
-        ({"text": "rain", "save_to": "hits.xyz"}, r"use one of .*\.csv"),
+        ({"text": "rain", "output": "hits.xyz"}, r"use one of .*\.csv"),
         ({"text": "rain", "contact_sheet": "hits.csv"}, r"\.jpg or \.png"),
         ({"image": "missing.png"}, "missing.png: no such file"),
         ({"image": "good.csv"}, "good.csv: the image cannot be read"),
@@ -301,7 +301,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         ({"queries": "headless.csv"}, "line 1: expected a header"),
         ({"queries": "comma.csv"}, "line 2: more cells than columns"),
         ({"text": "good.csv"}, "pass it as --queries"),
-        ({"queries": "good.csv", "save_to": "./good.csv"}, "is an input, and is never overwritten"),
+        ({"queries": "good.csv", "output": "./good.csv"}, "is an input, and is never overwritten"),
         ({"image": "cyan.png", "contact_sheet": "cyan.png"}, "is an input, and is never overwritten"),
         ({"said": "rain", "min_probability": 0.5}, "use --min-score"),
         ({"like": "a@50"}, "no embeddings at 50.00 s"),

@@ -1,11 +1,11 @@
-"""A trained classifier, and its file: safetensors, with the description as JSON in the header."""
-# MERGED prediction: Applies a classifier to videos, and merges its smoothed predictions into labeled time ranges.
+"""A trained classifier: its predictions as labeled time ranges, and its file (safetensors with a JSON header)."""
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from itertools import pairwise
 from typing import Any
@@ -24,12 +24,16 @@ from ...storage import open_storage
 from ...storage.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
 from .base import Method, Parameters, Probabilities
-from .labels import Per, Steps, load_steps
+from .labels import Per, Samples, Steps, load_steps
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
 
 METHODS: dict[str, type[Method]] = {"linear": LinearProbe, "knn": NearestNeighbors}
-HEADER_KEY, FILE_VERSION = "video_features.classifier", 1
+HEADER_KEY = "video_features.classifier"
+FILE_VERSION = 1
+HEADER_SIZE_BYTES = 8  # a safetensors file starts with the length of its JSON header
+MAX_SHOWN_CHARACTERS = 40  # of a setting's value in a message
+MIN_STEP_SECONDS = 1e-3  # the weight of a time step without duration
 
 
 @dataclass(frozen=True)
@@ -40,6 +44,7 @@ class Classifier:
         provenance: The feature that it was trained on, and `key` the array of that feature.
         background: The class that is left out of predictions.
         smooth_seconds: The default width of the smoothing window.
+        training_videos: The `hash_videos` of the training set. Legacy files have none.
     """
 
     method: Method
@@ -50,14 +55,18 @@ class Classifier:
     per: Per
     background: str | None
     smooth_seconds: float
+    training_videos: Sequence[str] = ()
 
     def check_features(self, feature_set: FeatureSet) -> None:
         """Raise OutputError unless all videos were extracted like the training videos."""
         expected = _get_settings(self.provenance)
         for video in feature_set.videos:
             actual = _get_settings(video.metadata.provenance)
-            if name := next((name for name in expected | actual if expected.get(name) != actual.get(name)), None):
-                here, trained = (str(settings.get(name, "the default"))[:40] for settings in (actual, expected))
+            for name in expected | actual:
+                if expected.get(name) == actual.get(name):
+                    continue
+                here = str(actual.get(name, "the default"))[:MAX_SHOWN_CHARACTERS]
+                trained = str(expected.get(name, "the default"))[:MAX_SHOWN_CHARACTERS]
                 raise OutputError(
                     f"{video.source}: its {name} is {here}, but the classifier was trained with {trained}; "
                     "extract it with the same command as the training videos"
@@ -77,35 +86,44 @@ class Classifier:
     @classmethod
     def load(cls, location: str | os.PathLike[str]) -> Classifier:
         """Raises SettingsError if the file is missing or is not a classifier."""
-        folder, name = split_location(parsed := parse_location(location))
-        shown = display_location(parsed)
+        parsed = parse_location(location)
+        folder, name = split_location(parsed)
+        file = display_location(parsed)
         try:
             content = open_storage(folder).read(name)
             parameters = safetensors.numpy.load(content)
-            header = json.loads(content[8 : 8 + int.from_bytes(content[:8], "little")])
-            saved = json.loads(header["__metadata__"][HEADER_KEY])
-            if saved["version"] > FILE_VERSION:
-                raise SettingsError(f"{shown}: saved by a newer release; upgrade video_features")
-            method = METHODS[saved["method"]](**saved["method_settings"])
-            plain = {name: saved[name] for name in ("classes", "key", "per", "background", "smooth_seconds")}
-            return cls(method, parameters, provenance=Provenance.from_json(saved["provenance"]), **plain)
+            header_length = int.from_bytes(content[:HEADER_SIZE_BYTES], "little")
+            header = json.loads(content[HEADER_SIZE_BYTES : HEADER_SIZE_BYTES + header_length])
+            description = json.loads(header["__metadata__"][HEADER_KEY])
+            if description["version"] > FILE_VERSION:
+                raise SettingsError(f"{file}: saved by a newer release; upgrade video_features")
+            method = METHODS[description["method"]](**description["method_settings"])
+            plain = {name: description[name] for name in ("classes", "key", "per", "background", "smooth_seconds")}
+            plain["training_videos"] = description.get("training_videos", ())
+            return cls(method, parameters, provenance=Provenance.from_json(description["provenance"]), **plain)
         except FileNotFoundError:
-            raise SettingsError(f"{shown}: no such file") from None
+            raise SettingsError(f"{file}: no such file") from None
         except OSError as error:
-            raise SettingsError(failure_reason(error, shown)) from None
+            raise SettingsError(failure_reason(error, file)) from None
         except SettingsError:
             raise
         except (safetensors.SafetensorError, KeyError, TypeError, ValueError):
-            raise SettingsError(f"{shown}: not a classifier; `classify --save-classifier FILE` writes one") from None
+            raise SettingsError(f"{file}: not a classifier; `classify --save-classifier FILE` writes one") from None
 
 
-def _get_settings(provenance: Provenance) -> dict[str, Any]:
-    """Return what the fingerprint covers, except for the segment table, which differs between datasets."""
-    settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
-    return {name: value for name, value in settings.items() if name != "segments"}
+def hash_videos(samples: Samples) -> dict[str, str]:
+    """Return, by path, a hash of each labeled video's content, or of its path if the metadata has no digest."""
+    hashes = {}
+    for output in samples.feature_set.videos:
+        if output.source in samples.videos:
+            source = output.metadata.source
+            identity = [source.size_bytes, source.sample_digest] if source.sample_digest else output.source
+            hashes[output.source] = hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:16]
+    return hashes
 
 
 def predict_ranges(classifier: Classifier, outputs: Iterable[SavedOutput], smooth_seconds: float) -> SegmentTable:
+    """Return the runs of time steps with one predicted class, other than the background."""
     rows = (row for output in outputs for row in _predict_video(classifier, output, smooth_seconds))
     return SegmentTable(rows, ["label", "confidence"])
 
@@ -122,18 +140,31 @@ def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: 
     changes = np.flatnonzero((best[1:] != best[:-1]) | ~is_joined) + 1
     labels = parse_names(classifier.classes)  # numbers stay numbers
     for first, stop in pairwise([0, *changes.tolist(), len(best)]):
-        if classifier.classes[target := best[first]] != classifier.background:
-            confidence = round(float(probabilities[first:stop, target].mean()), 4)
-            start, end = (None if np.isnan(t) else round(float(t), 9) for t in (starts[first], ends[stop - 1]))
-            yield SegmentRow(output.source, start, end, {"label": labels[target], "confidence": confidence})
+        target = best[first]
+        if classifier.classes[target] == classifier.background:
+            continue
+        confidence = round(float(probabilities[first:stop, target].mean()), 4)
+        columns = {"label": labels[target], "confidence": confidence}
+        yield SegmentRow(output.source, _to_seconds(starts[first]), _to_seconds(ends[stop - 1]), columns)
+
+
+def _to_seconds(time: float) -> float | None:
+    return None if np.isnan(time) else round(float(time), 9)
 
 
 def _smooth(steps: Steps, probabilities: Probabilities, seconds: float) -> Probabilities:
     """Return the sum of the probabilities in a centered window, weighted by the steps' durations."""
     if len(probabilities) == 1:
         return probabilities
-    durations = np.maximum(steps.ends - steps.starts, 1e-3)
+    durations = np.maximum(steps.ends - steps.starts, MIN_STEP_SECONDS)
     totals = np.cumsum(np.vstack([np.zeros(probabilities.shape[1]), probabilities * durations[:, None]]), axis=0)
     reach = seconds / 2 + 1e-6  # keeps the window symmetric despite rounding errors
-    first, stop = (np.searchsorted(steps.times, steps.times + offset) for offset in (-reach, reach))
+    first = np.searchsorted(steps.times, steps.times - reach)
+    stop = np.searchsorted(steps.times, steps.times + reach)
     return totals[stop] - totals[first]
+
+
+def _get_settings(provenance: Provenance) -> dict[str, Any]:
+    """Return what the fingerprint covers, except for the segment table, which differs between datasets."""
+    settings = {"feature": provenance.feature, **provenance.get_compared_settings()}
+    return {name: value for name, value in settings.items() if name != "segments"}

@@ -1,36 +1,63 @@
-"""`classify`: ranks the features in a folder by cross-validation, trains on the best one, and predicts."""
+"""`classify`: ranks the features in a folder, trains a classifier on the best one or loads one, and predicts."""
 
 from __future__ import annotations
 
+import logging
 import math
 import os
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import pairwise
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, pairwise
 from typing import Literal, get_args
 
 import numpy as np
 
-from ...errors import OutputError, SettingsError, missing_extra_message, pluralize, short_repr
+from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import open_index
+from ...outputs.segments import check_segment_path
 from ...settings import unknown_name_message
+from ...settings.validation import check_number
 from ...storage.locations import display_location
 from ...storage.write_guard import WriteGuard
 from ..duplicates.comparability import check_same_embedding_space
 from ..progress import with_progress_bar
 from .base import Method
-from .classification import Classification, Evaluation, assign_folds, evaluate, find_untestable_classes
-from .classifier import METHODS, Classifier, predict_ranges
+from .classification import (
+    Classification,
+    Evaluation,
+    assign_folds,
+    check_figure_path,
+    cross_validate,
+    evaluate_held_out,
+    find_untestable_classes,
+)
+from .classifier import METHODS, Classifier, hash_videos, predict_ranges
 from .labels import Labels, LabelSource, Overlap, Per, Samples, collect_samples, read_labels
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
 
+log = logging.getLogger(__name__)
+
 MAX_DEFAULT_SMOOTHING = 5.0  # seconds
 
 
+@dataclass
+class _EvaluatedClassifier:
+    """A classifier with what is known about its quality. `feature_set` has the outputs that it applies to."""
+
+    feature: str
+    feature_set: FeatureSet
+    classifier: Classifier
+    evaluations: list[Evaluation] = field(default_factory=list)
+    folds: dict[str, int] = field(default_factory=dict)
+    num_held_out: int = 0
+    warnings: list[str] = field(default_factory=list)
+
+
 def classify(
-    output_path: str | os.PathLike[str],
+    folder: str | os.PathLike[str],
     labels: LabelSource | Sequence[LabelSource] | None = None,
     *,
     classifier: str | os.PathLike[str] | None = None,
@@ -49,18 +76,23 @@ def classify(
     smooth_seconds: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
     source_fps: float | None = None,
+    output: str | os.PathLike[str] | None = None,
+    figure: str | os.PathLike[str] | None = None,
+    save_classifier: str | os.PathLike[str] | None = None,
     progress: bool = False,
 ) -> Classification:
     """Train a classifier on saved features, cross-validate it by video, and label the other videos.
 
     All features in the folder are evaluated on the same folds. The one with the best balanced accuracy is then trained
-    on all labels.
+    on all labels. If `labels` is a folder with `train/CLASS/` and `test/CLASS/` (or `val`, `validation`), the features
+    are instead trained on the first and evaluated on the second.
 
     Args:
-        output_path: The output folder or URL of `extract`.
+        folder: The output folder or URL of `extract`.
         labels: A segment table with a `label` column, where a row without times labels a whole video. Or a folder with
             one subfolder of videos per class, or a list of these.
-        classifier: A file from `Classification.save_classifier`, to use in place of `labels` on all videos.
+        classifier: A file from `Classification.save_classifier`, to apply without training. With `labels`, it is
+            evaluated on them.
         feature: Use only this feature, model or well-known name.
         key: Use only this array of a feature that has several, such as "rgb" of I3D.
         method: Logistic regression on standardized embeddings, or a vote of the nearest neighbors by cosine.
@@ -79,89 +111,201 @@ def classify(
             labeled durations, at most 5 s.
         video_root: As for `read_list`, for a table that has video IDs in place of paths.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
+        output: Path or URL of a table to save the predictions in, as `SegmentTable.save` does.
+        figure: Path or URL of a PNG, SVG or PDF file for the confusion matrix and the ranking.
+        save_classifier: Path or URL of a `.safetensors` file for the classifier.
         progress: Show progress bars on a terminal.
 
     Raises:
         SettingsError: An argument or the labels are invalid, or scikit-learn is missing.
         OutputError: The features cannot be read, or are not those that `classifier` was trained on.
     """
-    if (labels is None) == (classifier is None):
+    guard = _guard_files(folder, labels, classifier, output, figure, save_classifier)
+    if labels is None and classifier is None:
         raise SettingsError("give either --labels, to train a classifier, or --classifier, to apply a saved one")
+    if labels is None and figure is not None:
+        raise SettingsError("--figure shows an evaluation, which needs --labels")
+    if classifier is not None and (background is not None or group is not None):
+        raise SettingsError("--background and --group are for training; a saved classifier keeps its own classes")
     _check_choice("method", method, list(METHODS))
     _check_choice("overlap", overlap, get_args(Overlap))
     _check_choice("per", per or "step", get_args(Per))
     _check_choice("predict", predict, ("unlabeled", "all"))
-    _check_number("folds", folds, int, 2)
-    _check_number("neighbors", neighbors, int, 1)
-    _check_number("smooth_seconds", smooth_seconds or 0, float, 0)
+    check_number("folds", folds, minimum=2, is_integer=True)
+    check_number("neighbors", neighbors, minimum=1, is_integer=True)
+    check_number("smooth_seconds", smooth_seconds or 0, minimum=0)
     if balance and method != "linear":
         raise SettingsError("--balance needs --method linear")
     _require_scikit_learn()
-    index = open_index(output_path)
+    index = open_index(folder)
     feature_sets = index.select_embeddings(feature)
     index.warn_about_missing()
     index.warn_about_changed()
-    guard = guard_classification(output_path, labels, classifier)
-    if labels is None:
-        assert classifier is not None
-        if background is not None or group is not None:
-            raise SettingsError("--background and --group are for training; a saved classifier keeps its own classes")
-        return _apply_saved(Classifier.load(classifier), feature_sets, smooth_seconds, progress, guard)
+    known = Labels(index)
+    if labels is not None:
+        known = read_labels(
+            labels, index, label_column=label_column, group_column=group, video_root=video_root, source_fps=source_fps
+        )
 
-    known = read_labels(
-        labels, index, label_column=label_column, group_column=group, video_root=video_root, source_fps=source_fps
+    if classifier is None:
+        chosen = _train(
+            feature_sets,
+            known,
+            LinearProbe(balance) if method == "linear" else NearestNeighbors(neighbors),
+            key=key,
+            folds=folds,
+            per=_resolve_per(per, known),
+            background=None if background in (None, "") else str(background),
+            overlap=overlap,
+            smooth_seconds=smooth_seconds,
+            progress=progress,
+        )
+    else:
+        chosen = _evaluate_saved(Classifier.load(classifier), feature_sets, known, overlap, progress)
+
+    videos = chosen.feature_set.videos
+    if predict == "unlabeled":
+        videos = [video for video in videos if not known.get_ranges(video)]
+    if smooth_seconds is None:
+        smooth_seconds = chosen.classifier.smooth_seconds
+    predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
+    warnings = [*known.warnings, *chosen.warnings]
+    if output is not None and not videos:
+        warnings.append("every video has labels, so there are no predictions; --predict all predicts these videos too")
+    for warning in warnings:
+        log.warning(escape_unprintable(warning))
+    result = Classification(
+        feature=chosen.feature,
+        evaluations=tuple(chosen.evaluations),
+        folds=chosen.folds,
+        predictions=predictions,
+        num_predicted=len({video.source for video in videos}),
+        warnings=tuple(warnings),
+        classifier=chosen.classifier,
+        _guard=guard,
+        num_held_out=chosen.num_held_out,
     )
-    per, background = _resolve_per(per, known), None if background in (None, "") else str(background)
-    all_samples = [
-        collect_samples(*array, known, per=per, background=background, overlap=overlap, progress=progress)
-        for array in _iter_arrays(feature_sets, key)
-    ]
-    warnings = [*known.warnings, *(text for samples in all_samples for text in samples.warnings)]
-    usable = _select_usable(all_samples, warnings)
-    learner: Method = LinearProbe(balance) if method == "linear" else NearestNeighbors(neighbors)
-    group_folds = assign_folds(usable, folds)
-    best, evaluations = _rank(usable, learner, group_folds, progress)
-    warnings += _iter_caveats(best, usable, is_evaluated=bool(evaluations))
-    warnings += learner.get_warnings(len(best.labels))
+    if save_classifier is not None:
+        result.save_classifier(save_classifier)
+    if output is not None:
+        result.predictions.save(output)
+    if figure is not None:
+        result.save_figure(figure)
+    return result
+
+
+def _guard_files(
+    folder: str | os.PathLike[str],
+    labels: object,
+    classifier: object,
+    output: str | os.PathLike[str] | None,
+    figure: str | os.PathLike[str] | None,
+    save_classifier: str | os.PathLike[str] | None,
+) -> WriteGuard:
+    """Check the three destinations before the work starts, and return the guard of the inputs."""
+    label_sources = labels if isinstance(labels, list | tuple) else [labels]
+    guard = WriteGuard(folder_inputs(folder), *label_sources, classifier)
+    guard.check(output, figure, save_classifier)
+    if save_classifier is not None and not os.fspath(save_classifier).endswith(".safetensors"):
+        name = display_location(os.fspath(save_classifier))
+        raise SettingsError(f"{name}: a classifier's name ends in .safetensors")
+    if output is not None:
+        check_segment_path(output)
+    if figure is not None:
+        check_figure_path(figure)
+    return guard
+
+
+def _train(
+    feature_sets: Mapping[str, FeatureSet],
+    labels: Labels,
+    method: Method,
+    *,
+    key: str | None,
+    folds: int,
+    per: Per,
+    background: str | None,
+    overlap: Overlap,
+    smooth_seconds: float | None,
+    progress: bool,
+) -> _EvaluatedClassifier:
+    """Rank the features on the held-out labels, or else by cross-validation, and train on the best one."""
+
+    def collect(name: str, feature_set: FeatureSet, key: str, labels: Labels) -> Samples:
+        return collect_samples(
+            name, feature_set, key, labels, per=per, background=background, overlap=overlap, progress=progress
+        )
+
+    training, held_out = labels.split()
+    all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
+    usable = _select_usable(all_samples, labels.warnings)
+    warnings = [text for samples in all_samples for text in samples.warnings]
+    for samples in all_samples:
+        if samples.name not in usable:
+            warnings.append(f"{samples.name} is not ranked: it has samples of fewer than two classes")
+
+    tests: dict[str, Samples] = {}
+    group_folds: dict[str, int] = {}
+    if held_out.ranges:
+        tests = {name: collect(name, samples.feature_set, samples.key, held_out) for name, samples in usable.items()}
+        evaluations = _test_features(usable, tests, method, warnings)
+    else:
+        group_folds = assign_folds(list(usable.values()), folds)
+        results = [cross_validate(samples, method, group_folds, progress) for samples in usable.values()]
+        evaluations = [evaluation for evaluation in results if evaluation is not None]
+    evaluations.sort(key=lambda evaluation: (-evaluation.balanced_accuracy, -evaluation.accuracy))
+    best = usable[evaluations[0].feature] if evaluations else _get_only_feature(list(usable.values()))
 
     classes, targets = np.unique(best.labels, return_inverse=True)
-    trained = Classifier(
-        method=learner,
-        parameters=learner.fit(best.vectors, targets, len(classes)),
+    classifier = Classifier(
+        method=method,
+        parameters=method.fit(best.vectors, targets, len(classes)),
         classes=classes.tolist(),
         provenance=best.feature_set.provenance,
         key=best.key,
         per=per,
         background=background,
-        smooth_seconds=_choose_smoothing(known) if smooth_seconds is None else float(smooth_seconds),
+        smooth_seconds=_choose_smoothing(training) if smooth_seconds is None else float(smooth_seconds),
+        training_videos=sorted(hash_videos(best).values()),
     )
-    videos = [video for video in best.feature_set.videos if predict == "all" or not known.get_ranges(video)]
-    predictions = predict_ranges(trained, with_progress_bar(videos, "predicting", progress), trained.smooth_seconds)
-    return Classification(
-        best.name,
-        tuple(evaluations),
-        group_folds,
-        predictions,
-        len({video.source for video in videos}),
-        tuple(warnings),
-        trained,
-        guard,
+    num_held_out = 0
+    if tests:
+        num_held_out = len(tests[best.name].videos)
+        warnings += _iter_held_out_caveats(classifier, tests[best.name])
+        warnings += _iter_coverage_caveats(tests[best.name], [tests[result.feature] for result in evaluations])
+    else:
+        warnings += _iter_cross_validation_caveats(best, is_evaluated=bool(evaluations))
+    warnings += _iter_spelling_caveats(classifier.classes)
+    warnings += _iter_coverage_caveats(best, usable.values())
+    warnings += method.get_warnings(len(best.labels))
+    return _EvaluatedClassifier(
+        best.name, best.feature_set, classifier, evaluations, group_folds, num_held_out, warnings
     )
 
 
-def guard_classification(output_path: str | os.PathLike[str], labels: object, classifier: object) -> WriteGuard:
-    """Return the guard of the inputs of `classify`."""
-    sources = labels if isinstance(labels, list | tuple) else [labels]
-    return WriteGuard(folder_inputs(output_path), *sources, classifier)
+def _test_features(
+    training: Mapping[str, Samples], tests: Mapping[str, Samples], method: Method, warnings: list[str]
+) -> list[Evaluation]:
+    """Train on each feature and evaluate it on its test samples. Adds a warning for those that have none."""
+    evaluations = []
+    for name, samples in training.items():
+        if len(tests[name].labels) == 0:
+            warnings.append(f"{name} is not ranked: it was not extracted from the held-out videos")
+            continue
+        classes, targets = np.unique(samples.labels, return_inverse=True)
+        parameters = method.fit(samples.vectors, targets, len(classes))
+        evaluations.append(evaluate_held_out(tests[name], method, parameters, classes.tolist()))
+    if not evaluations:
+        raise SettingsError(
+            f"the held-out videos have no {' or '.join(training)}; extract them with the same command as the others"
+        )
+    return evaluations
 
 
-def _apply_saved(
-    classifier: Classifier,
-    feature_sets: Mapping[str, FeatureSet],
-    smooth_seconds: float | None,
-    progress: bool,
-    guard: WriteGuard,
-) -> Classification:
+def _evaluate_saved(
+    classifier: Classifier, feature_sets: Mapping[str, FeatureSet], labels: Labels, overlap: Overlap, progress: bool
+) -> _EvaluatedClassifier:
+    """Check that a saved classifier fits the features, and evaluate it on the labels, if there are any."""
     name = classifier.provenance.model_label
     if name not in feature_sets:
         root = display_location(next(iter(feature_sets.values())).root)
@@ -170,21 +314,43 @@ def _apply_saved(
             "extract the videos with the same command as the training videos"
         )
     classifier.check_features(feature_sets[name])
-    videos, seconds = feature_sets[name].videos, classifier.smooth_seconds if smooth_seconds is None else smooth_seconds
-    predictions = predict_ranges(classifier, with_progress_bar(videos, "predicting", progress), seconds)
-    return Classification(name, (), {}, predictions, len({video.source for video in videos}), (), classifier, guard)
+    if not labels.ranges:
+        return _EvaluatedClassifier(name, feature_sets[name], classifier)
+    if labels.held_out:
+        _, labels = labels.split()
+    if classifier.per == "video" and not all(labeled.is_whole_video for labeled in labels):
+        raise SettingsError("the classifier labels whole videos, but these labels have times; give one label per video")
+    samples = collect_samples(
+        name,
+        feature_sets[name],
+        classifier.key,
+        labels,
+        per=classifier.per,
+        background=classifier.background,
+        overlap=overlap,
+        progress=progress,
+    )
+    if len(samples.labels) == 0:
+        hints = samples.warnings or ["extract the labeled videos with the same command as the training videos"]
+        raise SettingsError("; ".join([f"no time step of {name} has a label", *hints]))
+    evaluation = evaluate_held_out(samples, classifier.method, classifier.parameters, classifier.classes)
+    warnings = list(_iter_held_out_caveats(classifier, samples))
+    return _EvaluatedClassifier(
+        name, feature_sets[name], classifier, [evaluation], num_held_out=len(samples.videos), warnings=warnings
+    )
 
 
 def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Iterator[tuple[str, FeatureSet, str]]:
     """Yield the name, the outputs and the key of each array that competes."""
     keys = {name: list(feature_set.videos[0].metadata.shapes) for name, feature_set in feature_sets.items()}
     if key is not None:
-        _check_choice("key", key, list(dict.fromkeys(one for available in keys.values() for one in available)))
+        _check_choice("key", key, list(dict.fromkeys(chain.from_iterable(keys.values()))))
     for name, feature_set in feature_sets.items():
         check_same_embedding_space(feature_set)
-        for one in keys[name]:
-            if key in (None, one):
-                yield f"{name} {one}" if keys[name][1:] else name, feature_set, feature_set.resolve_key(one)
+        for array_key in keys[name]:
+            if key is None or key == array_key:
+                title = f"{name} {array_key}" if len(keys[name]) > 1 else name
+                yield title, feature_set, feature_set.resolve_key(array_key)
 
 
 def _resolve_per(per: Per | None, labels: Labels) -> Per:
@@ -194,59 +360,69 @@ def _resolve_per(per: Per | None, labels: Labels) -> Per:
     return per or ("step" if has_times else "video")
 
 
-def _select_usable(all_samples: Sequence[Samples], warnings: list[str]) -> list[Samples]:
-    """Return the features that have samples of two classes, and warn about the others. Raises SettingsError if none."""
-    usable = [samples for samples in all_samples if len(np.unique(samples.labels)) > 1]
+def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]) -> dict[str, Samples]:
+    """Return the features that have samples of two classes, by name. Raises SettingsError if there are none."""
+    usable = {samples.name: samples for samples in all_samples if len(np.unique(samples.labels)) > 1}
     if not usable:
-        classes = [label for samples in all_samples for label in samples.labels[:1].tolist()]
+        classes = [str(samples.labels[0]) for samples in all_samples if len(samples.labels)]
         cause = f"all labeled time steps have the class {classes[0]!r}" if classes else "no time step has a label"
-        hint = "label a second class, or make one of the unlabeled time with --background NAME"
-        raise SettingsError("; ".join([cause, *(warnings or [hint])]))
-    names = {samples.name for samples in usable}
-    warnings += (
-        f"{one.name} is not ranked: it has samples of fewer than two classes"
-        for one in all_samples
-        if one.name not in names
-    )
+        warnings = [*label_warnings, *(text for samples in all_samples for text in samples.warnings)]
+        hints = warnings or ["label a second class, or make one of the unlabeled time with --background NAME"]
+        raise SettingsError("; ".join([cause, *hints]))
     return usable
 
 
-def _rank(
-    candidates: Sequence[Samples], method: Method, folds: Mapping[str, int], progress: bool
-) -> tuple[Samples, list[Evaluation]]:
-    """Return the best feature, and the evaluations from best to worst."""
-    evaluations = list(filter(None, (evaluate(samples, method, folds, progress) for samples in candidates)))
-    evaluations.sort(key=lambda evaluation: (-evaluation.balanced_accuracy, -evaluation.accuracy))
-    if evaluations:
-        return next(samples for samples in candidates if samples.name == evaluations[0].feature), evaluations
+def _get_only_feature(candidates: Sequence[Samples]) -> Samples:
+    """Without an evaluation, nothing can choose among several features: raises SettingsError for them."""
     if len(candidates) > 1:
         label = candidates[0].feature_set.provenance.model_label
         key = f" --key {candidates[0].key}" if label != candidates[0].name else ""
         raise SettingsError(
             f'ranking features needs each class in two videos or groups; choose one, such as --feature "{label}"{key}'
         )
-    return candidates[0], []
+    return candidates[0]
 
 
-def _iter_caveats(best: Samples, usable: Sequence[Samples], *, is_evaluated: bool) -> Iterator[str]:
+def _iter_cross_validation_caveats(samples: Samples, *, is_evaluated: bool) -> Iterator[str]:
     if not is_evaluated:
         yield "the accuracy is unknown: cross-validation needs each class in at least two videos or groups"
-    elif untestable := find_untestable_classes(best):
+        return
+    if untestable := find_untestable_classes(samples):
         yield (
             f"{pluralize(len(untestable), 'label')}, such as {untestable[0]!r}, can only score 0 in the "
             "cross-validation, which needs each class in at least two videos or groups"
         )
-    for first, second in pairwise(sorted(set(best.labels.tolist()), key=lambda label: (label.casefold(), label))):
+
+
+def _iter_held_out_caveats(classifier: Classifier, held_out: Samples) -> Iterator[str]:
+    yield from held_out.warnings
+    training_videos = set(classifier.training_videos)
+    leaked = [path for path, digest in hash_videos(held_out).items() if digest in training_videos]
+    if leaked:
+        yield (
+            f"the classifier was trained on {len(leaked)} of the {pluralize(len(held_out.videos), 'evaluated video')}, "
+            f"such as {leaked[0]}, so the accuracy is too high"
+        )
+    unknown = sorted(set(held_out.labels.tolist()) - set(classifier.classes))
+    if unknown:
+        yield f"{pluralize(len(unknown), 'label')}, such as {unknown[0]!r}, can only score 0: not in the training set"
+
+
+def _iter_spelling_caveats(classes: Sequence[str]) -> Iterator[str]:
+    for first, second in pairwise(sorted(classes, key=lambda label: (label.casefold(), label))):
         if first.casefold() == second.casefold():
             yield f"{first!r} and {second!r} are two classes; if they are one, spell them alike"
-    for samples in usable:
+
+
+def _iter_coverage_caveats(best: Samples, ranked: Collection[Samples]) -> Iterator[str]:
+    for samples in ranked:
         if samples.videos != best.videos:
             counts = f"{len(samples.videos)} and {len(best.videos)}"
             yield f"{samples.name} and {best.name} cover different labeled videos ({counts}), so the ranking is unfair"
 
 
 def _choose_smoothing(labels: Labels) -> float:
-    """A moving average erases events shorter than half its width, so the labeled durations are safe."""
+    """Return a window as short as the short labels. A moving average erases events of less than half its width."""
     durations = [labeled.seconds for labeled in labels if math.isfinite(labeled.seconds)]
     return min(MAX_DEFAULT_SMOOTHING, float(np.percentile(durations or [MAX_DEFAULT_SMOOTHING], 10)))
 
@@ -254,12 +430,6 @@ def _choose_smoothing(labels: Labels) -> float:
 def _check_choice(name: str, value: object, choices: Sequence[str]) -> None:
     if value not in choices:
         raise SettingsError(unknown_name_message(name, value, choices))
-
-
-def _check_number(name: str, value: object, kind: type, minimum: int) -> None:
-    if not (isinstance(value, int | kind) and minimum <= value < math.inf):  # type: ignore[operator]
-        noun = "an integer" if kind is int else "a number"
-        raise SettingsError(f"{name} must be {noun} of at least {minimum}, got {short_repr(value)}")
 
 
 def _require_scikit_learn() -> None:

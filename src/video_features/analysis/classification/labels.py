@@ -1,9 +1,11 @@
-"""Reads labels from a table or from folder names, and finds the saved outputs that they belong to."""
-# MERGED samples: Pairs saved embeddings with their labels. A label's time steps are those of `results.time_ranges`, as in `table`.
-#
-# labels   |--- walk ---|      |-- eat --|
-# steps    |  0  |  1  |  2  |  3  |  4  |  5  |
-# samples    walk  walk   –    eat   eat    –      (– is ignored, or background)
+"""Reads labels from tables or folder names, and pairs them with saved embeddings.
+
+A label's time steps are those of `results.time_ranges`, as in `table`:
+
+    labels   |--- walk ---|      |-- eat --|
+    steps    |  0  |  1  |  2  |  3  |  4  |  5  |
+    samples    walk  walk   –    eat   eat    –      (– is ignored, or background)
+"""
 
 from __future__ import annotations
 
@@ -11,9 +13,9 @@ import math
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 from typing import Literal
 
@@ -37,6 +39,12 @@ from ...storage.locations import Location, canonical_location, display_location,
 from ..progress import with_progress_bar
 
 LabelSource = str | os.PathLike[str] | SegmentTable
+Overlap = Literal["refuse", "combine", "shortest"]
+Per = Literal["step", "video"]
+CoveredStep = tuple[int, tuple["LabeledRange", ...]]
+
+TRAIN_SPLIT = "train"
+HELD_OUT_SPLITS = ("test", "val", "validation")  # the first one that exists is evaluated
 
 
 @dataclass(frozen=True)
@@ -70,17 +78,21 @@ class Labels:
     Attributes:
         groups: By path, the unit of cross-validation that each file belongs to: itself, or a value of a column.
         unmatched: The paths in tables that have no saved features.
+        held_out: The videos of a test or validation folder, which are never trained on.
     """
 
     index: OutputIndex
     ranges: dict[SavedVideo, list[LabeledRange]] = field(default_factory=dict)
     groups: dict[str, str] = field(default_factory=dict)
     unmatched: set[str] = field(default_factory=set)
+    held_out: set[SavedVideo] = field(default_factory=set)
     warnings: list[str] = field(default_factory=list)
 
     def add(self, video: SavedVideo, labeled: LabeledRange, group: str | None = None) -> None:
         self.ranges.setdefault(video, []).append(labeled)
-        if (previous := self.groups.setdefault(video.path, group or video.path)) != (group or video.path):
+        group = group or video.path
+        previous = self.groups.setdefault(video.path, group)
+        if previous != group:
             raise SettingsError(
                 f"{video.path} is in the groups {previous!r} and {group!r}, so its frames would be in both the "
                 "training and the test set; give all of its rows the same group"
@@ -89,8 +101,38 @@ class Labels:
     def get_ranges(self, output: SavedOutput) -> list[LabeledRange]:
         return self.ranges.get(self.index.get_video(output), [])
 
+    def split(self) -> tuple[Labels, Labels]:
+        """Return the labels to train on, and the held-out ones."""
+        training = {video: ranges for video, ranges in self.ranges.items() if video not in self.held_out}
+        held_out = {video: ranges for video, ranges in self.ranges.items() if video in self.held_out}
+        return replace(self, ranges=training), replace(self, ranges=held_out)
+
     def __iter__(self) -> Iterator[LabeledRange]:
         return (labeled for ranges in self.ranges.values() for labeled in ranges)
+
+
+@dataclass(frozen=True)
+class Steps:
+    """The embeddings of one output, ordered by `times`, the moments that they describe."""
+
+    vectors: Vectors
+    starts: Times
+    ends: Times
+    times: Times
+
+
+@dataclass(frozen=True)
+class Samples:
+    """The labeled embeddings of one array of one model. `vectors`, `labels` and `groups` have one item per sample."""
+
+    name: str
+    feature_set: FeatureSet
+    key: str
+    vectors: Vectors
+    labels: npt.NDArray[np.str_]
+    groups: list[str]
+    videos: frozenset[str]
+    warnings: list[str]
 
 
 def read_labels(
@@ -124,7 +166,8 @@ def read_labels(
         labels.warnings.append(missing)
     if not labels.ranges:
         raise SettingsError(f"no row has a {label_column}")
-    if open_ended := [labeled for labeled in labels if labeled.start > 0 and labeled.end == math.inf]:
+    open_ended = [labeled for labeled in labels if labeled.start > 0 and labeled.end == math.inf]
+    if open_ended:
         count = pluralize(len(open_ended), "label")
         labels.warnings.append(
             f"{count} without an end, such as {open_ended[0].describe()}; give point events a duration"
@@ -132,44 +175,156 @@ def read_labels(
     return labels
 
 
+def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
+    """Load an output's time steps or, per video, their mean weighted by duration."""
+    features = output.load()
+    vectors = np.concatenate([*output.iter_vectors(key, features)])
+    starts, ends = features.start_seconds, features.end_seconds
+    if per == "video":
+        weights = ends - starts if (ends > starts).all() else None  # legacy outputs have no times
+        mean = np.average(vectors, axis=0, weights=weights).astype(np.float32)
+        return Steps(mean[None], starts.min(keepdims=True), ends.max(keepdims=True), np.zeros(1))
+    check_timestamps(starts, ends, output.source)
+    are_keyframes = output.metadata.provenance.settings.get("keyframes")  # a keyframe is at the start of its step
+    times = starts.clip(0) if are_keyframes else (starts + ends) / 2
+    order = np.argsort(times, kind="stable")
+    return Steps(vectors[order], starts[order], ends[order], times[order])
+
+
+def collect_samples(
+    name: str,
+    feature_set: FeatureSet,
+    key: str,
+    labels: Labels,
+    *,
+    per: Per,
+    background: str | None,
+    overlap: Overlap,
+    progress: bool,
+) -> Samples:
+    """Load the embeddings of the array `key` that have a label, each with its class and its group."""
+    vectors = [np.zeros((0, feature_set.get_embedding_dim(key)), np.float32)]
+    classes: list[str] = []
+    groups: list[str] = []
+    used: set[tuple[str, LabeledRange]] = set()
+    outputs = [output for output in feature_set.videos if labels.get_ranges(output)]
+    for output in with_progress_bar(outputs, f"reading {name}", progress):
+        video = output.source
+        ranges = labels.get_ranges(output)
+        if per == "video":
+            step_vectors = load_steps(output, key, per).vectors
+            covering = [(0, tuple(ranges))]
+        else:
+            features = output.load()
+            step_vectors = np.concatenate([*output.iter_vectors(key, features)])
+            covering = _find_covering_ranges(features, ranges)
+        for _, step_ranges in covering:
+            used.update((video, labeled) for labeled in step_ranges)
+        pairs = _label_steps(covering, background, overlap, video)
+        vectors.append(step_vectors[[step for step, _ in pairs]])
+        classes += [label for _, label in pairs]
+        groups += [labels.groups[video]] * len(pairs)
+
+    warnings = []
+    all_ranges = dict.fromkeys((output.source, labeled) for output in outputs for labeled in labels.get_ranges(output))
+    unused = [pair for pair in all_ranges if pair not in used]
+    if unused:
+        video, labeled = unused[0]
+        warnings.append(
+            f"{name}: no time step falls in {pluralize(len(unused), 'labeled range')}, such as "
+            f"{labeled.describe()} in {video}; "
+            "check that the times are seconds, or extract more frames with `extract --fps`"
+        )
+    videos = frozenset(output.source for output in outputs)
+    return Samples(name, feature_set, key, np.concatenate(vectors), np.array(classes, str), groups, videos, warnings)
+
+
 def _add_folder_names(labels: Labels, folder: Location) -> None:
-    root, videos = parse_location(canonical_location(str(folder))), labels.index.videos
+    """Label the videos in `folder/CLASS/`, or in `folder/train/CLASS/` and `folder/test/CLASS/`."""
+    root = parse_location(canonical_location(str(folder)))
+    videos = labels.index.videos
     moved = _find_moved_files(videos, root) if isinstance(root, Path) else {}
-    saved_paths = {video.path for video in videos if video not in moved}
-    found, relabeled, unclear, absent = {}, [], [], []
-    for video in videos:
-        old_class = _get_class_folder(root, video.path)
-        paths = moved.get(video) or [video.path]
-        if video in moved and not moved[video] and old_class is not None:
-            absent.append(video.path)
-        elif video in moved and saved_paths.issuperset(paths):  # it was extracted there too
-            continue
-        label, *others = {_get_class_folder(root, path) for path in paths}
-        if others:
-            unclear.append(video.path)
-        elif label is not None:
-            found[video] = label
-            if old_class not in (None, label):
-                relabeled.append(video.path)
-    if not found:
+    current_paths = [path for video in videos for path in moved.get(video) or [video.path]]
+    has_splits = _has_split_layout([_get_subfolders(root, path) for path in current_paths])
+    class_folders = _find_class_folders(labels, root, moved, depth=2 if has_splits else 1)
+    if not class_folders:
         raise SettingsError(
             f"{display_location(root)}: none of the extracted videos, such as {videos[0].path}, is in a subfolder "
             "of it; pass the folder that has one subfolder of videos per class, or label files as --labels DIR/*"
         )
-    for video, label in found.items():
-        labels.add(video, LabeledRange(label))
-    for paths, what in (
+    if has_splits:
+        _add_splits(labels, root, class_folders)
+    else:
+        for video, (label,) in class_folders.items():
+            labels.add(video, LabeledRange(label))
+
+
+def _has_split_layout(subfolders: Sequence[tuple[str, ...]]) -> bool:
+    """Return whether the top folders of these paths are splits with classes inside, as in ("train", "cat")."""
+    splits = {TRAIN_SPLIT, *HELD_OUT_SPLITS}
+    top_folders = {names[0].lower() for names in subfolders if names}
+    has_classes = any(len(names) > 1 and names[0].lower() in splits for names in subfolders)
+    # Beside other folders, a lone `train` is a class, like `car`.
+    has_both_splits = TRAIN_SPLIT in top_folders and not top_folders.isdisjoint(HELD_OUT_SPLITS)
+    return has_classes and (has_both_splits or top_folders <= splits)
+
+
+def _add_splits(labels: Labels, root: Location, class_folders: Mapping[SavedVideo, tuple[str, ...]]) -> None:
+    """Label the videos of the training split and of one held-out split, given each video's (split, class)."""
+    splits = {split.lower() for split, _ in class_folders.values()}
+    held_out_split = next((split for split in HELD_OUT_SPLITS if split in splits), None)
+    for video, (split, label) in class_folders.items():
+        if split.lower() in (TRAIN_SPLIT, held_out_split):
+            labels.add(video, LabeledRange(label))
+        if split.lower() == held_out_split and TRAIN_SPLIT in splits:
+            labels.held_out.add(video)
+    used = " or ".join(f"{split}/CLASS" for split in (TRAIN_SPLIT, held_out_split) if split in splits)
+    for video in labels.index.videos:
+        if video not in labels.ranges and _get_subfolders(root, video.path):
+            labels.warnings.append(f"videos outside {used}, such as {video.path}, are treated as unlabeled")
+            break
+
+
+def _find_class_folders(
+    labels: Labels, root: Location, moved: Mapping[SavedVideo, list[str]], depth: int
+) -> dict[SavedVideo, tuple[str, ...]]:
+    """Return the first `depth` folders below `root` in which each video is now. Adds warnings about moved videos."""
+
+    def get_class_folder(path: str) -> tuple[str, ...] | None:
+        names = _get_subfolders(root, path)
+        return names[:depth] if len(names) >= depth else None
+
+    unmoved_paths = {video.path for video in labels.index.videos if video not in moved}
+    class_folders = {}
+    relabeled, ambiguous, deleted = [], [], []
+    for video in labels.index.videos:
+        old_folder = get_class_folder(video.path)
+        paths = moved.get(video) or [video.path]
+        if video in moved and not moved[video] and old_folder is not None:
+            deleted.append(video.path)
+        elif video in moved and unmoved_paths.issuperset(paths):  # it was extracted there too
+            continue
+        folder, *other_folders = {get_class_folder(path) for path in paths}
+        if other_folders:
+            ambiguous.append(video.path)
+        elif folder is not None:
+            class_folders[video] = folder
+            if old_folder not in (None, folder):
+                relabeled.append(video.path)
+    for paths, problem in (
         (relabeled, "moved to another class folder, and labeled by that one; `extract` updates the paths"),
-        (unclear, "moved, and now in several class folders, so not labeled"),
-        (absent, "no longer in a class folder, but still labeled by the old one; `extract --prune` removes them"),
+        (ambiguous, "moved, and now in several class folders, so not labeled"),
+        (deleted, "no longer in a class folder, but still labeled by the old one; `extract --prune` removes them"),
     ):
         if paths:
-            labels.warnings.append(f"{pluralize(len(set(paths)), 'video')}, such as {paths[0]}: {what}")
+            labels.warnings.append(f"{pluralize(len(set(paths)), 'video')}, such as {paths[0]}: {problem}")
+    return class_folders
 
 
-def _get_class_folder(root: Location, path: str) -> str | None:
+def _get_subfolders(root: Location, path: str) -> tuple[str, ...]:
+    """Return the names of the folders between `root` and a file: none if it is directly in `root`, or outside it."""
     parent = relative_parent(root, path)
-    return None if parent in (None, ".") else PurePosixPath(str(parent)).parts[0]
+    return () if parent is None else PurePosixPath(str(parent)).parts
 
 
 def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:
@@ -183,8 +338,8 @@ def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVid
             by_size[file.stat().st_size].append(str(file))
     moved = {}
     for video in gone:
-        saved = video.sources[0].metadata
-        paths = [path for path in by_size[saved.size_bytes] if may_hold(path, saved)]
+        metadata = video.sources[0].metadata
+        paths = [path for path in by_size[metadata.size_bytes] if may_hold(path, metadata)]
         if not paths and video.is_missing:  # the folder was moved or copied, and the content cannot be compared
             paths = _find_by_ending(video, root)
         if paths or video.is_missing:
@@ -196,7 +351,10 @@ def _find_by_ending(video: SavedVideo, root: Path) -> list[str]:
     """Return the file or folder of frames below `root` that has the end of a video's path, with a class folder."""
     parts = split_path(video.path)
     candidates = (root.joinpath(*parts[start:]) for start in range(len(parts) - 1))
-    return [str(path) for path in candidates if path.is_relative_to(root) and path_exists(str(path))][:1]
+    for path in candidates:
+        if path.is_relative_to(root) and path_exists(str(path)):
+            return [str(path)]
+    return []
 
 
 def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str, group_column: str | None) -> None:
@@ -204,9 +362,11 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
         raise SettingsError(f"{name}: has no rows")
     label_column = _find_column(table, label_column, name, "--label-column")
     group_column = group_column and _find_column(table, group_column, name, "--group")
-    missing, videos = [], labels.index.match_paths(row.path for row in table)
+    videos = labels.index.match_paths(row.path for row in table)
+    missing = []
     for row in table:
-        label, group = _get_name(row, label_column), _get_name(row, group_column or "")
+        label = _read_cell_as_written(row, label_column)
+        group = _read_cell_as_written(row, group_column or "")
         if is_missing_cell(label_column, label):
             missing.append(label)
         elif group_column and is_missing_cell(group_column, group):
@@ -228,7 +388,7 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
         labels.warnings.append(warning)
 
 
-def _get_name(row: SegmentRow, column: str) -> str:
+def _read_cell_as_written(row: SegmentRow, column: str) -> str:
     """Return a class or a group as it was written: 1.1 and 1.10 differ, but pandas writes the class 1 as 1.0."""
     spelling = row.get_spellings().get(column)
     if spelling is None or re.fullmatch(r"-?\d+\.0+", spelling):
@@ -237,97 +397,13 @@ def _get_name(row: SegmentRow, column: str) -> str:
 
 
 def _find_column(table: SegmentTable, column: str, name: str, option: str) -> str:
+    """Return a column as the table spells it, ignoring case. `name` and `option` are for the error message."""
     matches = [other for other in table.columns if other.casefold() == column.casefold()]
     if not table.columns:
         raise SettingsError(f"{name}: has no column {column!r}; add it")
     if not matches:
         raise SettingsError(f"{name}: {unknown_name_message('column', column, table.columns)} (set with {option})")
     return column if column in matches else matches[0]
-
-
-Overlap = Literal["refuse", "combine", "shortest"]
-Per = Literal["step", "video"]
-CoveredStep = tuple[int, tuple[LabeledRange, ...]]
-
-
-@dataclass(frozen=True)
-class Steps:
-    """The embeddings of one output, ordered by `times`, the moments that they describe."""
-
-    vectors: Vectors
-    starts: Times
-    ends: Times
-    times: Times
-
-
-def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
-    """Load an output's time steps or, per video, their mean weighted by duration."""
-    features = output.load()
-    vectors, starts, ends = (
-        np.concatenate([*output.iter_vectors(key, features)]),
-        features.start_seconds,
-        features.end_seconds,
-    )
-    if per == "video":
-        weights = ends - starts if (ends > starts).all() else None  # legacy outputs have no times
-        mean = np.average(vectors, axis=0, weights=weights).astype(np.float32)
-        return Steps(mean[None], starts.min(keepdims=True), ends.max(keepdims=True), np.zeros(1))
-    check_timestamps(starts, ends, output.source)
-    times = starts.clip(0) if output.metadata.provenance.settings.get("keyframes") else (starts + ends) / 2
-    order = np.argsort(times, kind="stable")
-    return Steps(vectors[order], starts[order], ends[order], times[order])
-
-
-@dataclass(frozen=True)
-class Samples:
-    """The labeled embeddings of one array of one model."""
-
-    name: str
-    feature_set: FeatureSet
-    key: str
-    vectors: Vectors
-    labels: npt.NDArray[np.str_]
-    groups: list[str]
-    videos: frozenset[str]
-    warnings: list[str]
-
-
-def collect_samples(
-    name: str,
-    feature_set: FeatureSet,
-    key: str,
-    labels: Labels,
-    *,
-    per: Per,
-    background: str | None,
-    overlap: Overlap,
-    progress: bool,
-) -> Samples:
-    vectors = [np.zeros((0, feature_set.get_embedding_dim(key)), np.float32)]
-    names, groups, used = list[str](), list[str](), set[tuple[str, LabeledRange]]()
-    outputs = [output for output in feature_set.videos if labels.get_ranges(output)]
-    for output in with_progress_bar(outputs, f"reading {name}", progress):
-        video, ranges = output.source, labels.get_ranges(output)
-        if per == "video":
-            step_vectors, covering = load_steps(output, key, per).vectors, [(0, tuple(ranges))]
-        else:
-            features = output.load()
-            step_vectors = np.concatenate([*output.iter_vectors(key, features)])
-            covering = _find_covering_ranges(features, ranges)
-        used.update((video, labeled) for _, found in covering for labeled in found)
-        pairs = _label_steps(covering, background, overlap, video)
-        vectors.append(step_vectors[[step for step, _ in pairs]])
-        names += [label for _, label in pairs]
-        groups += [labels.groups[video]] * len(vectors[-1])
-    videos, warnings = frozenset(output.source for output in outputs), []
-    given = dict.fromkeys((output.source, labeled) for output in outputs for labeled in labels.get_ranges(output))
-    if unused := [item for item in given if item not in used]:
-        warnings.append(
-            f"{name}: no time step falls in {pluralize(len(unused), 'labeled range')}, such as "
-            f"{unused[0][1].describe()} in {unused[0][0]}; "
-            "check that the times are seconds, or extract more frames with `extract --fps`"
-        )
-    return Samples(name, feature_set, key, np.concatenate(vectors), np.array(names, str), groups, videos, warnings)
 
 
 def _find_covering_ranges(features: Features, ranges: Sequence[LabeledRange]) -> list[CoveredStep]:
@@ -356,6 +432,7 @@ def _label_steps(
 
 
 def _choose_label(ranges: Sequence[LabeledRange], overlap: Overlap, video: str) -> str:
+    """Return the class of a time step that is in all of these ranges. Raises SettingsError if that is ambiguous."""
     if overlap == "combine":
         return "+".join(sorted({labeled.label for labeled in ranges}))
     first, *others = sorted(ranges, key=lambda labeled: labeled.seconds)

@@ -22,8 +22,10 @@ class LinearProbe(Method):
         from sklearn.linear_model import LogisticRegression
         from sklearn.preprocessing import StandardScaler
 
-        weight, bias = np.zeros((num_classes, vectors.shape[1])), np.full(num_classes, -np.inf)
-        bias[present := np.unique(targets)] = 0
+        present = np.unique(targets)
+        weight = np.zeros((num_classes, vectors.shape[1]))
+        bias = np.full(num_classes, -np.inf)  # an absent class is never predicted
+        bias[present] = 0
         if len(present) > 1:
             scaler = StandardScaler()
             model = LogisticRegression(max_iter=MAX_ITERATIONS, class_weight="balanced" if self.balance else None)

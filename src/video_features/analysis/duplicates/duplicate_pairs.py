@@ -1,9 +1,9 @@
-"""The results of `find_duplicates`."""
-# MERGED report_files: Write the table of duplicate pairs and the list of videos to keep.
+"""The results of `find_duplicates`, and their two files: the table of pairs and the list of videos to keep."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import asdict, astuple, dataclass
+from typing import Any
 
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
@@ -12,9 +12,11 @@ from ...storage.locations import display_location
 from ...storage.write_guard import GuardedFolder, PathLike, WriteGuard
 
 REPORT_FORMATS = ("csv", "parquet")
+# The columns of the table of pairs, in the order of the fields of `Pair`.
 PAIR_RANGE = ("video", "start", "end")
 PAIR_COLUMNS = {"twin": str, "twin_start": float, "twin_end": float, "similarity": float, "group": int}
-KEEP_FILE, KEEP_COLUMNS = "keep.csv", ("id",)
+KEEP_FILE = "keep.csv"
+KEEP_COLUMNS = ("id",)
 
 
 @dataclass(frozen=True)
@@ -22,25 +24,29 @@ class Pair:
     """A duplicate, and the kept video that contains the same content.
 
     Attributes:
-        video: Path or URL of the duplicate.
-        start: Start of the matching range in the duplicate, in seconds. None if the features have no timestamps.
-        end: End of that range.
-        twin: Path or URL of the original: the kept video, or the match in `against`.
-        twin_start: Start of the matching range in the kept video.
-        twin_end: End of that range.
+        path: Path or URL of the duplicate.
+        start_seconds: Start of the matching range in the duplicate. None if the features have no timestamps.
+        end_seconds: End of that range.
+        match_path: Path or URL of the original: the kept video, or the match in `against`.
+        match_start_seconds: Start of the matching range in the kept video.
+        match_end_seconds: End of that range.
         similarity: The cosine similarity that at least `share` of the duplicate reaches after temporal alignment.
-            With `against`, it is `share` of the shorter of the two, which may be `twin`: `video` then contains it.
+            With `against`, it is `share` of the shorter of the two, which may be the match.
         group: An index shared by all duplicates of the same kept video.
     """
 
-    video: str
-    start: float | None
-    end: float | None
-    twin: str
-    twin_start: float | None
-    twin_end: float | None
+    path: str
+    start_seconds: float | None
+    end_seconds: float | None
+    match_path: str
+    match_start_seconds: float | None
+    match_end_seconds: float | None
     similarity: float
     group: int
+
+    def to_columns(self) -> dict[str, Any]:
+        """Return the fields under the names that they have in the table of pairs."""
+        return dict(zip([*PAIR_RANGE, *PAIR_COLUMNS], astuple(self), strict=True))
 
 
 @dataclass(frozen=True)
@@ -64,7 +70,7 @@ class Duplicates:
         rows: Total number of embeddings.
         flat_rows: Number of embeddings ignored as blank (solid color or silence).
         products: Number of dot products computed.
-        warnings: Caveats about the result.
+        warnings: Caveats about the result, which were also logged.
         videos: Number of videos, as (checked, in `against`).
         shots: Number of shots checked, or None if entire videos were compared.
     """
@@ -80,6 +86,23 @@ class Duplicates:
     videos: tuple[int, int] = (0, 0)
     shots: int | None = None
 
+    def as_json(self) -> dict[str, Any]:
+        """Return the result as a JSON-serializable dict."""
+        return {
+            **vars(self),
+            "samples": [asdict(sample) for sample in self.samples],
+            "pairs": [asdict(pair) for pair in self.pairs],
+            "keep": [
+                {
+                    "path": video.path,
+                    "start_seconds": video.start_seconds,
+                    "end_seconds": video.end_seconds,
+                    "id": video.id,
+                }
+                for video in self.keep
+            ],
+        }
+
 
 def open_report_folder(root: PathLike, format: str, guard: WriteGuard) -> GuardedFolder:
     """Raise OutputError if one of the two files cannot be written."""
@@ -91,7 +114,7 @@ def open_report_folder(root: PathLike, format: str, guard: WriteGuard) -> Guarde
 def write_report(result: Duplicates, folder: GuardedFolder, format: str) -> tuple[str, ...]:
     """Write both files and return their locations."""
     pairs_file = f"pairs.{format}"
-    pairs = (SegmentRow(pair.video, pair.start, pair.end, vars(pair)) for pair in result.pairs)
+    pairs = (SegmentRow(pair.path, pair.start_seconds, pair.end_seconds, pair.to_columns()) for pair in result.pairs)
     kept = (SegmentRow(video.path, video.start_seconds, video.end_seconds, {"id": video.id}) for video in result.keep)
     with folder.write(KEEP_FILE) as keep_path, folder.write(pairs_file) as pairs_path:
         write_segments(pairs, pairs_path, PAIR_COLUMNS, format=format, range_names=PAIR_RANGE)

@@ -1,8 +1,8 @@
-"""`find_duplicates`, the entry point of duplicate detection."""
-# MERGED keep_list: Decide which copy of a video is preferred, and list the videos and shots that remain.
+"""`find_duplicates`: matches the videos of an output folder, and lists the pairs and the videos to keep."""
 
 from __future__ import annotations
 
+import logging
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -22,6 +22,7 @@ from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import open_index
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
+from ...settings.validation import check_number
 from ...storage.locations import canonical_location, display_location, parse_location, relative_parent
 from ...storage.write_guard import WriteGuard
 from .comparability import check_comparable_sets, check_same_embedding_space
@@ -29,13 +30,15 @@ from .duplicate_pairs import REPORT_FORMATS, Duplicates, Pair, Sample, open_repo
 from .embedding_store import StoredVideo, compute_blank_embeddings, split_into_shots, store_embeddings
 from .matching import CrossSetMatcher, DuplicateMatcher, Match
 
+log = logging.getLogger(__name__)
+
 SAMPLE_THRESHOLDS = (0.99, 0.97, 0.95, 0.9, 0.85, 0.8, 0.7, 0.6)
 PAIRS_PER_SAMPLE = 3
 DEFAULT_SHARE = 0.8
 
 
 def find_duplicates(
-    output_path: str | PathLike[str],
+    folder: str | PathLike[str],
     threshold: float | None = None,
     *,
     against: str | PathLike[str] | None = None,
@@ -44,29 +47,29 @@ def find_duplicates(
     feature: str | None = None,
     key: str | None = None,
     with_flat: bool = False,
-    save_to: str | PathLike[str] | None = None,
+    output: str | PathLike[str] | None = None,
     format: Literal["csv", "parquet"] = "csv",
     progress: bool = False,
 ) -> Duplicates:
     """Find videos that are copies or excerpts of others, from their saved features. Nothing is deleted.
 
         for pair in find_duplicates("output", threshold=0.95).pairs:
-            print(pair.video, "is in", pair.twin, "from", pair.twin_start)
+            print(pair.path, "is in", pair.match_path, "from", pair.match_start_seconds)
 
     Outputs of `per="shot"` are compared shot by shot.
 
     Args:
-        output_path: Path or URL of an output folder.
+        folder: Path or URL of an output folder.
         threshold: Minimum cosine similarity of matching embeddings. Without one, the result has sample pairs at
             several thresholds to help choose it.
         against: A second output folder, such as a training set. Then only pairs across the two sets are reported:
-            `video` is in `output_path`, `twin` is in `against`, and either may be an excerpt of the other.
+            `path` is in `folder`, `match_path` is in `against`, and either may be an excerpt of the other.
         prefer: Folders of video files, in order of priority. Their videos are kept rather than copies elsewhere.
         share: Fraction of a video that must match, in order, for it to count as a duplicate.
         feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folder has several.
         key: The array to use if the feature has several. By default, the first.
         with_flat: Also compare blank content (solid colors, silence). Otherwise the model is loaded to recognize it.
-        save_to: Folder or URL for the pair table and the keep list. Requires `threshold`.
+        output: Folder or URL for the pair table and the keep list. Requires `threshold`.
         format: Format of the pair table: `csv` or `parquet`.
         progress: Show progress bars on a terminal.
 
@@ -74,26 +77,26 @@ def find_duplicates(
         SettingsError: An argument is invalid.
         OutputError: The features cannot be read or are not comparable.
     """
-    given: object = threshold
-    if isinstance(given, PathLike) or (isinstance(given, str) and not given.replace(".", "").isdigit()):
-        raise SettingsError(f"threshold must be a number, got {short_repr(given)}; pass a second folder as against=")
-    for name, value in {"threshold": 1 if threshold is None else threshold, "share": share}.items():
-        if not (isinstance(value, int | float | np.floating) and 0 < value <= 1):
-            raise SettingsError(f"{name} must be a number above 0 and at most 1, got {short_repr(value)}")
+    argument: object = threshold
+    if isinstance(argument, PathLike) or (isinstance(argument, str) and not argument.replace(".", "").isdigit()):
+        raise SettingsError(f"threshold must be a number, got {short_repr(argument)}; pass a second folder as against=")
+    if threshold is not None:
+        _check_fraction("threshold", threshold)
+    _check_fraction("share", share)
     if format not in REPORT_FORMATS:
         raise SettingsError(unknown_name_message("format", format, REPORT_FORMATS))
     report_folder = None
-    if save_to is not None:
-        check_not_empty("save_to", fspath(save_to))
+    if output is not None:
+        check_not_empty("output", fspath(output))
         find_dataset_format(f"pairs.{format}")  # fail early if an extra is missing
         if threshold is None:
-            raise SettingsError("save_to needs a threshold; omit both to get sample pairs that help choose one")
-        guard = WriteGuard(folder_inputs(output_path), folder_inputs(against))
-        report_folder = open_report_folder(save_to, format, guard)
+            raise SettingsError("--output needs a threshold; omit both to get sample pairs that help choose one")
+        guard = WriteGuard(folder_inputs(folder), folder_inputs(against))
+        report_folder = open_report_folder(output, format, guard)
     folders = [prefer] if isinstance(prefer, str | PathLike) else list(prefer)
     if folders and against is not None:
         raise SettingsError("--prefer does not apply with --against, whose videos are always kept; omit one of them")
-    feature_set, other = _open_sets(output_path, against, feature)
+    feature_set, other = _open_sets(folder, against, feature)
     result = find_duplicates_in(
         feature_set,
         threshold,
@@ -104,7 +107,11 @@ def find_duplicates(
         with_flat=with_flat,
         progress=progress,
     )
-    return result if report_folder is None else replace(result, files=write_report(result, report_folder, format))
+    for warning in result.warnings:
+        log.warning(warning)
+    if report_folder is None:
+        return result
+    return replace(result, files=write_report(result, report_folder, format))
 
 
 def find_duplicates_in(
@@ -118,11 +125,12 @@ def find_duplicates_in(
     with_flat: bool = False,
     progress: bool = False,
 ) -> Duplicates:
-    """Like `find_duplicates`, for outputs that are already listed."""
+    """Like `find_duplicates`, for outputs that are already listed. The warnings are returned, but not logged."""
     check_same_embedding_space(feature_set)
-    key, others = feature_set.resolve_key(key), against.videos if against else ()
+    key = feature_set.resolve_key(key)
+    others = against.videos if against else ()
     warnings = check_comparable_sets(feature_set, against, key) if against else []
-    ranks = rank_by_folder(feature_set.videos, prefer)
+    ranks = _rank_by_folder(feature_set.videos, prefer)
     blanks = np.empty((0, feature_set.get_embedding_dim(key)), np.float32)
     if not with_flat:
         try:
@@ -132,29 +140,32 @@ def find_duplicates_in(
     both = replace(feature_set, videos=[*feature_set.videos, *others])
     vectors, videos = store_embeddings(both, key, blanks, progress=progress, ranks=ranks)
     warnings += _describe_omissions(feature_set, against, videos)
-    if by_shot := all(video.metadata.provenance.settings.get("per") for video in both.videos):
+    by_shot = all(video.metadata.provenance.settings.get("per") for video in both.videos)
+    if by_shot:
         videos = [shot for video in videos for shot in split_into_shots(video)]
 
-    thresholds, samples = SAMPLE_THRESHOLDS if threshold is None else (threshold,), []
-    matcher = (
-        CrossSetMatcher(vectors, videos, share, thresholds[-1], others, progress=progress)
-        if against
-        else DuplicateMatcher(vectors, videos, share, thresholds[-1], progress=progress)
-    )
+    thresholds = SAMPLE_THRESHOLDS if threshold is None else (threshold,)
+    matcher: DuplicateMatcher
+    if against:
+        matcher = CrossSetMatcher(vectors, videos, share, min(thresholds), others, progress=progress)
+    else:
+        matcher = DuplicateMatcher(vectors, videos, share, min(thresholds), progress=progress)
+    samples = []
     for current, previous in zip(thresholds, (math.inf, *thresholds), strict=False):
-        pairs = _to_pairs(matches := matcher.find_matches(current), videos)
+        matches = matcher.find_matches(current)
+        pairs = _to_pairs(matches, videos)
         added = sorted((pair for pair in pairs if pair.similarity < previous), key=lambda pair: pair.similarity)
         samples.append(Sample(current, len(pairs), tuple(added[:PAIRS_PER_SAMPLE])))
     if threshold is None:
         matches, pairs = [], ()
-    rows = sum(video.num_steps for video in both.videos)
+    num_embeddings = sum(video.num_steps for video in both.videos)
     return Duplicates(
         samples=tuple(samples),
         pairs=pairs,
-        keep=tuple(list_kept(feature_set.videos, [videos[match.video] for match in matches])),
+        keep=tuple(_list_kept(feature_set.videos, [videos[match.video] for match in matches])),
         files=(),
-        rows=rows,
-        flat_rows=rows - len(vectors),
+        rows=num_embeddings,
+        flat_rows=num_embeddings - len(vectors),
         products=matcher.neighbors.products,
         warnings=tuple(warnings),
         videos=(len(feature_set.videos), len(others)),
@@ -162,9 +173,16 @@ def find_duplicates_in(
     )
 
 
+def _check_fraction(name: str, value: float) -> None:
+    check_number(name, value, minimum=0, maximum=1)
+    if value == 0:
+        raise SettingsError(f"{name} must be above 0, or every video would be a duplicate")
+
+
 def _open_sets(
     path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None
 ) -> tuple[FeatureSet, FeatureSet | None]:
+    """Return the features of one model in the folder and, if there is one, in the folder to check against."""
     index = open_index(path)
     first = index.select_embeddings(feature)
     index.warn_about_missing()
@@ -179,11 +197,14 @@ def _open_sets(
 
 
 def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos: list[StoredVideo]) -> Iterator[str]:
-    if empty := [video.saved.name for video in videos if not len(video.times)]:
+    """Yield warnings about the videos that were not compared, or not reliably."""
+    empty = [video.saved.name for video in videos if len(video.times) == 0]
+    if empty:
         yield f"entirely blank or silent, and so kept: {pluralize(len(empty), 'video')}, such as {empty[0]}"
     if missing := checked.count_missing():
         yield f"failed or unfinished, and so not in the keep list: {pluralize(missing, 'video')}"
-    if against and (missing := against.count_missing()):
+    missing = against.count_missing() if against else 0
+    if against and missing:
         root = display_location(against.root)
         yield f"failed or unfinished in {root}, and so not checked against: {pluralize(missing, 'video')}"
     if checked.provenance.settings.get("keyframes") is True:
@@ -197,17 +218,21 @@ def _to_pairs(matches: Sequence[Match], videos: Sequence[StoredVideo]) -> tuple[
         start, end = (None if math.isnan(seconds) else round(seconds, 3) for seconds in span)
         return videos[video].saved.source or videos[video].saved.name, start, end
 
-    pairs, groups = [], dict[int, int]()
+    pairs = []
+    groups: dict[int, int] = {}  # by original
     for match in sorted(matches, key=lambda match: match.original):
-        duplicate, original = locate(match.video, match.span), locate(match.original, match.original_span)
-        pairs.append(Pair(*duplicate, *original, match.similarity, groups.setdefault(match.original, len(groups))))
+        group = groups.setdefault(match.original, len(groups))
+        duplicate = locate(match.video, match.span)
+        original = locate(match.original, match.original_span)
+        pairs.append(Pair(*duplicate, *original, match.similarity, group))
     return tuple(pairs)
 
 
-def rank_by_folder(videos: Sequence[SavedOutput], folders: Sequence[str | PathLike[str]]) -> dict[SavedOutput, int]:
+def _rank_by_folder(videos: Sequence[SavedOutput], folders: Sequence[str | PathLike[str]]) -> dict[SavedOutput, int]:
     """Return the index of the first folder that contains each video, or the number of folders if none does."""
     ranks = dict.fromkeys(videos, len(folders))
-    for rank, folder in reversed(list(enumerate(fspath(folder) for folder in folders))):
+    for rank in reversed(range(len(folders))):  # so that earlier folders overwrite later ones
+        folder = fspath(folders[rank])
         check_not_empty("prefer", folder)
         root = parse_location(canonical_location(str(parse_location(folder))))
         inside = [video for video in videos if relative_parent(root, video.source) is not None]
@@ -220,29 +245,33 @@ def rank_by_folder(videos: Sequence[SavedOutput], folders: Sequence[str | PathLi
     return ranks
 
 
-def list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo]) -> Iterator[Video]:
+def _list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo]) -> Iterator[Video]:
     """Yield the videos that are not duplicates. A video with duplicate shots is replaced by its other shots."""
     dropped: dict[SavedOutput, set[tuple[float, ...]]] = defaultdict(set)
     for duplicate in duplicates:
         dropped[duplicate.saved].add(tuple(duplicate.times[0]))
     by_shot = any(duplicate.is_shot for duplicate in duplicates)
-    for saved in videos:
-        if saved not in dropped:
-            yield _to_list_entry(saved)
+    for output in videos:
+        if output not in dropped:
+            yield _to_list_entry(output)
         elif by_shot:
-            features, entry = saved.load(), _to_list_entry(saved)
+            features = output.load()
+            entry = _to_list_entry(output)
             for start, end in zip(features.start_seconds.tolist(), features.end_seconds.tolist(), strict=True):
-                if (start, end) not in dropped[saved]:
+                if (start, end) not in dropped[output]:
                     shot = Video(entry.source, round(start, 6), round(end, 6))
                     yield replace(shot, id=shot.named(entry.id)) if entry.id else shot
 
 
-def _to_list_entry(saved: SavedOutput) -> Video:
+def _to_list_entry(output: SavedOutput) -> Video:
     """Return a `Video` that resolves to the same output name when it is extracted again."""
-    path, name, segment = saved.source or saved.name, PurePosixPath(saved.name).name, saved.metadata.source.segment
-    start, end = (
-        (float(segment.start), None if segment.end is None else float(segment.end)) if segment else (None, None)
-    )
+    path = output.source or output.name
+    name = PurePosixPath(output.name).name
+    segment = output.metadata.source.segment
+    start = end = None
+    if segment:
+        start = float(segment.start)
+        end = None if segment.end is None else float(segment.end)
     video = Video(path, start_seconds=start, end_seconds=end)
     stem = PureWindowsPath(path).stem  # accepts both separators
     return video if video.named(stem) == name else replace(video, id=name)

@@ -1,9 +1,8 @@
-"""`compare`: open two sets of features, check that they are comparable, read them once, and compute the metrics."""
-# MERGED metric_registry: Look up metrics by name, and choose the default ones.
-# MERGED caveats: Warnings about results that are less reliable than they look.
+"""`compare`: check that two sets of features are comparable, read them once, and compute metrics with their caveats."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -17,6 +16,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...results.time_ranges import has_uneven_steps
 from ...settings import unknown_name_message
+from ...settings.validation import check_number
 from ...storage.write_guard import WriteGuard
 from .base import MIN_GROUPS, Metric, MetricContext, MetricValues, PerVideoMetric, bootstrap_margins
 from .baseline import BaselineEstimator
@@ -31,6 +31,8 @@ from .moments import TooFewSamplesError
 from .precision_recall import Prdc
 from .text_alignment import ClapScore, ClipScore, match_texts, read_texts
 
+log = logging.getLogger(__name__)
+
 DISTANCES = (FrechetDistance, CubicKernelDistance, Jedi, KernelAudioDistance, Prdc, FadInfinity, PerVideoFrechet)
 SINGLE_SET_METRICS = (ClipScore, ClapScore, TemporalConsistency, InceptionScore)
 METRICS: dict[str, type[Metric]] = {metric.name: metric for metric in (*DISTANCES, *SINGLE_SET_METRICS)}
@@ -43,12 +45,12 @@ MAX_LENGTH_RATIO = 1.5  # between the embeddings per video of the two sets
 def compare(
     reference: str | PathLike[str],
     generated: str | PathLike[str] | None = None,
-    scores: str | Sequence[str] | None = None,
+    metrics: str | Sequence[str] | None = None,
     *,
     feature: str | None = None,
     key: str | None = None,
     texts: str | PathLike[str] | Mapping[str, str] | None = None,
-    save_summary: str | PathLike[str] | None = None,
+    output: str | PathLike[str] | None = None,
     sample_rows: int = 10_000,
     ddof: int | None = None,
     force: bool = False,
@@ -62,12 +64,12 @@ def compare(
     Args:
         reference: Path or URL of an output folder in any format, or of a summary file.
         generated: The same for the videos to evaluate. Omit it to evaluate `reference` alone, or to save its summary.
-        scores: Metric names, as a list or separated by commas: `fd`, `kd`, `jedi`, `kad`, `prdc`, `fad_inf`,
+        metrics: Metric names, as a list or separated by commas: `fd`, `kd`, `jedi`, `kad`, `prdc`, `fad_inf`,
             `per_video`, `clip_score`, `clap_score`, `consistency`, `inception_score`. The default suits the feature.
         feature: A feature, a model, both (`clip ViT-B/32`) or a well-known name, if the folders share several.
         key: The array to use if the feature has several, such as `flow`. By default, the first.
         texts: The prompt or caption of each video: a mapping, or a file with the columns `video` and `text`.
-        save_summary: An `.npz` file to write the reference statistics to. It can be passed as `reference` later.
+        output: An `.npz` file to write the reference statistics to. It can be passed as `reference` later.
         sample_rows: Maximum number of embeddings per set for `kd`, `kad`, `prdc`, `fad_inf` and `inception_score`.
         ddof: `fd` divides covariances by N − ddof (0 or 1). By default, as in the published metric, or else 1.
         force: Compare features extracted with different weights or settings. The result lists the mismatches.
@@ -77,50 +79,60 @@ def compare(
         SettingsError: The sets are not comparable, or a metric does not apply to them.
         OutputError: The features cannot be read.
     """
-    classes = parse_metrics(scores or ())
+    classes = _parse_metrics(metrics or ())
     if ddof not in (None, 0, 1):
         raise SettingsError(f"ddof must be 0 or 1, got {ddof}")
-    if sample_rows < 2:
-        raise SettingsError(f"sample_rows must be at least 2, got {sample_rows}")
-    if save_summary is not None and not fspath(save_summary).endswith(SUMMARY_SUFFIX):
-        raise SettingsError(f"save_summary must end with {SUMMARY_SUFFIX}, got {fspath(save_summary)!r}")
+    check_number("sample_rows", sample_rows, minimum=2)
+    if output is not None and not fspath(output).endswith(SUMMARY_SUFFIX):
+        raise SettingsError(f"--output must end with {SUMMARY_SUFFIX}, got {fspath(output)!r}")
     guard = WriteGuard(reference, generated, texts, folder_inputs(reference), folder_inputs(generated))
-    guard.check(save_summary)
+    guard.check(output)
 
     sets = open_compared_sets([reference] if generated is None else [reference, generated], feature, key)
-    real, fake = sets[0] if generated is not None else None, sets[-1]
-    metadata, provenance = [side.metadata for side in sets], fake.metadata.made_by[0]
+    real = None if generated is None else sets[0]
+    fake = sets[-1]  # a single set is evaluated as the generated one
+    metadata = [side.metadata for side in sets]
+    provenance = fake.metadata.made_by[0]
     forced = check_comparable(metadata, force)
     if not classes:
-        defaults = default_metrics(is_audio=fake.metadata.is_audio, has_texts=texts is not None)
-        classes = [cls for cls in defaults if not _missing_input(cls, real, fake)]
-    if not classes and save_summary is None:
+        defaults = _default_metrics(is_audio=fake.metadata.is_audio, has_texts=texts is not None)
+        classes = [cls for cls in defaults if not _describe_missing_input(cls, real, fake)]
+    if not classes and output is None:
         raise SettingsError(
-            "pass a second folder, --save-summary, or a single-set metric such as --metrics consistency"
+            "pass a second folder, --output to save a summary, or a single-set metric such as --metrics consistency"
         )
     for cls in classes:
-        if missing := _missing_input(cls, real, fake):
+        if missing := _describe_missing_input(cls, real, fake):
             raise SettingsError(f"{cls.name} needs {missing}")
 
     standard = match_common_standard(metadata, forced)
     video_texts = {} if texts is None else _load_video_texts(texts, sets)
     context = MetricContext(provenance, fake.metadata.key, standard, video_texts, ddof)
-    metrics = [cls(context) for cls in classes]
-    sample_size = sample_rows if any(metric.sampled_sets for metric in metrics) else 0
+    scorers = [cls(context) for cls in classes]
+    sample_size = sample_rows if any(metric.sampled_sets for metric in scorers) else 0
     if real is not None:
-        context.reference = real.read([metric for metric in metrics if not metric.is_distance], sample_size, progress)
+        context.reference = real.read([metric for metric in scorers if not metric.is_distance], sample_size, progress)
         context.reference_videos = real.videos
-    context.generated = fake.read(metrics, sample_size, progress)
-    if save_summary is not None:
-        guard.write_bytes(save_summary, sets[0].render_summary())
-    results = {metric: dict(_evaluate(metric, real, fake, forced, progress)) for metric in metrics}
+    context.generated = fake.read(scorers, sample_size, progress)
+    if output is not None:
+        guard.write_bytes(output, sets[0].render_summary())
+
+    results = {metric: dict(_evaluate(metric, real, fake, forced, progress)) for metric in scorers}
     baseline_caveats = _add_baselines(results, BaselineEstimator(real, fake)) if real else []
     confounders = tuple(find_confounders(*metadata)) if real else ()
-    with_baseline = [metric for metric in metrics if any(s.baseline is not None for s in results[metric].values())]
-    caveats = (*collect_caveats(sets, metrics, sample_size, with_baseline), *baseline_caveats)
-    by_name = {name: score for named in results.values() for name, score in named.items()}
+    with_baseline = [metric for metric in scorers if _has_baseline(results[metric])]
+    caveats = (*_iter_caveats(sets, scorers, sample_size, with_baseline), *baseline_caveats)
+    for difference in confounders:
+        log.warning("the sets differ in their %s", difference)
+    for caveat in caveats:
+        log.warning(caveat)
+    by_name = {name: score for scores in results.values() for name, score in scores.items()}
     protocol = describe_protocol(results, real, fake, forced) if results else ""
     return Comparison(by_name, forced, confounders, caveats, provenance.as_json(), protocol)
+
+
+def _has_baseline(scores: Mapping[str, Score]) -> bool:
+    return any(score.baseline is not None for score in scores.values())
 
 
 def _add_baselines(results: dict[Metric, dict[str, Score]], estimator: BaselineEstimator) -> list[str]:
@@ -138,7 +150,7 @@ def _add_baselines(results: dict[Metric, dict[str, Score]], estimator: BaselineE
     return [f"no real-vs-real baseline for {', '.join(names)}: {reason}" for reason, names in missing.items()]
 
 
-def _missing_input(metric: type[Metric], real: ComparedSet | None, fake: ComparedSet) -> str:
+def _describe_missing_input(metric: type[Metric], real: ComparedSet | None, fake: ComparedSet) -> str:
     """Describe the input that a metric lacks, or return an empty string."""
     if metric.is_distance and real is None:
         return "two sets: compare REFERENCE GENERATED"
@@ -158,7 +170,8 @@ def _load_video_texts(
     for side in sets:
         if side.feature_set is not None and side.feature_set.index is not None:
             matched |= match_texts(side.feature_set.index, texts)
-    if missing := [video.name for video in sets[-1].videos if video not in matched]:
+    missing = [video.name for video in sets[-1].videos if video not in matched]
+    if missing:
         raise SettingsError(
             f"texts: no text for {pluralize(len(missing), 'video')}, such as {missing[0]!r}; "
             f"the first entry is for {next(iter(texts), '')!r}"
@@ -169,7 +182,10 @@ def _load_video_texts(
 def _evaluate(
     metric: Metric, real: ComparedSet | None, fake: ComparedSet, forced: Sequence[str], progress: bool
 ) -> Iterator[tuple[str, Score]]:
-    context, floors, margins = metric.context, MetricValues(), MetricValues()
+    """Yield the name and the score of each value of a metric, with its interval but without its baseline."""
+    context = metric.context
+    floors: MetricValues = {}
+    margins: MetricValues = {}
     try:
         values = metric(context.reference, context.generated)
     except TooFewSamplesError as error:
@@ -183,8 +199,10 @@ def _evaluate(
     standard = context.standard
     standard_name = metric.standard_name(standard) if standard and not standard.deviations else None
     num_real = real.count_samples(sampled="reference" in metric.sampled_sets) if real else 0
+    highest_first = sorted(video_scores.items(), key=lambda item: -item[1][0])
     for name, value in values.items():
-        low, high = np.clip(value + np.array([-1, 1]) * margins.get(name, 0), *metric.get_bounds(name)).tolist()
+        margin = margins.get(name, 0)
+        low, high = np.clip([value - margin, value + margin], *metric.get_bounds(name)).tolist()
         score = Score(
             name=standard_name or f"{name}-{context.provenance.model_label.replace(' ', '-')}",
             value=value,
@@ -193,32 +211,34 @@ def _evaluate(
             rows=(num_real, fake.count_samples(sampled=bool(metric.sampled_sets))),
             videos=(real.metadata.videos if real else 0, len(video_scores) or fake.metadata.videos),
             deviations=metric.deviations(),
-            per_video={video: x for video, (x, _) in sorted(video_scores.items(), key=lambda item: -item[1][0])},
+            per_video={video: video_score for video, (video_score, _) in highest_first},
             sentence="",
             higher_is_better=metric.higher_is_better,
         )
         yield name, replace(score, sentence=describe_method(score, metric, real, fake, forced))
 
 
-def parse_metrics(scores: str | Sequence[str]) -> list[type[Metric]]:
+def _parse_metrics(metrics: str | Sequence[str]) -> list[type[Metric]]:
     """Resolve names that are listed or separated by commas. Raises SettingsError for an unknown one."""
-    text = scores if isinstance(scores, str) else ",".join(scores)
+    text = metrics if isinstance(metrics, str) else ",".join(metrics)
     words = text.lower().replace("-", "_").replace(",", " ").split()
     names = dict.fromkeys(METRIC_ALIASES.get(word, word) for word in words)
-    for name in names.keys() - METRICS.keys():
-        raise SettingsError(unknown_name_message("metric", name, METRICS))
+    for name in names:
+        if name not in METRICS:
+            raise SettingsError(unknown_name_message("metric", name, METRICS))
     return [METRICS[name] for name in names]
 
 
-def default_metrics(*, is_audio: bool, has_texts: bool) -> list[type[Metric]]:
+def _default_metrics(*, is_audio: bool, has_texts: bool) -> list[type[Metric]]:
     """Return the distance that papers report, one without sample-size bias and, given texts, a text alignment score."""
     unbiased, alignment = (KernelAudioDistance, ClapScore) if is_audio else (CubicKernelDistance, ClipScore)
     return [FrechetDistance, unbiased, alignment] if has_texts else [FrechetDistance, unbiased]
 
 
-def collect_caveats(
+def _iter_caveats(
     sets: Sequence[ComparedSet], metrics: Sequence[Metric], sample_rows: int, with_baseline: Sequence[Metric]
 ) -> Iterator[str]:
+    """Yield warnings about results that are less reliable than they look."""
     yield from (f"{side.metadata.location}: {remark}" for side in sets for remark in side.metadata.remarks)
     for side in sets:
         legacy = (provenance for provenance in side.metadata.made_by if provenance.revision == FIRST_REVISION)
@@ -233,18 +253,20 @@ def collect_caveats(
             "the encoding and the amount of motion: use `extract --fps` alone"
         )
     if any(metric.is_distance for metric in metrics):
-        yield from _distance_caveats(sets[0], sets[1], metrics, with_baseline)
+        yield from _iter_distance_caveats(sets[0], sets[1], metrics, with_baseline)
     if 0 < sample_rows < max(side.count_samples() for side in sets):
         names = ", ".join(metric.name for metric in metrics if metric.sampled_sets)
         yield f"{names}: computed on {sample_rows:,} random embeddings; raise --sample-rows to use more"
 
 
-def _distance_caveats(
+def _iter_distance_caveats(
     real: ComparedSet, fake: ComparedSet, metrics: Sequence[Metric], with_baseline: Sequence[Metric]
 ) -> Iterator[str]:
-    num_real, num_fake, dim = real.count_samples(), fake.count_samples(), fake.metadata.width
+    num_real, num_fake = real.count_samples(), fake.count_samples()
+    dim = fake.metadata.width
     baselines = ", ".join(metric.name for metric in with_baseline if metric.is_distance)
-    fewest, recommended = min(num_real, num_fake), MIN_SAMPLES_PER_DIM * dim
+    fewest = min(num_real, num_fake)
+    recommended = MIN_SAMPLES_PER_DIM * dim
     if fewest < recommended and any(isinstance(metric, FrechetDistance) for metric in metrics):
         yield (
             f"only {fewest:,} embeddings for {dim} dimensions: below {recommended:,}, the Fréchet distance is biased "
@@ -271,5 +293,6 @@ def _distance_caveats(
 
 
 def _get_sources(side: ComparedSet) -> set[object]:
+    """Return the path and time range of each video that has metadata."""
     sidecars = (video.metadata for video in side.videos)
     return {(sidecar.source.path, sidecar.source.segment) for sidecar in sidecars if sidecar.provenance.weights}

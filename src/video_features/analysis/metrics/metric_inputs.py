@@ -56,15 +56,17 @@ class ComparedSet:
         """Return an .npz file with `count` (2,), `mean` (2, D) and `factor` (2, K, D) of the halves, and `settings`."""
         halves = [merge_moments(half) for half in (self.groups[::2], self.groups[1::2]) if half]
         factors = [np.linalg.qr(half.factor, mode="r") for half in halves]  # never store the embeddings themselves
-        made_by = [
-            {**item.as_json(), "weights": {key: {**vars(weights), "file": ""} for key, weights in item.weights.items()}}
-            for item in self.metadata.made_by
-        ]
+        height = max(len(factor) for factor in factors)
+        made_by = []
+        for provenance in self.metadata.made_by:  # without local paths, since summaries are shared
+            weights = {key: {**vars(entry), "file": ""} for key, entry in provenance.weights.items()}
+            made_by.append({**provenance.as_json(), "weights": weights})
+        content = io.BytesIO()
         np.savez_compressed(
-            content := io.BytesIO(),
+            content,
             count=[half.count for half in halves],
             mean=[half.mean for half in halves],
-            factor=[np.pad(factor, [(0, max(map(len, factors)) - len(factor)), (0, 0)]) for factor in factors],
+            factor=[np.pad(factor, [(0, height - len(factor)), (0, 0)]) for factor in factors],
             settings=json.dumps({**vars(self.metadata), "location": "", "made_by": made_by, "format": SUMMARY_FORMAT}),
         )
         return content.getvalue()
@@ -72,7 +74,8 @@ class ComparedSet:
 
 def _load_summary(file: Location) -> ComparedSet:
     folder, name = split_location(file)
-    storage, location = open_storage(folder), display_location(file)
+    storage = open_storage(folder)
+    location = display_location(file)
     try:
         with np.load(io.BytesIO(storage.read(name))) as arrays:
             settings = json.loads(str(arrays["settings"]))
@@ -85,7 +88,7 @@ def _load_summary(file: Location) -> ComparedSet:
         raise OutputError(f"{location}: no such file") from None
     except (OSError, ValueError, KeyError, TypeError, EOFError, BadZipFile, zlib.error) as error:
         cause = format_exception(error)
-        raise OutputError(f"{location}: damaged, or not written by `compare --save-summary` ({cause})") from error
+        raise OutputError(f"{location}: damaged, or not written by `compare --output` ({cause})") from error
 
 
 def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None, key: str | None) -> list[ComparedSet]:

@@ -9,15 +9,14 @@ from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, takewhile
-from numbers import Integral, Real
 from os import PathLike, fspath
-from typing import Any
 
-from ...errors import OutputError, SettingsError, escape_unprintable, short_repr
+from ...errors import OutputError, SettingsError, escape_unprintable
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, open_index
 from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, protect_inputs, save_segments
 from ...settings.parsing import check_not_empty
+from ...settings.validation import check_number
 from ...storage import open_storage
 from ...storage.index_cache import IndexCache
 from ...storage.locations import Location, display_location
@@ -51,6 +50,7 @@ from .spoken_words import FOLDING_VERSION, compile_phrase, find_phrase_in_all, l
 log = logging.getLogger(__name__)
 
 DEFAULT_TOP = 10
+MAX_PAD_SECONDS = 3600
 QUERIES_PER_SCAN = 64
 COLUMNS = ("query", "rank", "score", "best_seconds")
 
@@ -67,7 +67,7 @@ class _Options:
 
 
 def search(
-    output_path: str | PathLike[str],
+    folder: str | PathLike[str],
     text: str | Sequence[str] | None = None,
     *,
     image: ImageInput | Sequence[ImageInput] | None = None,
@@ -81,7 +81,7 @@ def search(
     merge: bool = True,
     pad_seconds: float = 0,
     contact_sheet: str | PathLike[str] | None = None,
-    save_to: str | PathLike[str] | None = None,
+    output: str | PathLike[str] | None = None,
     progress: bool = False,
 ) -> SegmentTable:
     """Find the moments of videos that match a text, an image, another moment or spoken words.
@@ -96,7 +96,7 @@ def search(
         ```
 
     Args:
-        output_path: Path or URL of an output folder, in any format.
+        folder: Path or URL of an output folder, in any format.
         text: A description. It needs a model with a text encoder, such as SigLIP, CLIP or CLAP.
         image: A path, a PIL image or a uint8 RGB array (H, W, 3). It needs a model that embeds single frames.
         like: A moment: "a.mp4@12", "a.mp4@12-15", a whole video, a `Video` or an earlier hit. A video that is not in
@@ -111,7 +111,7 @@ def search(
         merge: Merge neighboring time steps into one hit. Otherwise each time step is a hit.
         pad_seconds: Widen each hit by this much on both sides, within its video.
         contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit.
-        save_to: Path or URL of a table to write, as `SegmentTable.save` does.
+        output: Path or URL of a table to write, as `SegmentTable.save` does.
         progress: Show a progress bar on a terminal while the index is built.
 
     Returns:
@@ -125,59 +125,59 @@ def search(
         OutputError: The folder has no readable outputs.
         WeightsError: The model cannot be loaded.
     """
-    check_not_empty("output_path", fspath(output_path))
-    _check_numbers(top, min_score, min_probability, pad_seconds)
-    if save_to is not None:
-        check_segment_path(save_to)
+    check_not_empty("folder", fspath(folder))
+    if top is not None:
+        check_number("top", top, minimum=1, is_integer=True)
+    if min_score is not None:
+        check_number("min_score", min_score, minimum=-1, maximum=1)
+    if min_probability is not None:
+        check_number("min_probability", min_probability, minimum=0, maximum=1)
+    check_number("pad_seconds", pad_seconds, minimum=0, maximum=MAX_PAD_SECONDS)
+    if output is not None:
+        check_segment_path(output)
     if contact_sheet is not None:
         check_contact_sheet_path(contact_sheet)
-    wanted = parse_queries(text=text, image=image, like=like, said=said)
-    wanted += [] if queries is None else read_queries(queries)
-    if not wanted:
+    all_queries = parse_queries(text=text, image=image, like=like, said=said)
+    if queries is not None:
+        all_queries += read_queries(queries)
+    if not all_queries:
         raise SettingsError("nothing to search for: give a text, or --image, --like, --said or --queries")
-    if min_probability and not any(isinstance(query, TextQuery) for query in wanted):
+    if min_probability and not any(isinstance(query, TextQuery) for query in all_queries):
         raise SettingsError("min_probability applies only to texts; use --min-score")
-    images = [query.image for query in wanted if isinstance(query, ImageQuery)]
-    examples = [query.video.path for query in wanted if isinstance(query, MomentQuery)]
-    guard = WriteGuard(folder_inputs(output_path), queries, *images, *examples)
-    guard.check(save_to, contact_sheet)
+    images = [query.image for query in all_queries if isinstance(query, ImageQuery)]
+    examples = [query.video.path for query in all_queries if isinstance(query, MomentQuery)]
+    guard = WriteGuard(folder_inputs(folder), queries, *images, *examples)
+    guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    rows = _search_folder(CatalogItems(open_index(output_path)), wanted, options)
-    if any(rows.values()) and (unmatched := [query.label for query in wanted if not rows[query]]):
+    rows = _search_folder(CatalogItems(open_index(folder)), all_queries, options)
+    unmatched = [query.label for query in all_queries if not rows[query]]
+    if unmatched and any(rows.values()):
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
-    table = SegmentTable(chain.from_iterable(rows[query] for query in wanted), COLUMNS)
-    if save_to is not None:
-        save_segments(table, save_to, table.columns, guard)
+    table = SegmentTable(chain.from_iterable(rows[query] for query in all_queries), COLUMNS)
+    if output is not None:
+        save_segments(table, output, table.columns, guard)
     if contact_sheet is not None:
-        write_contact_sheet([(query.label, rows[query]) for query in wanted], contact_sheet, guard)
+        write_contact_sheet([(query.label, rows[query]) for query in all_queries], contact_sheet, guard)
     return protect_inputs(table, guard)
 
 
-def _check_numbers(top: Any, min_score: Any, min_probability: Any, pad_seconds: Any) -> None:
-    if top is not None and not (isinstance(top, Integral) and int(top) >= 1):
-        raise SettingsError(f"top must be a whole number of at least 1, got {short_repr(top)}")
-    for name, value, low, high in [
-        ("min_score", min_score, -1, 1),
-        ("min_probability", min_probability, 0, 1),
-        ("pad_seconds", pad_seconds, 0, 3600),
-    ]:
-        if value is not None and not (isinstance(value, Real) and low <= float(value) <= high):
-            raise SettingsError(f"{name} must be a number from {low} to {high}, got {short_repr(value)}")
-
-
-def _search_folder(items: CatalogItems, wanted: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
+def _search_folder(items: CatalogItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
     check_outputs(items)
-    index, rows, searched = items.index, dict[Query, list[SegmentRow]](), list[CatalogFeatures]()
-    spoken = [query for query in wanted if isinstance(query, SpokenQuery)]
-    embedded = [query for query in wanted if not isinstance(query, SpokenQuery)]
+    index = items.index
+    rows: dict[Query, list[SegmentRow]] = {}
+    searched: list[CatalogFeatures] = []
+    spoken = [query for query in queries if isinstance(query, SpokenQuery)]
+    embedded = [query for query in queries if not isinstance(query, SpokenQuery)]
     with closing(IndexCache(index.root)) as cache:
         cache.keep_only({saved.version for saved in items.features})
         if spoken:
-            searched += (transcripts := select_transcripts(items))
+            transcripts = select_transcripts(items)
+            searched += transcripts
             rows.update(_search_transcripts(index.root, transcripts, spoken, cache, options))
         if embedded:
-            searched += (selected := select_embeddings(items, embedded, options.feature))
+            selected = select_embeddings(items, embedded, options.feature)
+            searched += selected
             rows.update(_search_embeddings(index, selected, embedded, cache, options))
     paths = {row.path for hits in rows.values() for row in hits}
     index.warn_about_missing()
@@ -186,12 +186,12 @@ def _search_folder(items: CatalogItems, wanted: Sequence[Query], options: _Optio
 
 
 def _search_transcripts(
-    root: Location, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query], cache: IndexCache, options: _Options
+    root: Location, outputs: Sequence[CatalogFeatures], queries: Sequence[Query], cache: IndexCache, options: _Options
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
-    patterns = [compile_phrase(query.label) for query in wanted]
+    patterns = [compile_phrase(query.label) for query in queries]
     add = partial(load_folded_text, cache=cache)
     readable = _index_readable(root, outputs, cache.list_keys(FOLDING_VERSION), add, options.progress)
-    for query, pattern in zip(wanted, patterns, strict=True):
+    for query, pattern in zip(queries, patterns, strict=True):
         found = find_phrase_in_all(readable, pattern, cache)
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
         rows = [_to_row(query, rank, hit, options, sentence=hit.sentence) for rank, hit in enumerate(hits, 1)]
@@ -201,22 +201,23 @@ def _search_transcripts(
 def _search_embeddings(
     index: OutputIndex,
     outputs: Sequence[CatalogFeatures],
-    wanted: Sequence[Query],
+    queries: Sequence[Query],
     cache: IndexCache,
     options: _Options,
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
-    vectors = compute_query_vectors(index, outputs, wanted)  # first, to report a faulty query before indexing
-    has_text = any(isinstance(query, TextQuery) for query in wanted)
+    vectors = compute_query_vectors(index, outputs, queries)  # first, to report a faulty query before indexing
+    has_text = any(isinstance(query, TextQuery) for query in queries)
     to_probability = load_probability_function(outputs[0]) if has_text else None
     if options.min_probability and to_probability is None:
         raise SettingsError("min_probability needs a calibrated model such as SigLIP; use --min-score")
     add = partial(add_to_index, cache=cache)
     readable = _index_readable(index.root, outputs, cache.list_keys(CLASSES_CHUNK), add, options.progress)
     indexed = [IndexedOutput(saved, cache) for saved in readable]
-    for first in range(0, len(wanted), QUERIES_PER_SCAN):
+    for first in range(0, len(queries), QUERIES_PER_SCAN):
         batch = slice(first, first + QUERIES_PER_SCAN)
-        for query, ranked in zip(wanted[batch], rank_hits(indexed, vectors[batch], merge=options.merge), strict=True):
-            hits = islice(takewhile(lambda hit: hit.score >= options.min_score, ranked), options.top or DEFAULT_TOP)
+        for query, ranked in zip(queries[batch], rank_hits(indexed, vectors[batch], merge=options.merge), strict=True):
+            good_enough = takewhile(lambda hit: hit.score >= options.min_score, ranked)
+            hits = islice(good_enough, options.top or DEFAULT_TOP)
             if isinstance(query, TextQuery) and to_probability is not None:
                 yield query, _to_probable_rows(query, hits, to_probability, options)
             else:
@@ -254,23 +255,24 @@ def _index_readable(
 def _to_probable_rows(
     query: Query, hits: Iterable[SearchHit], to_probability: Callable[[float], float], options: _Options
 ) -> list[SegmentRow]:
+    """Return the hits that reach `min_probability`, with their probability. Warns if even the best is improbable."""
     rows = [
         _to_row(query, rank, hit, options, probability=float(f"{to_probability(hit.score):.4g}"))
         for rank, hit in enumerate(hits, 1)
     ]
     threshold = options.min_probability
-    if rows and rows[0].probability < (MATCH_PROBABILITY if threshold is None else threshold):
-        label, best = escape_unprintable(query.label), rows[0].probability
+    warn_below = MATCH_PROBABILITY if threshold is None else threshold
+    if rows and rows[0].probability < warn_below:
         # The hits are kept by default: a single word, such as "woman", is improbable even if it ranks correctly.
         advice = "lower --min-probability" if threshold else "the hits are only the closest moments"
         message = 'nothing matches "%s" with confidence (best probability %.2g); %s. Full descriptions score higher'
-        log.warning(message, label, best, advice)
+        log.warning(message, escape_unprintable(query.label), rows[0].probability, advice)
     return [row for row in rows if row.probability >= (threshold or 0)]
 
 
-def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **more: object) -> SegmentRow:
+def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_columns: object) -> SegmentRow:
     start = max(0.0, hit.start_seconds - options.pad_seconds)
     end = hit.video.limit_end(hit.start_seconds, hit.end_seconds + options.pad_seconds)
     best = round(hit.best_seconds, 6)
-    columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **more}
+    columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **extra_columns}
     return SegmentRow(hit.video.location, round(start, 6), round(end, 6), columns)
