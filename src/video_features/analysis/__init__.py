@@ -1,1 +1,1 @@
-"""Work on saved features: search, duplicate detection and metrics."""
+"""Work on saved features: search, tables, classification, duplicate detection and metrics."""

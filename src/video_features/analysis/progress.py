@@ -1,4 +1,4 @@
-"""The progress bar of metrics and duplicate detection."""
+"""The progress bar of the commands that read saved features."""
 
 from collections.abc import Iterable
 from typing import TypeVar

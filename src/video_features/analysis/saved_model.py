@@ -33,6 +33,8 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
                 settings["model_name"] = str(path.parent)
             else:
                 local_files[key] = weights.file
-    if local_files:
-        settings["weights"] = local_files if len(provenance.weights) > 1 else next(iter(local_files.values()))
+    if local_files and len(provenance.weights) > 1:  # one checkpoint per stream, as for I3D
+        settings["weights"] = local_files
+    elif local_files:
+        (settings["weights"],) = local_files.values()
     return settings

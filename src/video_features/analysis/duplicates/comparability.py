@@ -10,6 +10,7 @@ from ...outputs.readers.feature_set import FeatureSet
 from ...storage.locations import canonical_location, display_location
 
 SPACE_SETTINGS = ("weights", "pool", "layer")  # prefixes of the settings that select the embedding space
+SHOWN_HASH_DIGITS = 12
 
 
 def check_same_embedding_space(feature_set: FeatureSet) -> None:
@@ -34,18 +35,22 @@ def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) ->
             f"{here} and {there} share outputs: extract each set into its own folder, or omit --against to find "
             "duplicates within one set"
         )
-    left, right, warnings = _get_settings(checked.provenance), _get_settings(against.provenance), []
+    left, right = _get_settings(checked.provenance), _get_settings(against.provenance)
+    warnings = []
     for name in left | right:
-        if left.get(name) != right.get(name):
-            max_length = 12 if name.startswith("weights") else None  # abbreviate hashes
-            a, b = (str(settings.get(name, "the default"))[:max_length] for settings in (left, right))
-            difference = f"{name}: {a} in {here}, {b} in {there}"
-            if name in ("feature", "model_name", "per") or name.startswith(SPACE_SETTINGS):
-                raise OutputError(f"the sets are not comparable ({difference}); extract both with the same command")
-            warnings.append(f"the sets were extracted differently, which can lower similarities ({difference})")
-    a_dim, b_dim = checked.get_embedding_dim(key), against.get_embedding_dim(against.resolve_key(key))
-    if a_dim != b_dim:
-        difference = f"dimension: {a_dim} in {here}, {b_dim} in {there}"
+        if left.get(name) == right.get(name):
+            continue
+        max_length = SHOWN_HASH_DIGITS if name.startswith("weights") else None
+        value_here = str(left.get(name, "the default"))[:max_length]
+        value_there = str(right.get(name, "the default"))[:max_length]
+        difference = f"{name}: {value_here} in {here}, {value_there} in {there}"
+        if name in ("feature", "model_name", "per") or name.startswith(SPACE_SETTINGS):
+            raise OutputError(f"the sets are not comparable ({difference}); extract both with the same command")
+        warnings.append(f"the sets were extracted differently, which can lower similarities ({difference})")
+    dim_here = checked.get_embedding_dim(key)
+    dim_there = against.get_embedding_dim(against.resolve_key(key))
+    if dim_here != dim_there:
+        difference = f"dimension: {dim_here} in {here}, {dim_there} in {there}"
         raise OutputError(f"the sets are not comparable ({difference}); extract both with the same command")
     return warnings
 

@@ -1,5 +1,7 @@
-"""Copy all embeddings into one memory-mapped temporary file, and rank the videos by which to keep."""
-# MERGED blank_embeddings: Embed solid colors and silence, so that saved embeddings of blank content can be recognized and ignored.
+"""Copy all embeddings with content into one memory-mapped temporary file, and rank the videos by which to keep.
+
+Blank content is recognized by its similarity to the embeddings of solid colors or of silence.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +34,14 @@ from .neighbor_search import Indices
 BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank one is ignored
 MIN_DRIFT = 0.005  # accumulated cosine distance between consecutive embeddings that starts a new key row
 
-BLANK_COLORS = [*((level,) * 3 for level in (0, 8, 16, 32, 64, 128, 192, 255)), (255, 0, 0), (0, 255, 0), (0, 0, 255)]
+GRAYS = [(level, level, level) for level in (0, 8, 16, 32, 64, 128, 192, 255)]
+BLANK_COLORS = [*GRAYS, (255, 0, 0), (0, 255, 0), (0, 0, 255)]
 CLIP_LENGTHS = (1, 17, 33, 65, 129, 513)  # frames; tried in turn until the model yields an embedding
-SILENT_SECONDS, SAMPLE_RATE = 31, 16_000
+BLANK_FRAME_SHAPE = (240, 320, 3)
+DEFAULT_FPS = 25
+SILENT_SECONDS = 31  # fills an audio window of up to 30 s
+SAMPLE_RATE = 16_000
+SAMPLE_BYTES = 2
 # These depend on the videos or the device of the original run.
 RUN_SPECIFIC_SETTINGS = ("extraction_total", "video_stream", "audio_stream", "precision", "tf32")
 
@@ -73,23 +80,30 @@ def store_embeddings(
 
     Videos with a lower value in `ranks` are preferred.
     """
-    videos, count = [], 0
+    videos = []
+    count = 0
     with translate_write_errors(Path(tempfile.gettempdir())), tempfile.TemporaryFile() as file:
-        for saved in with_progress_bar(feature_set.videos, f"Reading {display_location(feature_set.root)}", progress):
-            features, has_content, drifts = saved.load(), [], []
-            for block in map(l2_normalize, saved.iter_vectors(key, features)):
-                has_content.append(block.any(axis=1) & (block @ blanks.T < BLANK_SIMILARITY).all(axis=1))
-                vectors = block[has_content[-1]]
+        for output in with_progress_bar(feature_set.videos, f"Reading {display_location(feature_set.root)}", progress):
+            features = output.load()
+            has_content, drifts = [], []
+            for block in map(l2_normalize, output.iter_vectors(key, features)):
+                is_kept = block.any(axis=1) & (block @ blanks.T < BLANK_SIMILARITY).all(axis=1)
+                has_content.append(is_kept)
+                vectors = block[is_kept]
+                # The cosine distance of each embedding from its predecessor.
                 drifts.append(1 - np.einsum("nd,nd->n", vectors, np.roll(vectors, 1, axis=0)))
                 file.write(vectors.tobytes())
             starts, ends = features.start_seconds, features.end_seconds
             is_content = np.concatenate(has_content)
             times = np.stack([starts, ends], axis=1)[is_content]
-            durations = ends - starts if has_uneven_steps(saved.metadata.provenance.settings) else None
+            durations = ends - starts if has_uneven_steps(output.metadata.provenance.settings) else None
             share = float(np.average(is_content, weights=durations))
-            _, key_rows = np.unique(np.concatenate(drifts).clip(0).cumsum(dtype=float) // MIN_DRIFT, return_index=True)
-            seconds = saved.metadata.source.length_seconds or float(ends[-1] - starts[0])
-            videos.append(StoredVideo(saved, slice(count, count + len(times)), times, count + key_rows, seconds, share))
+            total_drift = np.concatenate(drifts).clip(0).cumsum(dtype=float)
+            _, key_rows = np.unique(total_drift // MIN_DRIFT, return_index=True)  # the first row after each MIN_DRIFT
+            seconds = output.metadata.source.length_seconds or float(ends[-1] - starts[0])
+            videos.append(
+                StoredVideo(output, slice(count, count + len(times)), times, count + key_rows, seconds, share)
+            )
             count += len(times)
         file.flush()
         shape = count, blanks.shape[1]
@@ -104,28 +118,32 @@ def split_into_shots(video: StoredVideo) -> Iterator[StoredVideo]:
         yield StoredVideo(video.saved, slice(row, row + 1), times, np.array([row]), float(np.ptp(times)), is_shot=True)
 
 
-def _keep_priority(video: StoredVideo, folder_rank: int) -> tuple[bool, int, int, int, int, str, str]:
-    """Prefer files that still exist, then preferred folders, more content, more pixels, and the larger file."""
-    saved, source = video.saved, video.saved.metadata.source
-    is_missing = not is_remote(saved.source) and not os.path.exists(saved.source)  # noqa: PTH110
-    pixels = (source.width or 0) * (source.height or 0)
-    return is_missing, folder_rank, -video.length, -pixels, -(source.size_bytes or 0), saved.source, saved.name
-
-
 def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
     """Return unit vectors (n, D). Raises VideoFeaturesError if the model cannot be loaded or yields none."""
     restored = restore_model_settings(provenance)
     settings = {name: value for name, value in restored.items() if name not in RUN_SPECIFIC_SETTINGS}
     extractor = load_extractor(build_extractor(provenance.feature, {**settings, "batch_size": 1}))
-    fps = settings.get("extraction_fps") or 25
-    blanks = (
-        [_embed_silence(extractor)] if extractor.audio else [_embed_color(extractor, rgb, fps) for rgb in BLANK_COLORS]
-    )
+    if extractor.audio:
+        blanks = [_embed_silence(extractor)]
+    else:
+        fps = settings.get("extraction_fps") or DEFAULT_FPS
+        blanks = [_embed_color(extractor, rgb, fps) for rgb in BLANK_COLORS]
     return l2_normalize(np.concatenate([to_vectors(features, key, slice(1)) for features in blanks]))
 
 
+def _keep_priority(video: StoredVideo, folder_rank: int) -> tuple[bool, int, int, int, int, str, str]:
+    """Prefer files that still exist, then preferred folders, more content, more pixels, and the larger file."""
+    output = video.saved
+    source = output.metadata.source
+    is_missing = not is_remote(output.source) and not os.path.exists(output.source)  # noqa: PTH110
+    pixels = (source.width or 0) * (source.height or 0)
+    return is_missing, folder_rank, -video.length, -pixels, -(source.size_bytes or 0), output.source, output.name
+
+
 def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Features:
-    frames = np.broadcast_to(np.full((240, 320, 3), rgb, np.uint8), (CLIP_LENGTHS[-1], 240, 320, 3))
+    """Embed the shortest clip of one color that the model accepts."""
+    frame = np.full(BLANK_FRAME_SHAPE, rgb, np.uint8)
+    frames = np.broadcast_to(frame, (CLIP_LENGTHS[-1], *BLANK_FRAME_SHAPE))
     for count in CLIP_LENGTHS[:-1]:
         with suppress(MediaError):
             return extractor.extract(frames[:count], source_fps=fps)
@@ -134,7 +152,10 @@ def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Feat
 
 def _embed_silence(extractor: Extractor) -> Features:
     with tempfile.TemporaryDirectory() as folder:
-        with wave.open(path := str(Path(folder, "silence.wav")), "wb") as file:
-            file.setparams((1, 2, SAMPLE_RATE, 0, "NONE", ""))
-            file.writeframes(bytes(2 * SAMPLE_RATE * SILENT_SECONDS))
+        path = str(Path(folder, "silence.wav"))
+        with wave.open(path, "wb") as file:
+            file.setnchannels(1)
+            file.setsampwidth(SAMPLE_BYTES)
+            file.setframerate(SAMPLE_RATE)
+            file.writeframes(bytes(SAMPLE_BYTES * SAMPLE_RATE * SILENT_SECONDS))
         return extractor.extract(path)

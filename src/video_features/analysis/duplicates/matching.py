@@ -1,11 +1,12 @@
 """Match each video to a kept video that contains it. Videos are indices here, and lower indices are kept first.
 
+The embeddings of two videos are aligned in temporal order, at any playback speed:
+
+    original     p q a b c d e r
+    video            a   c c e x       four of five match: a share of 0.8
+
 Shots of `--per shot` outputs and separately extracted time ranges are matched like videos, but never within one file.
 """
-# MERGED temporal_alignment: Align the embeddings of two videos in temporal order, at any playback speed.
-#
-# original     p q a b c d e r
-# video            a   c c e x       four of five match: a share of 0.8
 
 from __future__ import annotations
 
@@ -31,6 +32,7 @@ MIN_COVERAGE = 0.5  # required to drop a video: an intro followed by an hour of 
 SIMILARITY_SLACK = 0.05  # an embedding this far below the similarity of a match still belongs to the match
 
 NUM_PROBES = 120  # evenly spaced times at which a video is compared
+MIN_STEP_SECONDS = 1e-3  # the weight of a time step whose duration is 0 or unknown
 
 
 @dataclass(frozen=True)
@@ -64,7 +66,8 @@ class DuplicateMatcher:
     def find_matches(self, threshold: float) -> list[Match]:
         """Return one match per duplicate. Its original is never a duplicate itself."""
         matches = self._select_matches(threshold)
-        if max(Counter(match.original for match in matches.values()).values(), default=0) >= CROWD_SIZE:
+        duplicates_per_original = Counter(match.original for match in matches.values())
+        if max(duplicates_per_original.values(), default=0) >= CROWD_SIZE:  # search again without the duplicates
             self._add_candidates([video for video in range(len(self._videos)) if video not in matches], threshold)
             matches = self._select_matches(threshold)
         return list(matches.values())
@@ -73,11 +76,11 @@ class DuplicateMatcher:
         """Align two videos. The result is cached."""
         if (video, original) not in self._matches:
             query, target = self._videos[video], self._videos[original]
-            rows, weights = sample_probes(query.times)
+            rows, weights = _sample_probes(query.times)
             similarities = self.neighbors.dot(self._vectors[query.rows][rows], self._vectors[target.rows])
-            columns = align_monotonic(similarities)
+            columns = _align_monotonic(similarities)
             cosines = similarities[np.arange(len(rows)), columns]
-            similarity = similarity_quantile(cosines, weights, self._share)
+            similarity = _similarity_quantile(cosines, weights, self._share)
             first, last = np.flatnonzero(cosines >= similarity - SIMILARITY_SLACK)[[0, -1]]
             span = query.times.item(rows[first], 0), query.times.item(rows[last], 1)
             original_span = target.times.item(columns[first], 0), target.times.item(columns[last], 1)
@@ -96,7 +99,8 @@ class DuplicateMatcher:
             # Compare with kept videos only: a copy of a copy may share nothing with the original.
             kept = {selected[other].original if other in selected else other for other in candidates}
             kept = {other for other in kept if self._files[other] != self._files[video]}  # other time ranges
-            matches = [match for other in sorted(kept) if (match := self.match(video, other)).similarity >= threshold]
+            alignments = [self.match(video, other) for other in sorted(kept)]
+            matches = [match for match in alignments if match.similarity >= threshold]
             if matches and self._videos[video].coverage > MIN_COVERAGE:
                 selected[video] = max(matches, key=lambda match: match.mean)
         return selected
@@ -105,13 +109,15 @@ class DuplicateMatcher:
         """Let the key rows of each video vote for the videos that own their nearest neighbors."""
         owners, sides = np.zeros((2, len(self._vectors)), np.intp)
         for video in videos:
-            owners[self._videos[video].rows], sides[self._videos[video].rows] = video, self._sides[video]
+            owners[self._videos[video].rows] = video
+            sides[self._videos[video].rows] = self._sides[video]
         rows = np.concatenate([np.empty(0, np.intp), *(self._videos[video].key_rows for video in videos)])
         rounds = with_progress_bar(range(SEARCH_ROUNDS), "Searching", self._progress)
         results = [self.neighbors.nearest(rows, owners, sides, both_ways=self._searches_both_ways) for _ in rounds]
         for video in videos:
             key_rows = self._videos[video].key_rows
-            nearest, cosines = (np.concatenate([result[field][key_rows] for result in results]) for field in (0, 1))
+            nearest = np.concatenate([round_nearest[key_rows] for round_nearest, _ in results])
+            cosines = np.concatenate([round_cosines[key_rows] for _, round_cosines in results])
             is_close = cosines > max(0, lowest - SIMILARITY_SLACK)
             candidates, voters = np.unique(nearest[is_close], return_inverse=True)
             votes = np.bincount(voters, cosines[is_close] ** VOTE_EXPONENT)
@@ -159,28 +165,31 @@ class CrossSetMatcher(DuplicateMatcher):
             yield replace(match, video=video, original=other, span=match.original_span, original_span=match.span)
 
 
-def sample_probes(times: npt.NDArray[np.float64]) -> tuple[Indices, Indices]:
+def _sample_probes(times: npt.NDArray[np.float64]) -> tuple[Indices, Indices]:
     """Return the rows that the probes hit and the number of probes in each, so that long shots weigh more.
 
     `times` (n, 2) has the start and end of each row, or NaN if they are unknown.
     """
-    ends = np.fmax(times[:, 1] - times[:, 0], 1e-3).cumsum()
+    ends = np.fmax(times[:, 1] - times[:, 0], MIN_STEP_SECONDS).cumsum()
     rows = ends.searchsorted((np.arange(NUM_PROBES) + 0.5) / NUM_PROBES * ends[-1])
     rows[[0, -1]] = 0, len(times) - 1  # a full copy must match from its very start to its very end
     return np.unique(rows, return_counts=True)
 
 
-def similarity_quantile(cosines: Vectors, weights: Indices, share: float) -> float:
+def _similarity_quantile(cosines: Vectors, weights: Indices, share: float) -> float:
     """Return the highest similarity that `share` of the probes reach, rounded so that identical vectors give 1."""
-    return round(float(np.sort(cosines.repeat(weights))[-math.ceil(share * NUM_PROBES)]), 4)
+    ascending = np.sort(cosines.repeat(weights))  # one per probe
+    return round(float(ascending[-math.ceil(share * NUM_PROBES)]), 4)
 
 
-def align_monotonic(similarities: Vectors) -> Indices:
+def _align_monotonic(similarities: Vectors) -> Indices:
     """Choose a non-decreasing column for each row, maximizing the total similarity (dynamic programming)."""
     totals = similarities.astype(np.float64)
     for row in range(1, len(totals)):
         totals[row] += np.maximum.accumulate(totals[row - 1])
-    columns = [similarities.shape[1]]
-    for total in totals[::-1]:
-        columns.append(total[: columns[-1] + 1].argmax())
-    return np.array(columns[:0:-1])
+    columns = []
+    last_allowed = similarities.shape[1]
+    for total in totals[::-1]:  # trace the best path back from the last row
+        last_allowed = int(total[: last_allowed + 1].argmax())
+        columns.append(last_allowed)
+    return np.array(columns[::-1])

@@ -20,7 +20,8 @@ from ...results.vectors import Vectors, l2_normalize
 Indices = npt.NDArray[np.intp]
 
 SEARCH_ROUNDS = 12
-TARGET_CLUSTER_SIZE, MAX_CLUSTER_SIZE = 128, 384
+TARGET_CLUSTER_SIZE = 128
+MAX_CLUSTER_SIZE = 384
 MAX_CENTROIDS = 128  # per split
 SAMPLES_PER_CENTROID = 8
 MAX_SPLIT_DEPTH = 10
@@ -31,12 +32,15 @@ class NeighborSearch:
     """Searches unit vectors (N, D). `products` counts the dot products computed so far."""
 
     def __init__(self, vectors: Vectors) -> None:
-        self._vectors, self._random = vectors, np.random.default_rng(0)
+        self._vectors = vectors
+        self._random = np.random.default_rng(0)
         self.products = 0
 
     def partition(self, rows: Indices, depth: int = 0) -> Iterator[Indices]:
         """Yield the clusters of one round, each in the order of `rows`."""
-        if len(rows) > MAX_CLUSTER_SIZE and depth < MAX_SPLIT_DEPTH and len(clusters := self._split(rows)) > 1:
+        needs_split = len(rows) > MAX_CLUSTER_SIZE and depth < MAX_SPLIT_DEPTH
+        clusters = self._split(rows) if needs_split else [rows]
+        if len(clusters) > 1:
             for cluster in clusters:
                 yield from self.partition(cluster, depth + 1)
         else:  # small, or identical vectors: chunks overlap by one, so that each vector meets its predecessor
@@ -51,9 +55,13 @@ class NeighborSearch:
         `owners` (N,) is the video or shot of each row, and `sides` (N,) its file or set, by default its owner. Only
         rows of a lower-indexed side count as neighbors or, with `both_ways`, of any other side.
         """
-        sides, is_neighbor = owners if sides is None else sides, np.not_equal if both_ways else np.greater
+        if sides is None:
+            sides = owners
+        is_neighbor = np.not_equal if both_ways else np.greater
+        if both_ways:
+            rows = self._random.permutation(rows)  # mixes identical vectors of different sides
         nearest, cosines = np.zeros(len(owners), np.int32), np.zeros(len(owners), np.float32)
-        for cluster in self.partition(self._random.permutation(rows) if both_ways else rows):  # mixes identical rows
+        for cluster in self.partition(rows):
             vectors, videos = self._vectors[cluster], owners[cluster]
             scores = self.dot(vectors, vectors) * is_neighbor(sides[cluster, None], sides[cluster])
             best = scores.max(axis=1)
@@ -67,8 +75,10 @@ class NeighborSearch:
         return x @ y.T
 
     def _split(self, rows: Indices) -> list[Indices]:
+        """Group rows by the nearest of some random centroids."""
         leaves = len(rows) / TARGET_CLUSTER_SIZE
-        count = math.ceil(leaves ** (1 / math.ceil(math.log(leaves, MAX_CENTROIDS))))  # equal fan-out on each level
+        levels = math.ceil(math.log(leaves, MAX_CENTROIDS))
+        count = math.ceil(leaves ** (1 / levels))  # equal fan-out on each level
         sample = self._vectors[self._random.choice(rows, SAMPLES_PER_CENTROID * count)]
         mean = sample.mean(axis=0, keepdims=True)  # the shared component does not separate vectors
         sample -= mean
@@ -79,5 +89,5 @@ class NeighborSearch:
         offsets = self.dot(mean, centroids)
         blocks = (self._vectors[rows[start : start + BLOCK_ROWS]] for start in range(0, len(rows), BLOCK_ROWS))
         labels = np.concatenate([(self.dot(block, centroids) - offsets).argmax(axis=1) for block in blocks])
-        order = np.argsort(labels.astype(np.uint8), kind="stable")
+        order = np.argsort(labels.astype(np.uint8), kind="stable")  # NumPy sorts bytes by radix sort
         return np.split(rows[order], np.flatnonzero(np.diff(labels[order])) + 1)

@@ -1,12 +1,14 @@
-"""The base classes of metrics."""
-# MERGED bootstrap: Confidence intervals over videos, by balanced half-sample replication (McCarthy, 1969).
-#
-#     group     0 1 2 3
-#     split 1   a b a b     Each split scores its halves a and b. Half of their difference
-#     split 2   a a b b     has the same variance as the score of the full set.
-#     split 3   a b b a
-#
-# Resampling with replacement would repeat videos, which inflates every distance and makes samples their own neighbors.
+"""The base classes of metrics, and their confidence intervals over videos.
+
+The intervals come from balanced half-sample replication (McCarthy, 1969):
+
+    group     0 1 2 3
+    split 1   a b a b     Each split scores its halves a and b. Half of their difference
+    split 2   a a b b     has the same variance as the score of the full set.
+    split 3   a b b a
+
+Resampling with replacement would repeat videos, which inflates every distance and makes samples their own neighbors.
+"""
 
 from __future__ import annotations
 
@@ -72,8 +74,11 @@ class Metric:
     def score_reference(self) -> MetricValues:
         """Return the value between the halves of the reference or, for a single-set metric, of the reference."""
         reference = self.context.reference
-        require_samples(1 + self.is_distance, len(reference))
-        return self(reference[::2], reference[1::2]) if self.is_distance else self((), reference)
+        if self.is_distance:
+            require_samples(2, len(reference))
+            return self(reference[::2], reference[1::2])
+        require_samples(1, len(reference))
+        return self((), reference)
 
     def get_bounds(self, name: str) -> tuple[float, float]:
         return self.bounds
@@ -99,7 +104,8 @@ class PerVideoMetric(Metric):
         return {name: score for group in groups for name, score in group.scores.get(self.score_video, {}).items()}
 
     def __call__(self, reference: VideoGroups, generated: VideoGroups) -> MetricValues:
-        if not (scores := self.video_scores(generated)):
+        scores = self.video_scores(generated)
+        if not scores:
             raise TooFewSamplesError("videos with at least 2 embeddings")
         values, weights = zip(*scores.values(), strict=True)
         return {self.name: float(np.average(values, weights=weights))}
@@ -111,14 +117,24 @@ def bootstrap_margins(metric: Metric, reference: VideoGroups, generated: VideoGr
     A reference with too few groups, such as a summary file, is held fixed.
     """
     require_samples(MIN_GROUPS, len(generated))
-    varies = metric.is_distance and len(reference) >= MIN_GROUPS
-    limit = min(metric.bootstrap_groups, len(generated), len(reference) if varies else metric.bootstrap_groups)
-    count, differences = max(groups for groups in STUDENT_T if groups <= limit), []
-    for split in with_progress_bar(range(1, count), metric.name, progress):
-        a, b = (metric(_half(reference, split, i) if varies else reference, _half(generated, split, i)) for i in (0, 1))
-        differences.append([(a[name] - b[name]) / 2 for name in a])
-    return dict(zip(a, (STUDENT_T[count] * np.sqrt(np.square(differences).mean(axis=0))).tolist(), strict=True))
+    splits_reference = metric.is_distance and len(reference) >= MIN_GROUPS
+    limit = min(metric.bootstrap_groups, len(generated))
+    if splits_reference:
+        limit = min(limit, len(reference))
+    num_groups = max(count for count in STUDENT_T if count <= limit)
+
+    def score_half(split: int, parity: int) -> MetricValues:
+        reference_half = _half(reference, split, parity) if splits_reference else reference
+        return metric(reference_half, _half(generated, split, parity))
+
+    half_differences = []
+    for split in with_progress_bar(range(1, num_groups), metric.name, progress):
+        first, second = score_half(split, 0), score_half(split, 1)
+        half_differences.append([(first[name] - second[name]) / 2 for name in first])
+    standard_errors = np.sqrt(np.square(half_differences).mean(axis=0))
+    return dict(zip(first, (STUDENT_T[num_groups] * standard_errors).tolist(), strict=True))
 
 
 def _half(groups: VideoGroups, split: int, parity: int) -> VideoGroups:
+    """Return half 0 or 1 of a split. The splits are the rows of a Hadamard matrix, and so are orthogonal."""
     return [group for index, group in enumerate(groups) if (index & split).bit_count() % 2 == parity]

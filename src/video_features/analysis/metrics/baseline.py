@@ -16,6 +16,7 @@ counts as equal: that extrapolates better. Only metrics that depend on the ratio
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean
@@ -30,7 +31,9 @@ from .video_groups import NUM_GROUPS, VideoGroups, read_groups
 
 MAX_SIZE_RATIO = 4  # of generated to reference videos in a replica
 MAX_REPLICAS = 8
-REREAD_VIDEOS, REREAD_ROWS = 2048, 20_000  # more than one replica is averaged only within these budgets
+# More than one replica is averaged only within these budgets.
+REREAD_VIDEOS = 2048
+REREAD_EMBEDDINGS = 20_000
 NEGLIGIBLE_GROWTH = 1.1  # this close to the replica, the slope of the line hardly matters
 
 
@@ -43,7 +46,9 @@ class Replica:
 
     @property
     def size(self) -> float:
-        return 1 / sum(1 / sum(len(group.videos) for group in side) for side in (self.reference, self.generated))
+        num_reference = sum(len(group.videos) for group in self.reference)
+        num_generated = sum(len(group.videos) for group in self.generated)
+        return 1 / (1 / num_reference + 1 / num_generated)
 
     def halves(self) -> list[Replica]:
         return [Replica(self.reference[start::2], self.generated[start::2]) for start in (0, 1)]
@@ -64,7 +69,7 @@ class BaselineEstimator:
             return {metric.name: 0.0}
         keeps_ratio = metric.size_sensitivity == 0
         num_generated = fake.metadata.videos if keeps_ratio else min(fake.metadata.videos, real.metadata.videos)
-        needed = max(NUM_GROUPS, -(-num_generated // MAX_SIZE_RATIO))
+        needed = max(NUM_GROUPS, math.ceil(num_generated / MAX_SIZE_RATIO))
         if real.metadata.videos < needed:
             raise TooFewSamplesError(
                 f"the reference is too small for an estimate (videos: {real.metadata.videos:,}, needed: {needed:,})"
@@ -77,21 +82,27 @@ class BaselineEstimator:
             raise TooFewSamplesError(f"subsets of the reference have too few embeddings (needed: {error})") from None
 
     def _extrapolate(self, metric: Metric, replicas: Sequence[Replica]) -> MetricValues:
+        """Scale the replicas' values to the size of the comparison, along a line of 1 / distance against size."""
         values, size = _evaluate(metric, replicas)
-        growth, sensitivity = self._size / size, metric.size_sensitivity
+        growth = self._size / size
+        sensitivity = metric.size_sensitivity  # the slope of the line, relative to one through the origin
         if sensitivity is None and growth > NEGLIGIBLE_GROWTH:
             halves, half_size = _evaluate(metric, [half for replica in replicas for half in replica.halves()])
             if 0 < values[metric.name] < halves[metric.name]:
                 sensitivity = min(1, (1 - values[metric.name] / halves[metric.name]) / (1 - half_size / size))
-        divisor = 1 + (1 if sensitivity is None else sensitivity) * (growth - 1)
+        if sensitivity is None:
+            sensitivity = 1
+        divisor = 1 + sensitivity * (growth - 1)
         return {name: value / divisor for name, value in values.items()}
 
     def _scale_summary(self, metric: Metric) -> MetricValues:
         """A summary has only two halves, so no line can be fitted. With enough samples, it goes through the origin."""
-        fewest, dim = min(self._real.count_samples() // 2, self._fake.count_samples()), self._real.metadata.width
+        fewest = min(self._real.count_samples() // 2, self._fake.count_samples())
+        dim = self._real.metadata.width
         if metric.sampled_sets or (metric.size_sensitivity is None and fewest < 2 * dim):
             raise TooFewSamplesError("a summary is not enough for an estimate here; pass the reference's output folder")
-        scaling = self._real.metadata.videos / 4 / self._size
+        size_of_halves = self._real.metadata.videos / 4  # 1 / (2/n + 2/n)
+        scaling = size_of_halves / self._size
         return {name: value * scaling for name, value in metric.score_reference().items()}
 
     def _get_replicas(self, num_generated: int) -> list[Replica]:
@@ -99,8 +110,8 @@ class BaselineEstimator:
             random = np.random.default_rng(0)
             first = self._draw_replica(num_generated, random)
             videos = [video for group in first.generated for video in group.videos]
-            rows = sum(video.num_steps for video in videos)
-            more = min(MAX_REPLICAS, REREAD_VIDEOS // len(videos), REREAD_ROWS // rows) - 1
+            num_embeddings = sum(video.num_steps for video in videos)
+            more = min(MAX_REPLICAS, REREAD_VIDEOS // len(videos), REREAD_EMBEDDINGS // num_embeddings) - 1
             self._replicas[num_generated] = [first, *(self._draw_replica(num_generated, random) for _ in range(more))]
         return self._replicas[num_generated]
 

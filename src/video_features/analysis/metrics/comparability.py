@@ -26,8 +26,9 @@ MINOR_SETTINGS = {
 }
 FRAME_SIZE = "picture size"  # the key in summary files
 MAX_LISTED_VALUES = 3
+SHOWN_HASH_DIGITS = 12
 MIN_DIFFERENCE = 0.2  # sets differ if this fraction of their videos does, or their median durations do by this much
-# Entries of `versions` that are not libraries. `caveats` reports the revisions that affect a metric.
+# Entries of `versions` that are not libraries. `compare` reports the revisions that affect a metric.
 NOT_LIBRARIES = ("python", REVISION_KEY, ARCHITECTURE_KEY)
 
 
@@ -46,7 +47,8 @@ class SetMetadata:
 
     @classmethod
     def from_feature_set(cls, feature_set: FeatureSet, requested_key: str | None) -> SetMetadata:
-        sidecars, key = [video.metadata for video in feature_set.videos], feature_set.resolve_key(requested_key)
+        sidecars = [video.metadata for video in feature_set.videos]
+        key = feature_set.resolve_key(requested_key)
         distinct: dict[str, Provenance] = {}
         circumstances: dict[str, dict[str, int]] = {}
         for sidecar in sidecars:
@@ -54,7 +56,9 @@ class SetMetadata:
             distinct[str(configuration)] = sidecar.provenance
             for name, value in _get_circumstances(sidecar).items():
                 circumstances.setdefault(name, Counter())[value] += 1
-        location, shapes, remarks = display_location(feature_set.root), sidecars[0].shapes, []
+        location = display_location(feature_set.root)
+        shapes = sidecars[0].shapes
+        remarks = []
         if missing := feature_set.count_missing():
             remarks.append(f"no features for {pluralize(missing, 'video')}; see `video-features status {location}`")
         if not all(provenance.weights for provenance in distinct.values()):
@@ -64,7 +68,8 @@ class SetMetadata:
         if requested_key is None and len(shapes) > 1:
             remarks.append(f"using {key} out of {' and '.join(shapes)}; choose another with --key")
         durations = [sidecar.source.length_seconds for sidecar in sidecars if sidecar.source.length_seconds]
-        seconds, dim = median(durations) if durations else None, feature_set.get_embedding_dim(key)
+        seconds = median(durations) if durations else None
+        dim = feature_set.get_embedding_dim(key)
         return cls(location, list(distinct.values()), key, dim, len(sidecars), circumstances, seconds, remarks)
 
     @property
@@ -73,6 +78,7 @@ class SetMetadata:
 
 
 def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:
+    """Return the known properties of an output that affect a metric, but do not rule out a comparison."""
     source, provenance = sidecar.source, sidecar.provenance
     properties = {
         **{name: str(provenance.settings.get(name, default)) for name, default in MINOR_SETTINGS.items()},
@@ -88,8 +94,10 @@ def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:
 
 def check_comparable(sets: Sequence[SetMetadata], force: bool) -> tuple[str, ...]:
     """Raise SettingsError if the sets were extracted differently. Return the mismatches that `force` overrides."""
-    mismatches, first, last = _find_mismatches(sets), sets[0], sets[-1]
-    if not (can_force := first.width == last.width):
+    mismatches = _find_mismatches(sets)
+    first, last = sets[0], sets[-1]
+    can_force = first.width == last.width
+    if not can_force:
         mismatches.append(f"dimension: {first.width} in {first.location}, {last.width} in {last.location}")
     if mismatches and not (force and can_force):
         raise SettingsError(
@@ -113,10 +121,11 @@ def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
             names = ["key", "model_name"] if first.model_name and other.model_name and paths_differ else ["key"]
         for name in names:
             if left.get(name) != right.get(name):
-                max_length = 12 if "weights" in name else None  # abbreviate hashes
-                a, b = (str(settings.get(name, "the default"))[:max_length] for settings in (left, right))
+                max_length = SHOWN_HASH_DIGITS if "weights" in name else None
+                first_value = str(left.get(name, "the default"))[:max_length]
+                other_value = str(right.get(name, "the default"))[:max_length]
                 where = "for other videos there" if other_set is first_set else f"in {other_set.location}"
-                mismatches.setdefault(name, f"{name}: {a} in {first_set.location}, {b} {where}")
+                mismatches.setdefault(name, f"{name}: {first_value} in {first_set.location}, {other_value} {where}")
     return list(mismatches.values())
 
 
@@ -127,11 +136,16 @@ def _decisive_settings(provenance: Provenance, key: str) -> dict[str, Any]:
 
 def match_common_standard(sets: Sequence[SetMetadata], forced: Sequence[str]) -> Standard | None:
     """Return the standard that the last set meets or resembles, with the deviations of all sets."""
-    deviations, standard = ["the sets were extracted differently"] if forced else [], None
-    for provenance in (provenance for metadata in sets for provenance in metadata.made_by):
-        if standard := match_standard(provenance):
-            deviations += standard.deviations if provenance.weights else ["some outputs have no metadata"]
-    return standard and replace(standard, deviations=tuple(dict.fromkeys(deviations)))
+    deviations = ["the sets were extracted differently"] if forced else []
+    standard = None
+    for metadata in sets:
+        for provenance in metadata.made_by:
+            standard = match_standard(provenance)
+            if standard is not None:
+                deviations += standard.deviations if provenance.weights else ["some outputs have no metadata"]
+    if standard is None:
+        return None
+    return replace(standard, deviations=tuple(dict.fromkeys(deviations)))
 
 
 def find_confounders(a: SetMetadata, b: SetMetadata) -> Iterator[str]:
@@ -139,7 +153,8 @@ def find_confounders(a: SetMetadata, b: SetMetadata) -> Iterator[str]:
     for name, counts in a.circumstances.items():
         if name in b.circumstances:
             left, right = _to_shares(counts), _to_shares(b.circumstances[name])
-            if sum(min(share, right.get(value, 0)) for value, share in left.items()) <= 1 - MIN_DIFFERENCE:
+            common_share = sum(min(share, right.get(value, 0)) for value, share in left.items())
+            if common_share <= 1 - MIN_DIFFERENCE:
                 label = "frame size" if name == FRAME_SIZE else name
                 yield f"{label}: {_format_shares(left)} in {a.location}, {_format_shares(right)} in {b.location}"
     if a.seconds and b.seconds and abs(a.seconds - b.seconds) >= MIN_DIFFERENCE * max(a.seconds, b.seconds):
@@ -153,4 +168,6 @@ def _to_shares(counts: dict[str, int]) -> dict[str, float]:
 
 def _format_shares(shares: dict[str, float]) -> str:
     items = [value if share == 1 else f"{value} ({share:.0%})" for value, share in shares.items()]
-    return " and ".join(items if len(items) <= MAX_LISTED_VALUES else [*items[:MAX_LISTED_VALUES], "others"])
+    if len(items) > MAX_LISTED_VALUES:
+        items[MAX_LISTED_VALUES:] = ["others"]
+    return " and ".join(items)

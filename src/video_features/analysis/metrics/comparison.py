@@ -1,5 +1,4 @@
-"""The results of `compare`."""
-# MERGED methods_text: Describe how a metric was computed, for the methods section of a paper.
+"""The results of `compare`, and their description for the methods section of a paper."""
 
 from __future__ import annotations
 
@@ -58,7 +57,7 @@ class Comparison:
         scores: Results by short name, such as `fd`. `prdc` yields `precision`, `recall`, `density` and `coverage`.
         forced: Mismatches in weights or settings that `force` overrode.
         differences: Other differences that affect the metrics: frame sizes, rates, durations, runtimes.
-        warnings: Caveats, such as too few samples.
+        warnings: Caveats, such as too few samples. Like `differences`, they were also logged.
         made_by: The feature, settings, weights and library versions, as in the metadata of the outputs.
         protocol: The embeddings, sample sizes and methods of all metrics, for a paper.
     """
@@ -86,16 +85,21 @@ def describe_protocol(
     """Describe what all metrics share, followed by one line for each metric."""
     standard = next(iter(results)).context.standard
     scores = [score for named in results.values() for score in named.values()]
-    sets = [(fake, "generated"), *([(real, "reference")] if real else [])]
+    sets = [(fake, "generated")]
+    if real:
+        sets.append((real, "reference"))
     sizes = [_describe_size(side, side.count_samples(), side.metadata.videos, role) for side, role in sets]
     lines = [f"Embeddings: {_describe_features(standard, fake)}.", f"Samples: {' against '.join(sizes)}."]
     for metric, named in results.items():
-        own = [text for text in metric.deviations() if not (standard and text in standard.deviations)]
+        own_deviations = [text for text in metric.deviations() if not (standard and text in standard.deviations)]
         line = f"{', '.join(named)}: {metric.formula}."
         for side, role in sets:
-            if role in metric.sampled_sets and (sampled := side.count_samples(sampled=True)) < side.count_samples():
+            sampled = side.count_samples(sampled=True)
+            if role in metric.sampled_sets and sampled < side.count_samples():
                 line += f" Uses {sampled:,} random {role} embeddings."
-        lines.append(line + (f" Non-standard: {'; '.join(own)}." if own else ""))
+        if own_deviations:
+            line += f" Non-standard: {'; '.join(own_deviations)}."
+        lines.append(line)
     if standard and standard.deviations and any(metric.standard_name(standard) for metric in results):
         lines.append(f"Non-standard variant of {standard.name}: {'; '.join(standard.deviations)}.")
     if any(score.interval for score in scores):
@@ -111,7 +115,8 @@ def describe_method(
     score: Score, metric: Metric, real: ComparedSet | None, fake: ComparedSet, forced: Sequence[str]
 ) -> str:
     """Describe one result in a self-contained sentence."""
-    text, standard = f"{score.name} = {format_score(score.value)}", metric.context.standard
+    standard = metric.context.standard
+    text = f"{score.name} = {format_score(score.value)}"
     if score.interval:
         text += f" (95% interval {' to '.join(map(format_score, score.interval))}, {_describe_bootstrap(real)})"
     text += f": {metric.formula}, on {_describe_features(standard, fake)}, "
@@ -121,7 +126,8 @@ def describe_method(
     text += f", computed with video_features {get_library_versions()['video_features']}."
     if score.deviations:
         name = standard and metric.standard_name(standard)
-        text += f" Non-standard{f' variant of {name}' if name else ''}: {'; '.join(score.deviations)}."
+        heading = f"Non-standard variant of {name}" if name else "Non-standard"
+        text += f" {heading}: {'; '.join(score.deviations)}."
     if forced:
         text += f" Compared despite these mismatches: {'; '.join(forced)}."
     return text

@@ -19,15 +19,22 @@ class TemporalConsistency(PerVideoMetric):
     bounds = (0, 1)
 
     def score_video(self, video: SavedOutput, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
-        total, rows = 0.0, None
+        total = 0.0
+        first = previous = None
         for block in blocks:
-            directions = l2_normalize(block.astype(np.float64))
-            if rows is None:
-                first, rows = directions[0], directions
+            vectors = l2_normalize(block.astype(np.float64))
+            if previous is None:
+                first = vectors[0]
             else:
-                rows = np.concatenate([rows[-1:], directions])
-            total += (rows[1:] * rows[:-1]).sum(axis=1).clip(0).sum() + (rows[1:] @ first).clip(0).sum()
-        return (float(total) / 2 / (video.num_steps - 1), video.num_steps - 1) if video.num_steps > 1 else None
+                vectors = np.concatenate([previous, vectors])
+            to_previous = (vectors[1:] * vectors[:-1]).sum(axis=1)
+            to_first = vectors[1:] @ first
+            total += to_previous.clip(0).sum() + to_first.clip(0).sum()
+            previous = vectors[-1:]
+        num_pairs = video.num_steps - 1
+        if num_pairs < 1:
+            return None
+        return float(total) / 2 / num_pairs, num_pairs
 
     def deviations(self) -> tuple[str, ...]:
         return ("VBench uses every frame, with its own preprocessing, and DINO ViT-B/16 or CLIP ViT-B/32",)

@@ -21,8 +21,10 @@ from .moments import Moments, frechet_distance, require_samples
 from .standards import Standard
 from .video_groups import VideoGroups, concat_samples, merge_moments
 
-NUM_DRAWS, MIN_DRAW_SIZE = 25, 500  # for FAD∞
-BASELINE_VIDEOS = 200
+# FAD∞ is fitted to this many resamples, from this size up, as in fadtk.
+NUM_DRAWS = 25
+MIN_DRAW_SIZE = 500
+BASELINE_VIDEOS = 200  # the reference videos that the baseline of `per_video` averages
 
 
 class FrechetDistance(Metric):
@@ -49,11 +51,13 @@ class FadInfinity(Metric):
     bounds = (-np.inf, np.inf)
 
     def __call__(self, reference: VideoGroups, generated: VideoGroups) -> MetricValues:
-        moments, rows, random = merge_moments(reference), concat_samples(generated), np.random.default_rng(0)
-        require_samples(2 * MIN_DRAW_SIZE, len(rows))  # a fit through nearly equal sizes is ill-conditioned
-        rows = rows[np.lexsort(rows.T)]  # makes the draws independent of the input order
-        sizes = np.linspace(MIN_DRAW_SIZE, len(rows), NUM_DRAWS).astype(int).tolist()
-        distances = [frechet_distance(moments, Moments.from_blocks(random.choice(rows, size))) for size in sizes]
+        moments = merge_moments(reference)
+        embeddings = concat_samples(generated)
+        random = np.random.default_rng(0)
+        require_samples(2 * MIN_DRAW_SIZE, len(embeddings))  # a fit through nearly equal sizes is ill-conditioned
+        embeddings = embeddings[np.lexsort(embeddings.T)]  # makes the draws independent of the input order
+        sizes = np.linspace(MIN_DRAW_SIZE, len(embeddings), NUM_DRAWS).astype(int).tolist()
+        distances = [frechet_distance(moments, Moments.from_blocks(random.choice(embeddings, size))) for size in sizes]
         return {self.name: extrapolate_to_infinity(sizes, distances)}
 
     def standard_name(self, standard: Standard) -> str | None:
@@ -79,5 +83,5 @@ class PerVideoFrechet(PerVideoMetric):
         """Score a sample of the reference videos, which are read a second time for this."""
         videos = sorted(self.context.reference_videos, key=lambda video: short_hash(video.name))[:BASELINE_VIDEOS]
         scores = (self.score_video(video, video.iter_vectors(self.context.key)) for video in videos)
-        distances = [distance for distance, _ in filter(None, scores)]
+        distances = [score[0] for score in scores if score is not None]
         return {self.name: fmean(distances)} if distances else {}

@@ -39,6 +39,7 @@ class InceptionScore(Metric):
         return {self.name: float(np.exp(_entropy(np.divide(probabilities, count)) - entropy / count))}
 
     def _sum_group(self, group: VideoGroup) -> tuple[int, Matrix, float]:
+        """Return the number of embeddings, and the sums of their class probabilities and of their entropies."""
         logits = self._head(concat_samples([group]))
         probabilities = np.exp(logits - np.logaddexp.reduce(logits, axis=1, keepdims=True))
         return len(logits), probabilities.sum(axis=0), _entropy(probabilities)

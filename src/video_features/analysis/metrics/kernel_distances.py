@@ -47,12 +47,17 @@ class UnbiasedMmd(Metric):
         return float(total / pairs)
 
     def _sum_kernel(self, a: VideoGroup, b: VideoGroup) -> tuple[float, int]:
-        if (pair := frozenset((a, b))) not in self._sums:
-            x, y, total = concat_samples([a]), concat_samples([b]), 0.0
+        """Return the sum of the kernel over all pairs of distinct embeddings of two groups, and their number."""
+        pair = frozenset((a, b))
+        if pair not in self._sums:
+            x, y = concat_samples([a]), concat_samples([b])
+            total = 0.0
             for rows in block_slices(x):
                 values = self.kernel(x[rows], y)
-                total += values.sum() - (values[:, rows].trace() if a is b else 0)
-            self._sums[pair] = total, len(x) * (len(y) - (a is b))
+                diagonal = values[:, rows].trace() if a is b else 0
+                total += values.sum() - diagonal
+            partners = len(y) - 1 if a is b else len(y)
+            self._sums[pair] = total, len(x) * partners
         return self._sums[pair]
 
 
@@ -78,13 +83,17 @@ class KernelAudioDistance(UnbiasedMmd):
 
     @cached_property
     def _squared_bandwidth(self) -> float:
+        """The median squared distance between two generated embeddings."""
         x = concat_samples(self.context.generated)
         x = x[sample_evenly(len(x), MAX_BANDWIDTH_SAMPLES)] - x.mean(axis=0)
-        pairwise, end = np.empty(len(x) * (len(x) - 1) // 2, np.float32), 0
+        pairwise = np.empty(len(x) * (len(x) - 1) // 2, np.float32)  # the lower triangle of the distance matrix
+        end = 0
         for rows in block_slices(x):
             for index, distances in enumerate(squared_distances(x[rows], x[: rows.stop]), rows.start):
-                pairwise[end : (end := end + index)] = distances[:index]
-        pairwise.partition(middle := (len(pairwise) - 1) // 2)  # the lower median, like torch.median
+                pairwise[end : end + index] = distances[:index]
+                end += index
+        middle = (len(pairwise) - 1) // 2  # the lower median, like torch.median
+        pairwise.partition(middle)
         return float(pairwise[middle])
 
     def standard_name(self, standard: Standard) -> str | None:

@@ -28,7 +28,8 @@ class Moments:
     def from_blocks(cls, *blocks: npt.NDArray[Any]) -> Moments:
         """Compute the moments of blocks of shape (n, D)."""
         rows = np.concatenate(blocks, dtype=np.float64)
-        rows -= (mean := rows.mean(axis=0))
+        mean = rows.mean(axis=0)
+        rows -= mean
         return cls._compact(len(rows), mean, rows, [])
 
     @classmethod
@@ -41,9 +42,12 @@ class Moments:
 
     @classmethod
     def _compact(cls, count: int, mean: Matrix, centered: Matrix, grams: list[Matrix]) -> Moments:
+        """Construct the moments, folding `centered` into the Gram matrix once it has too many rows."""
         if len(centered) > max(MAX_CENTERED_ROWS, len(mean)):
-            centered, grams = np.empty((0, len(mean))), [*grams, centered.T @ centered]
-        return cls(count, mean, centered, sum(grams[1:], grams[0]) if grams else None)
+            grams = [*grams, centered.T @ centered]
+            centered = np.empty((0, len(mean)))
+        gram = sum(grams[1:], grams[0]) if grams else None
+        return cls(count, mean, centered, gram)
 
     def scatter(self) -> Matrix:
         return self.centered.T @ self.centered + (0 if self.gram is None else self.gram)
@@ -54,11 +58,12 @@ class Moments:
         if self.gram is None:
             is_tall = len(self.centered) > len(self.mean)
             return np.asarray(np.linalg.qr(self.centered, mode="r")) if is_tall else self.centered
+        scatter = self.scatter()
         try:
-            return np.linalg.cholesky(scatter := self.scatter()).T
+            return np.linalg.cholesky(scatter).T
         except np.linalg.LinAlgError:  # singular: no variance in some directions
             values, vectors = np.linalg.eigh(scatter)
-            values[values < values[-1] * 1e-15] = 0
+            values[values < values[-1] * 1e-15] = 0  # within float64's rounding error of the largest
             return np.sqrt(values)[:, None] * vectors.T
 
 
@@ -81,7 +86,8 @@ def frechet_distance(x: Moments, y: Moments, ddof: int = 1) -> float:
     a, b = (side.factor / np.sqrt(side.count - ddof) for side in (x, y))
     variances = np.square(a).sum() + np.square(b).sum()
     distance = np.square(x.mean - y.mean).sum() + variances - 2 * np.linalg.svd(a @ b.T, compute_uv=False).sum()
-    return float(distance) if distance > RELATIVE_EPSILON * (variances + RELATIVE_EPSILON * x.mean @ x.mean) else 0.0
+    rounding_error = RELATIVE_EPSILON * (variances + RELATIVE_EPSILON * x.mean @ x.mean)
+    return float(distance) if distance > rounding_error else 0.0
 
 
 def quadratic_mmd(x: Moments, y: Moments) -> float:

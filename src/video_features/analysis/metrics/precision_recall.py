@@ -29,7 +29,8 @@ class Prdc(Metric):
         real, fake = (concat_samples(side) - self.context.reference_moments.mean for side in (reference, generated))
         require_samples(NEAREST_K + 1, len(real), len(fake))
         real_radii, fake_radii = _squared_radii(real), _squared_radii(fake)
-        num_balls, recalled, covered = np.zeros(len(fake)), 0, 0
+        num_balls = np.zeros(len(fake))  # of real samples, around each generated one
+        recalled = covered = 0
         for rows in block_slices(real):
             distances = squared_distances(real[rows], fake)
             is_inside = distances < real_radii[rows, None]
@@ -44,7 +45,7 @@ class Prdc(Metric):
         }
 
     def get_bounds(self, name: str) -> tuple[float, float]:
-        return 0, np.inf if name == "density" else 1
+        return (0, np.inf) if name == "density" else (0, 1)
 
 
 def _squared_radii(x: Matrix) -> Matrix:

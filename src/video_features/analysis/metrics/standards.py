@@ -62,21 +62,29 @@ def match_standard(provenance: Provenance) -> Standard | None:
 def _setting_deviations(recorded: dict[str, Any], settings: Any) -> Iterator[str]:
     """Describe the recorded settings that differ from `settings`. Unrecorded settings have their default."""
     for name in sorted({*recorded, *get_recorded_settings(settings)} - IGNORED_SETTINGS):
-        actual, expected = recorded.get(name, getattr(type(settings), name, None)), getattr(settings, name, None)
+        default = getattr(type(settings), name, None)
+        actual = recorded.get(name, default)
+        expected = getattr(settings, name, None)
         if actual != expected:
             yield f"{name} is {_format_value(actual)}, not {_format_value(expected)}"
 
 
 def _format_value(value: Any) -> str:
-    return "null" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+    """Spell a value as in YAML."""
+    if value is None:
+        return "null"
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _has_published_weights(provenance: Provenance, family: Any, settings: Any) -> bool:
     """Compare by hash if one is published, or else by source, since downloads are verified."""
     from ...models import i3d  # model families are imported on demand
 
-    feature, recorded = provenance.feature, provenance.weights.values()
-    model = i3d.CHECKPOINTS[settings.checkpoint] if family is i3d.I3D else getattr(settings, "model_name", feature)
+    recorded = provenance.weights.values()
+    if family is i3d.I3D:
+        model = i3d.CHECKPOINTS[settings.checkpoint]
+    else:
+        model = getattr(settings, "model_name", provenance.feature)
     published = family.published_weights(model)
     if published.sha256:
         return any(weights.sha256.startswith(published.sha256) for weights in recorded)

@@ -25,7 +25,8 @@ from ..saved_model import restore_model_settings
 from ..search.text_embeddings import TEXT_BATCH_SIZE, TextEmbedder
 from .base import MetricContext, PerVideoMetric
 
-VIDEO_COLUMNS, TEXT_COLUMNS = ("video", "path", "file", "name", "id"), ("text", "prompt", "caption")
+VIDEO_COLUMNS = ("video", "path", "file", "name", "id")
+TEXT_COLUMNS = ("text", "prompt", "caption")
 
 
 class ClapScore(PerVideoMetric):
@@ -37,7 +38,8 @@ class ClapScore(PerVideoMetric):
 
     def __init__(self, context: MetricContext) -> None:
         super().__init__(context)
-        provenance, texts = context.provenance, sorted(set(context.texts.values()))
+        provenance = context.provenance
+        texts = sorted(set(context.texts.values()))
         if not texts:
             raise SettingsError(f"{self.name} needs a text per video: pass --texts FILE with columns video and text")
         if not provenance.weights:
@@ -51,11 +53,14 @@ class ClapScore(PerVideoMetric):
             return None
         text_embedding = self._embeddings[self.context.texts[video]]
         total = sum(float((l2_normalize(block) @ text_embedding).sum()) for block in blocks)
-        return self.bounds[1] * total / video.num_steps, 1
+        scale = self.bounds[1]  # 100 for CLIP
+        return scale * total / video.num_steps, 1
 
     def deviations(self) -> tuple[str, ...]:
-        expected, model = self.name.removesuffix("_score"), self.context.provenance.model_label
-        return () if expected in model.lower() else (f"the model's name does not identify it as {expected.upper()}",)
+        expected = self.name.removesuffix("_score")
+        if expected in self.context.provenance.model_label.lower():
+            return ()
+        return (f"the model's name does not identify it as {expected.upper()}",)
 
 
 class ClipScore(ClapScore):
@@ -80,11 +85,12 @@ def match_texts(index: OutputIndex, texts: Mapping[str, str]) -> dict[SavedOutpu
 
 def read_texts(file: str) -> dict[str, str]:
     """Read {video: text} from CSV, JSON or JSON Lines. Raises SettingsError if the file is malformed."""
-    content, texts = read_text_file(file, file), dict[str, str]()
+    content = read_text_file(file, file)
     with suppress(ValueError, RecursionError, AttributeError):
         mapping = json.loads(content)
         if all(isinstance(text, str) for text in mapping.values()) and not mapping.keys() & set(TEXT_COLUMNS):
             return mapping
+    texts: dict[str, str] = {}
     try:
         for row in read_text_rows(io.StringIO(content), is_name=lambda text: False):
             cells = {name.strip().lower(): cell for name, cell in row.cells.items()}

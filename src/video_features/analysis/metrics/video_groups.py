@@ -44,7 +44,8 @@ class VideoGroup:
 
     def flush(self) -> None:
         if self.pending:
-            self.moments, self.pending = [Moments.merge([*self.moments, Moments.from_blocks(*self.pending)])], []
+            self.moments = [Moments.merge([*self.moments, Moments.from_blocks(*self.pending)])]
+            self.pending = []
 
 
 VideoGroups = Sequence[VideoGroup]
@@ -77,7 +78,9 @@ def read_groups(
         for index in range(min(NUM_GROUPS, len(shuffled)))
     ]
     for video in with_progress_bar(feature_set.videos, f"Reading {display_location(feature_set.root)}", progress):
-        group, start, features = groups[ranks[video] % NUM_GROUPS], starts[ranks[video]], video.load()
+        group = groups[ranks[video] % NUM_GROUPS]
+        start = starts[ranks[video]]  # of the block, among the embeddings of all shuffled videos
+        features = video.load()
         for block in video.iter_vectors(key, features):
             group.add(block)
             first, stop = np.searchsorted(sampled, [start, start + len(block)])
@@ -85,7 +88,8 @@ def read_groups(
                 group.sample.append(block[sampled[first:stop] - start])
             start += len(block)
         for scorer, scores in group.scores.items():
-            if (score := scorer(video, video.iter_vectors(key, features))) is not None:
+            score = scorer(video, video.iter_vectors(key, features))
+            if score is not None:
                 scores[names[video]] = score
     for group in groups:
         group.flush()

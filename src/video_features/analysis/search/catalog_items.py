@@ -36,7 +36,8 @@ class EmbeddingSpace:
 
     @classmethod
     def from_metadata(cls, metadata: OutputMetadata) -> EmbeddingSpace:
-        provenance, shapes = metadata.provenance, list(metadata.shapes.values())
+        provenance = metadata.provenance
+        shapes = list(metadata.shapes.values())
         settings = [provenance.settings.get(name) for name in ("model_name", "pool", "layer")]
         hashes = {key: weights.sha256 for key, weights in provenance.weights.items()}
         key = json.dumps([provenance.feature, settings, hashes, [shape[1:] for shape in shapes]], sort_keys=True)
@@ -153,7 +154,10 @@ class CatalogVideo:
 
     @property
     def fps(self) -> float | None:
-        return next(filter(None, (saved.metadata.source.fps for saved in self.features if saved.metadata)), None)
+        for saved in self.features:
+            if saved.metadata and saved.metadata.source.fps:
+                return saved.metadata.source.fps
+        return None
 
     @property
     def seconds(self) -> float:
@@ -196,7 +200,8 @@ class CatalogItems:
         return self.videos[key]
 
     def _add(self, output: SavedOutput, video: CatalogVideo, is_chosen: bool) -> None:
-        version, metadata = short_hash(output.version), output.stored_metadata
+        version = short_hash(output.version)
+        metadata = output.stored_metadata
         space = self._get_space(metadata) if metadata else EmbeddingSpace(output.feature)
         saved = CatalogFeatures(version, output, metadata, video, space.key, space.dim, space.is_searchable, is_chosen)
         self.features.append(saved)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
@@ -20,8 +21,12 @@ from .queries import MATCH_PROBABILITY
 log = logging.getLogger(__name__)
 
 IMAGE_FORMATS = {".png": "PNG", ".jpg": "JPEG", ".jpeg": "JPEG"}
-MAX_COLUMNS, MAX_ROWS = 5, 200  # JPEG allows 65,500 pixels per side
-FRAME_WIDTH, FRAME_HEIGHT, LINE_HEIGHT, MARGIN, FONT_SIZE = 320, 180, 20, 12, 15
+MAX_COLUMNS = 5
+MAX_ROWS = 200  # JPEG allows 65,500 pixels per side
+FRAME_WIDTH, FRAME_HEIGHT = 320, 180
+LINE_HEIGHT = 20
+MARGIN = 12
+FONT_SIZE = 15
 CELL_WIDTH, CELL_HEIGHT = FRAME_WIDTH + MARGIN, FRAME_HEIGHT + 2 * LINE_HEIGHT + MARGIN
 HEADING_HEIGHT = LINE_HEIGHT + MARGIN // 2
 
@@ -36,16 +41,18 @@ def write_contact_sheet(
 ) -> None:
     """Write the hits of each query to a path or URL, atomically."""
     columns = min(MAX_COLUMNS, max(2, *(len(rows) for _, rows in hits)))
-    row_counts = [-(-len(rows) // columns) for _, rows in hits]
+    row_counts = [math.ceil(len(rows) / columns) for _, rows in hits]
     if sum(max(1, count) for count in row_counts) > MAX_ROWS:
         raise SettingsError(f"a contact sheet holds {MAX_ROWS} rows of {MAX_COLUMNS} hits; use a lower --top")
     size = MARGIN + columns * CELL_WIDTH, MARGIN + len(hits) * HEADING_HEIGHT + sum(row_counts) * CELL_HEIGHT
-    sheet, top = Image.new("RGB", size, "white"), MARGIN
+    sheet = Image.new("RGB", size, "white")
+    top = MARGIN
     for (query, rows), count in zip(hits, row_counts, strict=True):
         _draw_text(sheet, _format_heading(query, rows), (MARGIN, top), sheet.width - 2 * MARGIN)
         top += HEADING_HEIGHT
         for index, hit in enumerate(rows):
-            _draw_hit(sheet, hit, MARGIN + index % columns * CELL_WIDTH, top + index // columns * CELL_HEIGHT)
+            row, column = divmod(index, columns)
+            _draw_hit(sheet, hit, MARGIN + column * CELL_WIDTH, top + row * CELL_HEIGHT)
         top += count * CELL_HEIGHT
     with guard.write(location) as path:
         sheet.save(path, _get_image_format(location), quality=90)
@@ -76,9 +83,9 @@ def _draw_hit(sheet: Image.Image, hit: SegmentRow, left: int, top: int) -> None:
         _draw_text(sheet, text, (left, top + FRAME_HEIGHT + 2 + line * LINE_HEIGHT), FRAME_WIDTH)
 
 
-def _draw_text(sheet: Image.Image, text: str, position: tuple[int, int], width: int, paper: str = "white") -> None:
+def _draw_text(sheet: Image.Image, text: str, position: tuple[int, int], width: int, background: str = "white") -> None:
     """Draw one line, clipped to a width."""
-    line = Image.new("RGB", (width, LINE_HEIGHT), paper)
+    line = Image.new("RGB", (width, LINE_HEIGHT), background)
     ImageDraw.Draw(line).text((0, 0), escape_unprintable(text[:width]), "black", _load_font())
     sheet.paste(line, position)
 
@@ -94,6 +101,8 @@ def _load_font() -> ImageFont.FreeTypeFont | ImageFont.ImageFont:
 
 def _get_image_format(location: str | PathLike[str]) -> str:
     parsed = parse_location(location)
-    if (format := IMAGE_FORMATS.get(PurePath(split_location(parsed)[1]).suffix.lower())) is None:
+    _, name = split_location(parsed)
+    format = IMAGE_FORMATS.get(PurePath(name).suffix.lower())
+    if format is None:
         raise SettingsError(f"{display_location(parsed)}: a contact sheet is an image; use the suffix .jpg or .png")
     return format

@@ -11,6 +11,7 @@ For a unit query, the true cosine similarity is thus within `error` of the estim
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -49,7 +50,9 @@ class Chunk:
         residuals = vectors - center
         scales = np.abs(residuals).max(axis=1, keepdims=True, initial=1e-12) / 127
         levels = np.rint(residuals / scales)
-        rows["start"], rows["end"], rows["scale"], rows["residual"] = starts, ends, scales[:, 0], levels
+        rows["start"], rows["end"] = starts, ends
+        rows["scale"] = scales[:, 0]
+        rows["residual"] = levels
         rows["error"] = np.linalg.norm(residuals - scales * levels, axis=1) + ROUNDING_ERROR
         return cls(center, rows)
 
@@ -87,7 +90,8 @@ class Block:
 
     @classmethod
     def from_chunks(cls, owners: Sequence[int], contents: Sequence[bytes], dim: int) -> Block:
-        center_bytes, dtype = 4 * dim, _row_dtype(dim)
+        center_bytes = 4 * dim  # float32
+        dtype = _row_dtype(dim)
         centers = np.frombuffer(b"".join([content[:center_bytes] for content in contents]), "<f4").reshape(-1, dim)
         rows = [memoryview(content)[center_bytes:] for content in contents]
         first_rows = np.cumsum([0, *map(len, rows[:-1])]) // dtype.itemsize
@@ -112,7 +116,7 @@ class IndexedOutput:
         return json.loads(self.get_content(CLASSES_CHUNK))
 
     def iter_chunks(self) -> Iterator[Chunk]:
-        return map(self._get_chunk, range(-(-self.saved.num_steps // CHUNK_ROWS)))
+        return map(self._get_chunk, range(math.ceil(self.saved.num_steps / CHUNK_ROWS)))
 
     def vector(self, step: int) -> Vectors:
         chunk = self._get_chunk(step // CHUNK_ROWS)
@@ -158,6 +162,7 @@ def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
 
 
 def _read_block(outputs: Sequence[IndexedOutput], chunks: Sequence[tuple[int, int]]) -> Block:
+    """Read chunks, given as (position in `outputs`, chunk number). Those that the cache lacks are recomputed."""
     contents = outputs[0].cache.get_many([(outputs[position].saved.version, number) for position, number in chunks])
     complete = [
         content or outputs[position].get_content(number)
@@ -181,6 +186,7 @@ def get_step_times(features: Features) -> tuple[Seconds, Seconds]:
 
 
 def _encode(features: Features) -> Iterator[tuple[int, bytes]]:
+    """Yield the number and the content of each chunk of an output, and last its class statistics."""
     starts, ends = get_step_times(features)
     for number, (steps, vectors) in enumerate(iter_unit_vectors(features)):
         yield number, Chunk.quantize(vectors, starts[steps], ends[steps]).to_bytes()
@@ -190,7 +196,7 @@ def _encode(features: Features) -> Iterator[tuple[int, bytes]]:
 
 
 def _compute_class_stats(predictions: Sequence[Prediction], durations: Sequence[float]) -> dict[str, list[float]]:
-    """`durations` excludes the overlap of neighboring steps."""
+    """Return {class: [seconds as the top prediction, highest probability, its step]}. `durations` exclude overlaps."""
     by_label: dict[str, list[float]] = {}
     for step, prediction in enumerate(predictions):
         for rank, predicted in enumerate(prediction.classes):
@@ -204,7 +210,8 @@ def _compute_class_stats(predictions: Sequence[Prediction], durations: Sequence[
 
 def _dot_residuals(rows: npt.NDArray[Any], matrix: Vectors) -> Vectors:
     """BLAS would start threads for more than `CHUNK_ROWS` at a time, which costs more than it gains."""
-    residuals, starts = rows["residual"], range(0, len(rows), CHUNK_ROWS)
+    residuals = rows["residual"]
+    starts = range(0, len(rows), CHUNK_ROWS)
     products = [residuals[start : start + CHUNK_ROWS].astype(np.float32) @ matrix for start in starts]
     return np.concatenate(products) * rows["scale"][:, None]
 

@@ -1,6 +1,7 @@
-"""Embed a search query (a text, an image or a time range) in the space of the saved features."""
-# MERGED query_images: Read a query image as extraction would, so that the same pixels give the same embedding.
-# MERGED feature_choice: Choose the outputs that a query can be compared with.
+"""Choose the saved features that a query can be compared with, and embed the query in their space.
+
+A query image is read as extraction would read it, so that the same pixels give the same embedding.
+"""
 
 from __future__ import annotations
 
@@ -59,9 +60,62 @@ MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, use
 VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *FRAME_SKIPPING_SETTINGS)
 
 MAX_QUERY_PIXELS = 50_000_000
-UNSUPPORTED = "unsupported image format: choose a JPEG, PNG or WebP file"
+UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"
 # Replaces the reader's advice, which names options of `extract`.
-ADVICE = "convert the image to opaque 8-bit RGB first"
+IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
+
+
+def check_outputs(items: CatalogItems) -> None:
+    """Warn about the outputs without metadata. Raises OutputError if there are no others."""
+    without_metadata = sum(saved.metadata is None for saved in items.features)
+    if without_metadata:
+        message = "%s: %s not searched, as no metadata names the model or the video"
+        log.warning(message, items.index.name, pluralize(without_metadata, "output"))
+    if without_metadata == len(items.features):
+        raise OutputError(
+            f"{items.index.name}: no saved features; if these are videos, first run `video-features extract "
+            "siglip VIDEOS --fps 1 -o index`, and search index"
+        )
+
+
+def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
+    if items.transcripts:
+        items.index.warn_about_other_settings(saved.model for saved in items.transcripts)
+        return items.transcripts
+    root = items.index.root
+    advice = _suggest_extraction(root, f"video-features extract {SPEECH}")
+    raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
+
+
+def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: str | None) -> list[CatalogFeatures]:
+    """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
+    root = items.index.root
+    outputs = [saved for saved in items.features if saved.metadata and saved.is_chosen]
+    spaces: dict[str, list[CatalogFeatures]] = {}
+    for saved in outputs:
+        if saved.is_searchable:
+            spaces.setdefault(saved.space, []).append(saved)
+    groups = [group for group in spaces.values() if group[0].output.matches(feature)]
+    if not groups:
+        raise SettingsError(_explain_missing_embeddings(root, outputs, feature))
+    fitting = groups
+    if len(groups) > 1:  # a single model reports better why it does not fit
+        fitting = [group for group in groups if _can_embed(group[0], queries)]
+    if len(fitting) == 1:
+        items.index.warn_about_other_settings([fitting[0][0].model])
+        return fitting[0]
+    folder = display_location(root)
+    models = list(dict.fromkeys(group[0].model for group in fitting or groups))
+    if not fitting:
+        kinds = {TextQuery: "a text", ImageQuery: "an image"}
+        needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
+        advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
+        raise SettingsError(f"{folder}: none of its models ({', '.join(models)}) can embed {needs}; {advice}")
+    if len(models) > 1:
+        choices = " or ".join(f'--feature "{model}"' for model in models)
+        raise SettingsError(f"{folder} has several features that fit the query; choose one with {choices}")
+    folders = " or ".join(display_location(split_location(group[0].output.files[0])[0]) for group in fitting)
+    raise SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
 
 
 @lru_cache(maxsize=256)
@@ -71,20 +125,22 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
     try:
         settings = _model_settings(saved)
         # Importing PyTorch takes seconds and 600 MB: avoid it for families without a text setting.
-        with nullcontext() if "pred_texts" in get_setting_names(family(feature).Settings) else cached_only():
+        has_text_setting = "pred_texts" in get_setting_names(family(feature).Settings)
+        with nullcontext() if has_text_setting else cached_only():
             extractor = _build_extractor(feature, settings)
     except (VideoFeaturesError, ImportError, CacheMissError):  # a plug-in or an extra may not be installed
         return False
     return extractor.streams[0].load_text_encoder is not None
 
 
-def compute_query_vectors(index: OutputIndex, outputs: Sequence[CatalogFeatures], wanted: Sequence[Query]) -> Vectors:
+def compute_query_vectors(index: OutputIndex, outputs: Sequence[CatalogFeatures], queries: Sequence[Query]) -> Vectors:
     """Return one vector per query, (Q, D), in the embedding space that `outputs` share."""
-    saved, vectors = outputs[0], dict[Query, Vectors]()
-    texts = [query for query in wanted if isinstance(query, TextQuery)]
+    saved = outputs[0]
+    vectors: dict[Query, Vectors] = {}
+    texts = [query for query in queries if isinstance(query, TextQuery)]
     if texts:
         vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts]), strict=True))
-    for query in wanted:
+    for query in queries:
         try:
             if isinstance(query, ImageQuery):
                 vectors[query], warnings = embed_image_query(saved, query.image)
@@ -95,7 +151,7 @@ def compute_query_vectors(index: OutputIndex, outputs: Sequence[CatalogFeatures]
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
             raise SettingsError(f"{escape_unprintable(query.label)}: {error}") from error
-    return np.stack([vectors[query] for query in wanted])
+    return np.stack([vectors[query] for query in queries])
 
 
 def check_query_vector(saved: CatalogFeatures, vector: Vectors) -> None:
@@ -127,7 +183,7 @@ def describe_truncation(saved: CatalogFeatures, text: str) -> str | None:
 
 
 def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
-    """Return the embedding of an image, and the warnings about it. See `read_query_image`.
+    """Return the embedding of an image, and the warnings about it. See `_read_query_image`.
 
     This fails for models that need a clip of several frames.
     """
@@ -136,8 +192,8 @@ def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) 
     settings = {name: value for name, value in _model_settings(saved).items() if name not in VIDEO_SETTINGS}
     feature = saved.output.feature
     parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=feature)
-    frame, warnings = read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
-    extractor = _extractor(feature, json.dumps(settings))
+    frame, warnings = _read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
+    extractor = _get_loaded_extractor(feature, json.dumps(settings))
     _warn_if_weights_changed(saved)
     try:
         features = extractor.extract(frame[None], source_fps=1)
@@ -150,15 +206,18 @@ def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) 
 
 def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vectors:
     """Return the mean of the normalized embeddings that a time range covers, weighted by their duration."""
-    sums, time_range = [], TimeRanges(np.array([start], float), np.array([end], float))
+    time_range = TimeRanges(np.array([start], float), np.array([end], float))
+    sums = []
     for features in parts:
         lookup = find_steps(replace(features, end_seconds=get_step_times(features)[1]), time_range)
-        (covered,), key = lookup.slices(), next(iter(features.values))
+        (covered,) = lookup.slices()
+        key = next(iter(features.values))
         steps, weights = lookup.steps[covered], lookup.weights[covered].astype(np.float32)
         for first in range(0, len(steps), CHUNK_ROWS):
             chunk = slice(first, first + CHUNK_ROWS)
             sums.append(weights[chunk] @ l2_normalize(to_vectors(features, key, steps[chunk])))
-    if not (total := np.sum(sums, axis=0)).any():
+    total = np.sum(sums, axis=0)
+    if not total.any():
         where = f"at {start:.2f} s" if end - start < 0.01 else f"from {start:.2f} s to {end:.2f} s"
         raise SettingsError(f"there are no embeddings {where}")
     return l2_normalize(total)
@@ -166,18 +225,20 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
 
 def _embed_moment(index: OutputIndex, outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
     """Use the saved embeddings if the video is among `outputs`, and else run the model on it."""
-    start, end = video.start_seconds or 0, math.inf if video.end_seconds is None else video.end_seconds
+    start = video.start_seconds or 0
+    end = math.inf if video.end_seconds is None else video.end_seconds
     is_array = isinstance(video.source, np.ndarray)
     matches = [] if is_array else index.match_paths([video.path])[video.path]
     label = outputs[0].model
-    if found := prefer_entire_videos([match for match in matches if label in match.outputs]):
+    found = prefer_entire_videos([match for match in matches if label in match.outputs])
+    if found:
         return embed_span_query((match.outputs[label].load() for match in found), start, end)
     if matches and matches[0].sources and not is_remote(matches[0].path):  # it has only other features
         video = Video(matches[0].path, video.start_seconds, video.end_seconds)
     if not (is_array or is_remote(video.path) or to_local_path(video.path).exists()):
         example = escape_unprintable(PurePath(outputs[0].output.source).name)
         raise SettingsError(f"no such file, nor a video in the searched folder; give a path, or a name like {example}")
-    extractor = _extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
+    extractor = _get_loaded_extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
     _warn_if_weights_changed(outputs[0])
     return embed_span_query([extractor.extract(video)], 0, math.inf)
 
@@ -191,9 +252,10 @@ def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:
 @lru_cache(maxsize=16)  # warn once
 def _warn_if_weights_changed(saved: CatalogFeatures) -> None:
     """A model's name may now refer to a newer checkpoint than the one that computed the features."""
-    if not (recorded := saved.metadata.provenance.weights if saved.metadata else {}):
+    recorded = saved.metadata.provenance.weights if saved.metadata else {}
+    if not recorded:
         return
-    extractor = _build(saved.output.feature, json.dumps(_model_settings(saved)))
+    extractor = _get_unloaded_extractor(saved.output.feature, json.dumps(_model_settings(saved)))
     stream = extractor.streams[0]
     if stream.key in recorded and recorded[stream.key].sha256 != extractor.get_runner(stream).local_weights.sha256:
         message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
@@ -208,7 +270,7 @@ def _build_extractor(feature: str, settings: dict[str, Any]) -> Extractor:
 
 # The last model of each kind stays loaded. The settings are passed as JSON to be hashable.
 @lru_cache(maxsize=1)
-def _build(feature: str, settings: str) -> Extractor:
+def _get_unloaded_extractor(feature: str, settings: str) -> Extractor:
     return _build_extractor(feature, json.loads(settings))
 
 
@@ -216,17 +278,17 @@ def _build(feature: str, settings: str) -> Extractor:
 def _text_encoder(feature: str, settings: str) -> TextEmbedder:
     from .text_embeddings import TextEmbedder
 
-    return TextEmbedder(_build(feature, settings))
+    return TextEmbedder(_get_unloaded_extractor(feature, settings))
 
 
 @lru_cache(maxsize=1)
-def _extractor(feature: str, settings: str) -> Extractor:
+def _get_loaded_extractor(feature: str, settings: str) -> Extractor:
     from ...models.loading import load_extractor
 
     return load_extractor(_build_extractor(feature, json.loads(settings)))
 
 
-def read_query_image(image: str | bytes | Image.Image, options: ReadOptions) -> tuple[RGB, list[str]]:
+def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) -> tuple[RGB, list[str]]:
     """Return an image as uint8 (H, W, 3), and the reader's warnings about it.
 
     Args:
@@ -243,7 +305,7 @@ def read_query_image(image: str | bytes | Image.Image, options: ReadOptions) -> 
     else:
         frame, warnings = _read_file(_find_file(image), options)
     warnings.finish()
-    return frame, [f"{text.partition('; ')[0]}; {ADVICE}" for text in warnings.texts()]
+    return frame, [f"{text.partition('; ')[0]}; {IMAGE_ADVICE}" for text in warnings.texts()]
 
 
 def _find_file(location: str) -> Path:
@@ -258,7 +320,7 @@ def _find_file(location: str) -> Path:
 def _read_upload(content: bytes, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
     image_format = _check_header(io.BytesIO(content))
     if image_format is None:  # FFmpeg would also open a playlist, and the files that it names
-        raise SettingsError(UNSUPPORTED)
+        raise SettingsError(UNSUPPORTED_IMAGE_MESSAGE)
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, f"image.{image_format.lower()}")
         path.write_bytes(content)
@@ -305,58 +367,8 @@ def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, So
         raise SettingsError(one_line_message(error)) from error
 
 
-def check_outputs(items: CatalogItems) -> None:
-    """Warn about the outputs without metadata. Raises OutputError if there are no others."""
-    without_metadata = sum(saved.metadata is None for saved in items.features)
-    if without_metadata:
-        message = "%s: %s not searched, as no metadata names the model or the video"
-        log.warning(message, items.index.name, pluralize(without_metadata, "output"))
-    if without_metadata == len(items.features):
-        raise OutputError(
-            f"{items.index.name}: no saved features; if these are videos, first run `video-features extract "
-            "siglip VIDEOS --fps 1 -o index`, and search index"
-        )
-
-
-def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
-    if items.transcripts:
-        items.index.warn_about_other_settings(saved.model for saved in items.transcripts)
-        return items.transcripts
-    root = items.index.root
-    advice = _suggest_extraction(root, f"video-features extract {SPEECH}")
-    raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
-
-
-def select_embeddings(items: CatalogItems, wanted: Sequence[Query], feature: str | None) -> list[CatalogFeatures]:
-    """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
-    root, outputs = items.index.root, [saved for saved in items.features if saved.metadata and saved.is_chosen]
-    spaces: dict[str, list[CatalogFeatures]] = {}
-    for saved in outputs:
-        if saved.is_searchable:
-            spaces.setdefault(saved.space, []).append(saved)
-    groups = fitting = [group for group in spaces.values() if group[0].output.matches(feature)]
-    if not groups:
-        raise SettingsError(_explain_missing_embeddings(root, outputs, feature))
-    if len(groups) > 1:  # a single model reports better why it does not fit
-        fitting = [group for group in groups if _fits(group[0], wanted)]
-    if len(fitting) == 1:
-        items.index.warn_about_other_settings([fitting[0][0].model])
-        return fitting[0]
-    folder, models = display_location(root), list(dict.fromkeys(group[0].model for group in fitting or groups))
-    if not fitting:
-        kinds = {TextQuery: "a text", ImageQuery: "an image"}
-        needs = " and ".join(name for kind, name in kinds.items() if any(isinstance(one, kind) for one in wanted))
-        advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-        raise SettingsError(f"{folder}: none of its models ({', '.join(models)}) can embed {needs}; {advice}")
-    if len(models) > 1:
-        choices = " or ".join(f'--feature "{model}"' for model in models)
-        raise SettingsError(f"{folder} has several features that fit the query; choose one with {choices}")
-    folders = " or ".join(display_location(split_location(group[0].output.files[0])[0]) for group in fitting)
-    raise SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
-
-
-def _fits(saved: CatalogFeatures, wanted: Sequence[Query]) -> bool:
-    kinds = set(map(type, wanted))
+def _can_embed(saved: CatalogFeatures, queries: Sequence[Query]) -> bool:
+    kinds = set(map(type, queries))
     if ImageQuery in kinds and not saved.is_frame_wise:
         return False
     return TextQuery not in kinds or supports_text_search(saved)
@@ -364,7 +376,8 @@ def _fits(saved: CatalogFeatures, wanted: Sequence[Query]) -> bool:
 
 def _explain_missing_embeddings(root: Location, outputs: Sequence[CatalogFeatures], feature: str | None) -> str:
     folder = display_location(root)
-    if models := list(dict.fromkeys(saved.model for saved in outputs if saved.is_searchable)):
+    models = list(dict.fromkeys(saved.model for saved in outputs if saved.is_searchable))
+    if models:
         choices = " or ".join(f'--feature "{model}"' for model in models)
         return f"{folder} has no embeddings of {feature!r}; use {choices}"
     features = sorted({saved.output.feature for saved in outputs})

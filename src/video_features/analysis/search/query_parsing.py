@@ -61,22 +61,27 @@ class MomentQuery(Query):
 def parse_queries(**arguments: Any) -> list[Query]:
     """Parse the arguments `text`, `image`, `like` and `said`, each of which is None, one query or several."""
     queries: list[Query] = []
-    for name, given in arguments.items():
-        is_single = isinstance(given, str | bytes) or not isinstance(given, Iterable) or getattr(given, "ndim", 0) == 3
-        for value in [] if given is None else [given] if is_single else given:
+    for name, argument in arguments.items():
+        if argument is None:
+            continue
+        is_image_array = getattr(argument, "ndim", 0) == 3
+        is_single = isinstance(argument, str | bytes) or not isinstance(argument, Iterable) or is_image_array
+        values = [argument] if is_single else argument
+        for value in values:
             queries.append(_parse_query(name, value, len(queries) + 1))
     return queries
 
 
 def read_queries(file: str | PathLike[str]) -> list[Query]:
     """Read one text per line, or JSON Lines or CSV with one of the `FILE_KEYS` in each row."""
-    name, queries = fspath(file), list[Query]()
-    for number, record in _iter_records(name):
-        given = [(FILE_KEYS[key], value) for key, value in record.items() if key in FILE_KEYS and value]
+    name = fspath(file)
+    queries = []
+    for number, row in _iter_rows(name):
+        arguments = [(FILE_KEYS[key], value) for key, value in row.items() if key in FILE_KEYS and value]
         try:
-            if len(given) != 1:
+            if len(arguments) != 1:
                 raise SettingsError('expected one of query, image, like and said, as in {"query": "a dog"}')
-            queries.append(_parse_query(*given[0], number))
+            queries.append(_parse_query(*arguments[0], number))
         except SettingsError as error:
             raise SettingsError(f"{name}, line {number}: {error}") from None
     if not queries:
@@ -84,19 +89,22 @@ def read_queries(file: str | PathLike[str]) -> list[Query]:
     return queries
 
 
-def _iter_records(file: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
-    content, suffix = read_text_file(file, file), PurePath(file).suffix.lower()
+def _iter_rows(file: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
+    """Yield the line number and the cells of each row of a file of queries."""
+    content = read_text_file(file, file)
+    suffix = PurePath(file).suffix.lower()
     if suffix in (".csv", ".tsv"):
-        yield from _iter_csv_records(file, content, "," if suffix == ".csv" else "\t")
+        yield from _iter_csv_rows(file, content, "," if suffix == ".csv" else "\t")
         return
     if suffix in JSON_SUFFIXES and content.lstrip().startswith("["):
         raise SettingsError(f'{file}: expected JSON Lines, found an array; write one {{"query": "a dog"}} per line')
     for number, line in enumerate(content.split("\n"), start=1):
-        if line := line.strip("\ufeff \t"):
+        line = line.strip("\ufeff \t")
+        if line:
             yield number, _parse_json_object(line) if suffix in JSON_SUFFIXES else {"query": line}
 
 
-def _iter_csv_records(file: str, content: str, delimiter: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
+def _iter_csv_rows(file: str, content: str, delimiter: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
     reader = csv.reader(io.StringIO(content), delimiter=delimiter)
     header = [name.strip().lower() for name in next(reader, [])]
     if FILE_KEYS.keys().isdisjoint(header):
@@ -109,12 +117,14 @@ def _iter_csv_records(file: str, content: str, delimiter: str) -> Iterator[tuple
 
 def _parse_json_object(line: str) -> Mapping[str, Any]:
     try:
-        return record if isinstance(record := json.loads(line), dict) else {}
+        value = json.loads(line)
     except (ValueError, RecursionError):
         return {}
+    return value if isinstance(value, dict) else {}
 
 
 def _parse_query(name: str, value: object, number: int) -> Query:
+    """Parse a value of the argument `name` of `search`. `number` labels an image that has no path."""
     if name == "image":
         return _parse_image(value, number)
     if name == "like":
@@ -123,8 +133,9 @@ def _parse_query(name: str, value: object, number: int) -> Query:
         raise SettingsError(f"{name} must be one or more non-empty strings, got {short_repr(value)}")
     if name == "said":
         return SpokenQuery(value)
+    option = _get_option_for_file(value)
     # Unlike pathlib, os.path accepts a text of any length.
-    if (option := _get_option_for_file(value)) and os.path.isfile(value):  # noqa: PTH113
+    if option and os.path.isfile(value):  # noqa: PTH113
         raise SettingsError(f"{value} is a file, not a description; to search with it, pass it as --{option}")
     return TextQuery(value)
 
@@ -162,5 +173,6 @@ def _parse_moment(value: object) -> MomentQuery:
     start, end = map(try_parse_time, parse_time_pair(match[2]) or (match[2], match[2]))
     if start is None or end is None:
         raise SettingsError(f"{text}: expected a time or a range after @, such as @12, @12-15 or @1:02-1:05")
-    video = Video(match[1], float(start), float(start) + INSTANT_SECONDS if end == start else float(end))
+    end_seconds = float(start) + INSTANT_SECONDS if end == start else float(end)
+    video = Video(match[1], float(start), end_seconds)
     return MomentQuery(f"{video.shown}@{match[2]}", video)

@@ -87,7 +87,8 @@ def _are_overlapping(first: SearchHit, second: SearchHit) -> bool:
 def _scan_index(outputs: Sequence[IndexedOutput], directions: Vectors) -> tuple[Scores, npt.NDArray[np.float64]]:
     """Return upper bounds for the scores of each output, (outputs, Q), and the mean score over all time, (Q,)."""
     bounds = np.full((len(outputs), directions.shape[1]), -np.inf, np.float32)
-    totals, seconds = np.zeros(directions.shape[1]), 0.0
+    totals = np.zeros(directions.shape[1])
+    seconds = 0.0
     for block in iter_blocks(outputs):
         center_scores = block.centers @ directions
         highest = block.dot_residuals(directions) + block.rows["error"][:, None]
@@ -101,6 +102,7 @@ def _scan_index(outputs: Sequence[IndexedOutput], directions: Vectors) -> tuple[
 def _iter_best_first(
     outputs: Sequence[IndexedOutput], direction: Vectors, bounds: Scores, mean: float | None
 ) -> Iterator[tuple[CatalogFeatures, SearchHit]]:
+    """Yield the hits of all outputs by descending score. An output is read only once its bound is the highest."""
     # One item per output: (−score, index, its best remaining hit or None while it is unread, its further hits).
     queue: list[tuple[float, int, SearchHit | None, Iterator[SearchHit] | None]]
     queue = [(-bound, index, None, None) for index, bound in enumerate(bounds.tolist())]
@@ -110,7 +112,8 @@ def _iter_best_first(
         if hit is not None:
             yield outputs[index].saved, hit
         further = further or _iter_output_hits(outputs[index], direction, mean)
-        if (hit := next(further, None)) is not None:
+        hit = next(further, None)
+        if hit is not None:
             heapq.heappush(queue, (-hit.score, index, hit, further))
 
 
@@ -128,8 +131,9 @@ def _iter_output_hits(output: IndexedOutput, direction: Vectors, mean: float | N
         ranges = _iter_peak_ranges(scores, starts, ends, mean)
     for step, start, end in ranges:
         best = output.saved.get_frame_seconds(float(starts[step]), float(ends[step]))
-        video, score, embedding = output.saved.video, float(scores[step]), output.vector(step)
-        yield SearchHit(video, float(start), float(video.limit_end(start, end)), best, score, embedding=embedding)
+        video = output.saved.video
+        end = float(video.limit_end(start, end))
+        yield SearchHit(video, float(start), end, best, float(scores[step]), embedding=output.vector(step))
 
 
 def _score_saved_embeddings(output: IndexedOutput, direction: Vectors) -> tuple[Scores, Seconds, Seconds]:

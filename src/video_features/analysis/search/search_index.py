@@ -41,7 +41,8 @@ class IndexEntry(IndexedOutput):
         classes = self.load_class_stats()
         self.labels = tuple(map(sys.intern, classes))
         self.classes = np.array([tuple(stats) for stats in classes.values()], CLASS_STATS)
-        times, total = [], np.zeros(saved.dim, np.float32)
+        times = []
+        total = np.zeros(saved.dim, np.float32)
         for chunk in self.iter_chunks():
             times.append(np.stack([chunk.rows["start"], chunk.rows["end"]]))
             total += chunk.seconds * chunk.center
@@ -79,7 +80,8 @@ class IndexSnapshot:
     @classmethod
     def build(cls, entries: Sequence[IndexEntry], previous: IndexSnapshot | None) -> IndexSnapshot:
         """Reuse the previous PCA until the number of embeddings doubles, so that the map and colors stay stable."""
-        count, base = sum(map(len, entries)), previous
+        count = sum(map(len, entries))
+        base = previous
         if base is None or count >= 2 * base.fitted:
             sample = np.stack([entry.vector(step) for entry, step in sample_steps(entries, PCA_SAMPLES)])
             axes = compute_principal_axes(sample, PCA_COMPONENTS)
@@ -92,7 +94,8 @@ class IndexSnapshot:
 
     def shortlist(self, query: Vectors, num_steps: int) -> list[IndexEntry]:
         """Return the entries whose sketches match the query best, until they total `num_steps`."""
-        entries, projected = list(self.sketches), query @ self.axes
+        entries = list(self.sketches)
+        projected = query @ self.axes
         best = [(sketch.quantized.astype(np.float32) @ projected).max() for sketch in self.sketches.values()]
         order = np.argsort(np.negative(best))
         count = np.searchsorted(np.cumsum([len(entries[index]) for index in order]), num_steps) + 1
@@ -123,7 +126,8 @@ class SearchIndex:
         self._wanted: Sequence[CatalogFeatures] = ()
         self._changed = threading.Condition()
         self.snapshot: IndexSnapshot | None = None
-        self.progress, self.changes = 1.0, 0
+        self.progress = 1.0
+        self.changes = 0
 
     def update(self, features: Sequence[CatalogFeatures]) -> None:
         """Index the new ones among `features` in the background, and drop the entries that are not listed."""
@@ -140,12 +144,14 @@ class SearchIndex:
 
     def entries(self) -> list[IndexEntry]:
         """Return the entries that are indexed so far."""
-        return list(filter(None, map(self._entries.get, self._wanted)))
+        entries = [self._entries.get(saved) for saved in self._wanted]
+        return [entry for entry in entries if entry]
 
     def _index_until_current(self) -> None:
         while True:
+            wanted = self._wanted
             with suppress(VideoFeaturesError):  # deleted in the meantime, which the next rescan will detect
-                self._index(wanted := self._wanted)
+                self._index(wanted)
             with self._changed:
                 self.changes += 1
                 if wanted is self._wanted:

@@ -116,7 +116,8 @@ def _compile_for_style(phrase: str, style: NumberStyle) -> re.Pattern[str]:
 
 def load_folded_text(saved: CatalogFeatures, cache: IndexCache) -> str:
     """Return the folded transcript of a `speech` output. Raises OutputError if it is not cached, and unreadable."""
-    if (content := cache.get(saved.version, FOLDING_VERSION)) is None:
+    content = cache.get(saved.version, FOLDING_VERSION)
+    if content is None:
         speech = saved.output.load()
         content = _get_number_style(speech).fold("".join(_fold_words(speech))).encode()
         cache.put(saved.version, FOLDING_VERSION, content)
@@ -151,14 +152,17 @@ def _find_phrase(saved: CatalogFeatures, patterns: PhrasePatterns, cache: IndexC
     if not any(pattern.search(folded) for pattern in set(patterns.values())):
         return
     speech = saved.output.load()
-    words, sentences = _fold_words(speech), split_sentences(speech)
-    word_ends, sentence_stops = list(accumulate(map(len, words))), [sentence.words.stop for sentence in sentences]
+    words = _fold_words(speech)
+    word_ends = list(accumulate(map(len, words)))  # in the folded text
+    sentences = split_sentences(speech)
+    sentence_stops = [sentence.words.stop for sentence in sentences]
     style = _get_number_style(speech)
     matches = patterns[style].finditer(style.fold("".join(words)))
     # A stored word may hold several matches: "ha-ha".
-    for first, last in dict.fromkeys(
+    word_ranges = dict.fromkeys(
         (bisect_right(word_ends, match.start()), bisect_right(word_ends, match.end() - 1)) for match in matches
-    ):
+    )
+    for first, last in word_ranges:
         opening, closing = (sentences[bisect_right(sentence_stops, word)] for word in (first, last))
         context = make_phrase(speech, range(opening.words.start, closing.words.stop))
         phrase = make_phrase(speech, range(first, last + 1))

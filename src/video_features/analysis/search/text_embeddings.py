@@ -83,7 +83,8 @@ def _is_query_file(storage: Storage, name: str) -> bool:
 
 def _read_queries(file: str) -> Iterator[tuple[int, str]]:
     for number, line in enumerate(read_text_file(file, file).split("\n"), start=1):
-        if not (line := line.strip("\ufeff \t")):  # concatenated files have byte order marks in the middle
+        line = line.strip("\ufeff \t")  # concatenated files have byte order marks in the middle
+        if not line:
             continue
         try:
             item = json.loads(line)

@@ -1,5 +1,4 @@
 """The columns of the table. Each class computes one group of them, for all rows of a video at once."""
-# MERGED duplicate_columns: Adds the result of `duplicates` to the table.
 
 from __future__ import annotations
 
@@ -25,7 +24,9 @@ from ..duplicates.duplicate_pairs import KEEP_FILE, REPORT_FORMATS
 from .saved_videos import LoadedVideo, SavedRun
 
 Cells = dict[str, Sequence[Any]]  # one value per row; columns without values may be left out
-DECIMALS = 4
+DECIMALS = 4  # of measures, probabilities and similarities, whose further digits are noise
+TIME_DECIMALS = 6  # microseconds, as in segment tables
+LOUDNESS_DECIMALS = 2
 PAIRWISE_MEASURES = ("camera_motion", "object_motion", "frozen")  # these compare a step with its neighbors
 
 
@@ -33,11 +34,6 @@ class ColumnGroup(Protocol):
     @property
     def types(self) -> Mapping[str, type]: ...
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells: ...
-
-
-def to_cells(values: npt.NDArray[np.float64], decimals: int = DECIMALS) -> list[float | None]:
-    """Round values as they are saved, so that a condition gives the same rows here and on the file. NaN is None."""
-    return [None if value != value else value for value in (values.round(decimals) + 0.0).tolist()]
 
 
 class SourceColumns:
@@ -48,13 +44,14 @@ class SourceColumns:
         return {"seconds": float, "width": int, "height": int, "fps": float, "source_seconds": float}
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
-        source, count = video.source, len(ranges.starts)
+        source = video.source
+        count = len(ranges.starts)
         # Without a declared end, the time steps of a time range do not reveal that of the video.
         duration = source.duration_seconds if video.saved.segment else video.end_seconds
-        fps, duration = to_cells(np.array([source.fps, duration], float), 6)
+        fps, duration = _to_cells(np.array([source.fps, duration], float), TIME_DECIMALS)
         width, height = (source.height, source.width) if source.transposed else (source.width, source.height)
         constants = {"width": width, "height": height, "fps": fps, "source_seconds": duration}
-        seconds = to_cells(ranges.ends - ranges.starts, 6)
+        seconds = _to_cells(ranges.ends - ranges.starts, TIME_DECIMALS)
         return {"seconds": seconds, **{name: [value] * count for name, value in constants.items()}}
 
 
@@ -66,16 +63,21 @@ class QualityColumns:
         return dict.fromkeys(MEASURE_UNITS, float)
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
-        if (features := video.get(QUALITY)) is None:
+        features = video.get(QUALITY)
+        if features is None:
             return {}
-        lookup, cells = find_steps(features, ranges), Cells()
+        lookup = find_steps(features, ranges)
         # `quality` cannot recognize a jump cut or a dissolve, but a range usually ends there.
         interior = lookup.without_edges() if ranges.steps_of is None else lookup
+        cells: Cells = {}
         for name, values in features.measures.items():
             if name == "loudness":
-                cells[name] = to_cells(10 * np.log10(lookup.mean(10 ** (values.astype(np.float64) / 10))), 2)
+                power = 10 ** (values.astype(np.float64) / 10)
+                cells[name] = _to_cells(10 * np.log10(lookup.mean(power)), LOUDNESS_DECIMALS)
+            elif name in PAIRWISE_MEASURES:
+                cells[name] = _to_cells(interior.mean(values))
             else:
-                cells[name] = to_cells((interior if name in PAIRWISE_MEASURES else lookup).mean(values))
+                cells[name] = _to_cells(lookup.mean(values))
         return cells
 
 
@@ -87,19 +89,22 @@ class PredictionColumns:
         self.types = {f"{prefix}prediction": str, f"{prefix}probability": float}
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
-        if (features := video.get(self._label)) is None or not features.predictions:
+        features = video.get(self._label)
+        if features is None or not features.predictions:
             return {}
-        lookup, streams = find_steps(features, ranges), list(features.predictions.values())
+        lookup = find_steps(features, ranges)
+        streams = list(features.predictions.values())
         names, probabilities = [], []
         for part in lookup.slices():
-            totals, weights = Counter[str | None](), lookup.weights[part] / lookup.weights[part].sum() / len(streams)
+            totals = Counter[str | None]()
+            weights = lookup.weights[part] / lookup.weights[part].sum() / len(streams)
             for step, weight in zip(lookup.steps[part].tolist(), weights.tolist(), strict=True):
                 for predictions in streams:
                     totals.update({score.label: weight * score.probability for score in predictions[step].classes})
             name, probability = max(totals.items(), key=lambda item: item[1], default=(None, np.nan))
             names.append(name)
             probabilities.append(probability)
-        return dict(zip(self.types, (names, to_cells(np.array(probabilities))), strict=True))
+        return dict(zip(self.types, (names, _to_cells(np.array(probabilities))), strict=True))
 
 
 def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[PredictionColumns]:
@@ -108,9 +113,10 @@ def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[Pred
     labels = [label for label in labels if label in run.find_labels(feature)] or labels
     features = [run.by_label[label][0].feature for label in labels]
     for label, name in zip(labels, features, strict=True):
-        run.choose_label((other for other in labels if run.by_label[other][0].feature == name), "predictions")
+        same_feature = [other for other in labels if run.by_label[other][0].feature == name]
+        run.choose_label(same_feature, "predictions")  # raises for two models, whose columns would have the same name
         run.warn_if_incomplete(label, "their predictions are empty")
-        yield PredictionColumns(label, f"{name}_" if labels[1:] else "")
+        yield PredictionColumns(label, f"{name}_" if len(labels) > 1 else "")
 
 
 class TranscriptColumn:
@@ -119,9 +125,11 @@ class TranscriptColumn:
         self.types = {"transcript": str}
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
-        if (features := video.get(self._label)) is None:
+        features = video.get(self._label)
+        if features is None:
             return {}
-        lookup, words = find_words(features, ranges), get_words(features)
+        lookup = find_words(features, ranges)
+        words = get_words(features)
         return {"transcript": [join_words(words[step] for step in lookup.steps[part]) for part in lookup.slices()]}
 
 
@@ -141,14 +149,15 @@ class SimilarityColumns:
         self._vectors: npt.NDArray[np.float32] | None = None  # embedded on first use, after the condition is checked
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
-        if not (features := video.get(self.label)):
+        features = video.get(self.label)
+        if not features:
             return {}
         if self._vectors is None:
             self._vectors = l2_normalize(self._embed())
         blocks = video.saved.outputs[self.label].iter_vectors(next(iter(features.values)), features)
         cosines = np.concatenate([l2_normalize(block) @ self._vectors.T for block in blocks])  # (N, texts)
         lookup = find_steps(features, ranges)
-        return {name: to_cells(lookup.mean(values)) for name, values in zip(self.types, cosines.T, strict=True)}
+        return {name: _to_cells(lookup.mean(values)) for name, values in zip(self.types, cosines.T, strict=True)}
 
 
 def name_similarity_columns(count: int) -> list[str]:
@@ -185,12 +194,39 @@ class DuplicateColumns:
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
         lengths = ranges.ends - ranges.starts
-        groups, duplicated = np.full(len(lengths), None), np.zeros(len(lengths))
+        groups = np.full(len(lengths), None)
+        duplicated = np.zeros(len(lengths))  # seconds
+        # Duplicates come last, so their group wins if a row also overlaps an original.
         for match in sorted(self._matches.get(video.saved.path, ()), key=lambda match: match.is_duplicate):
             overlaps = (ranges.ends.clip(max=match.end) - ranges.starts.clip(min=match.start)).clip(min=0)
-            groups[2 * overlaps > lengths.clip(max=match.end - match.start)] = match.group
-            duplicated += overlaps * match.is_duplicate
-        return {"duplicate_group": groups.tolist(), "is_duplicate": (2 * duplicated > lengths).tolist()}
+            shorter = lengths.clip(max=match.end - match.start)
+            groups[overlaps > shorter / 2] = match.group
+            if match.is_duplicate:
+                duplicated += overlaps
+        return {"duplicate_group": groups.tolist(), "is_duplicate": (duplicated > lengths / 2).tolist()}
+
+
+def list_pairs_files(root: Location) -> list[Location]:
+    """Return where an output folder may have a table of pairs."""
+    return [join_location(root, f"duplicates/pairs.{format}") for format in REPORT_FORMATS]
+
+
+def find_pairs_file(root: Location) -> str | None:
+    """Return the table of pairs that `duplicates` wrote into an output folder. Raises SettingsError for two."""
+    listing = open_storage(root).list_folder("duplicates")
+    folder = join_location(root, "duplicates")
+    names = [f"pairs.{format}" for format in REPORT_FORMATS]
+    files = [str(join_location(folder, name)) for name in names if name in listing]
+    if len(files) > 1:
+        choices = " or ".join(f"--duplicates {display_location(file)}" for file in files)
+        raise SettingsError(f"{display_location(folder)} has two tables of pairs; choose one with {choices}")
+    return files[0] if files else None
+
+
+def _to_cells(values: npt.NDArray[np.float64], decimals: int = DECIMALS) -> list[float | None]:
+    """Round values as they are saved, so that a condition gives the same rows here and on the file. NaN is None."""
+    rounded = values.round(decimals) + 0.0  # the addition turns -0.0 into 0.0
+    return [None if math.isnan(value) else value for value in rounded.tolist()]
 
 
 def _get_current_path(index: OutputIndex, path: str) -> str:
@@ -205,19 +241,3 @@ def _list_kept_paths(index: OutputIndex, pairs_file: str) -> list[str]:
     if open_storage(folder).size(KEEP_FILE) is None:
         return [video.path for video in index.videos]
     return [row.path for row in read_segment_table(str(join_location(folder, KEEP_FILE)), allow_names=True)]
-
-
-def list_pairs_files(root: Location) -> list[Location]:
-    """Return where an output folder may have a table of pairs."""
-    return [join_location(root, f"duplicates/pairs.{format}") for format in REPORT_FORMATS]
-
-
-def find_pairs_file(root: Location) -> str | None:
-    """Return the table of pairs that `duplicates` wrote into an output folder. Raises SettingsError for two."""
-    listing = open_storage(root).list_folder("duplicates")
-    folder = join_location(root, "duplicates")
-    files = [str(join_location(folder, name)) for format in REPORT_FORMATS if (name := f"pairs.{format}") in listing]
-    if files[1:]:
-        choices = " or ".join(f"--duplicates {display_location(file)}" for file in files)
-        raise SettingsError(f"{display_location(folder)} has two tables of pairs; choose one with {choices}")
-    return files[0] if files else None

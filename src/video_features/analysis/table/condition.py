@@ -137,6 +137,7 @@ class TypeChecker:
         return condition
 
     def _parse(self, tokens: Iterator[re.Match[str]], closing: str = "") -> list[_Node]:
+        """Consume tokens up to `closing`, nesting the content of parentheses and of `case … end`."""
         nodes: list[_Node] = []
         for token in tokens:
             word = token[0].lower()
@@ -184,6 +185,7 @@ class TypeChecker:
         return self._check_term(nodes) if nodes else []
 
     def _check_term(self, nodes: Sequence[_Node]) -> list[_Operand]:
+        """Like `_check`, for an expression without operators: a bracket, a call, a literal or a column."""
         first, *rest = nodes
         if first.word == "(":
             return self._check(first.children)
@@ -203,6 +205,7 @@ class TypeChecker:
         return [_Operand("number" if is_number else "text", first, name)]
 
     def _check_call(self, function: str, nodes: Sequence[_Node]) -> list[_Operand]:
+        """Check the arguments of an SQL function, and return the values that it may return."""
         parts = _split(nodes, {",", "as"}) or [list(nodes)]
         if function in NUMERIC_FUNCTIONS:
             return self._check_numbers(parts)
@@ -219,6 +222,7 @@ class TypeChecker:
         return [A_NUMBER] if function in COUNTING_FUNCTIONS or function == "cast" else []
 
     def _check_case(self, nodes: Sequence[_Node]) -> list[_Operand]:
+        """Check the content of `case [subject] when … then … else … end`, and return the values of its branches."""
         keywords = [node.word for node in nodes if node.word in ("when", "then", "else")]
         subject, *branches = map(self._check, _split(nodes, keywords))
         results = []
@@ -237,22 +241,25 @@ class TypeChecker:
         return [A_NUMBER]
 
     def _compare(self, left: Sequence[_Operand], right: Sequence[_Operand]) -> None:
-        for one, other in [*product(left, right), *product(right, left)]:
+        """Fit each side of a comparison to the other: text to a number, and a quoted literal to its column."""
+        for operand, other in [*product(left, right), *product(right, left)]:
             if other.kind == "number":
-                self._require_number([one])
-            elif other.kind == "literal" and one.column and not one.is_derived:
-                self._fit_literal(one, other)
+                self._require_number([operand])
+            elif other.kind == "literal" and operand.column and not operand.is_derived:
+                self._fit_literal(operand, other)
 
     def _fit_literal(self, column: _Operand, literal: _Operand) -> None:
         """Let a quoted marker or boolean match the cells that were written that way."""
         assert column.node is not None and literal.node is not None
-        content, text = self._columns[column.column], _unquote(literal.node.text)
+        content = self._columns[column.column]
+        text = _unquote(literal.node.text)
         if text in content.markers:
             self._edits[column.node.span] = f"coalesce({self._get_source(column.node)}, {literal.node.text})"
         elif content.has_booleans and not content.first_text and isinstance(parse_cell(text), bool):
             self._edits[literal.node.span] = "1" if parse_cell(text) else "0"
 
     def _require_number(self, values: Sequence[_Operand]) -> None:
+        """Cast text columns that hold only numbers, such as `007`. Raises SettingsError for other text columns."""
         for value in values:
             if value.kind != "text" or value.node is None:
                 continue
@@ -280,7 +287,8 @@ def _split(nodes: Sequence[_Node], operators: Collection[str], *, is_comparison:
         if node.word == "between":
             is_in_between = True
         elif node.word == "and" and is_in_between:
-            is_in_between, is_operator = False, is_comparison
+            is_in_between = False
+            is_operator = is_comparison
         if is_operator:
             parts.append([])
         else:

@@ -24,6 +24,7 @@ BATCH_ROWS = 1024
 PERCENTILES = {"min": 0, "p5": 5, "p25": 25, "p50": 50, "p75": 75, "p95": 95, "max": 100}
 READ_ONLY_ACTIONS = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION)
 MAX_EXACT_INTEGER = 1 << 53  # in a float
+SQLITE_INTEGER_LIMIT = 1 << 63
 
 
 class RowStore:
@@ -37,16 +38,18 @@ class RowStore:
 
     def __init__(self, columns: Mapping[str, type | None], where: str | None, hints: Mapping[str, str]) -> None:
         self.num_rows = 0
-        self._header, self._where, self._hints = Header(columns), where, hints
+        self._header = Header(columns)
+        self._where = where
+        self._hints = hints
         # SQL ignores case, so only the first of `label` and `Label` can be a column.
         self._names = [name for name in self._header.types if name == self._find_column(name)]
-        self._given_names = {name for name, kind in columns.items() if kind is None}
+        self._user_columns = {name for name, kind in columns.items() if kind is None}
         self._spool = tempfile.TemporaryFile()  # noqa: SIM115  # keeps the types that SQLite lacks
         self._database = sqlite3.connect("")  # a temporary file
         self._contents = {name: ColumnContent() for name in self._names}
         self._create_table()
         try:
-            list(self._select_matches(where or "1"))
+            list(self._select_matches(where or "1"))  # on the empty table, to fail before any row is computed
             reject_python_syntax(where or "")
         except BaseException:
             self.close()
@@ -65,6 +68,7 @@ class RowStore:
         self._database.execute(f"CREATE TABLE segments ({', '.join(fields)})")
 
     def fill(self, rows: Iterable[SegmentRow]) -> None:
+        """Spool the rows while noting the types of their cells, then load them into SQLite and apply the condition."""
         rows = iter(rows)
         try:
             while batch := list(islice(rows, BATCH_ROWS)):
@@ -75,25 +79,25 @@ class RowStore:
             condition = TypeChecker(self._where or "1", self._contents).rewrite()
             self._create_table()  # the types of the columns are only known now
             insert = f"INSERT INTO segments VALUES ({', '.join('?' * len(self._names))})"
-            self._database.executemany(insert, map(self._to_record, self._iter_spooled()))
+            self._database.executemany(insert, map(self._to_sql_row, self._iter_spooled()))
             self._database.execute("CREATE TABLE matches (number INTEGER PRIMARY KEY)")
             self._database.executemany("INSERT INTO matches VALUES (?)", self._select_matches(condition))
         except (OSError, sqlite3.OperationalError) as error:
             reason = one_line_message(error)
             raise OutputError(f"the table does not fit into {tempfile.gettempdir()} ({reason}); set TMPDIR") from error
 
-    def _to_record(self, row: SegmentRow) -> list[Any]:
+    def _to_sql_row(self, row: SegmentRow) -> list[Any]:
         cells = {"path": row.path, "start_seconds": row.start_seconds, "end_seconds": row.end_seconds, **row.columns}
-        for name in self._given_names:
+        for name in self._user_columns:
             if is_missing_cell(name, cells.get(name)):
                 cells[name] = None
         return [_to_sql(cells.get(name)) for name in self._names]
 
     def _inspect(self, row: SegmentRow) -> None:
         """Note what the cells of the latest row hold."""
-        for (name, content), value in zip(self._contents.items(), self._to_record(row), strict=True):
+        for (name, content), value in zip(self._contents.items(), self._to_sql_row(row), strict=True):
             if value is None:
-                if name in self._given_names:
+                if name in self._user_columns:
                     content.markers.add(row.written_as.get(name) or str(row.columns.get(name) or "").strip())
                 continue
             if content.first_word:
@@ -121,22 +125,26 @@ class RowStore:
                 self._database.set_authorizer(lambda *_: sqlite3.SQLITE_OK)
             yield from cursor
         except (sqlite3.Error, sqlite3.Warning, ValueError) as error:
-            raise SettingsError(f"--where {short_repr(self._where)}: {self._explain(str(error))}") from None
+            raise SettingsError(
+                f"--where {short_repr(self._where)}: {self._explain_sqlite_error(str(error))}"
+            ) from None
 
-    def _explain(self, message: str) -> str:
+    def _explain_sqlite_error(self, message: str) -> str:
         if not message.startswith("no such column: "):
             return f"{message}; expected one SQL condition, such as \"seconds > 2 and path like '%.mp4'\""
         name = message.removeprefix("no such column: ")
+        close = find_close_names(name, self._names)
         if name.lower() in self._hints:
             advice = f"{self._hints[name.lower()]}."
-        elif close := find_close_names(name, self._names):
+        elif close:
             advice = f"did you mean {' or '.join(close)}?"
         else:
             advice = f"if it is a text, write '{name}'."
         return escape_unprintable(f"no column {name}; {advice} The columns are {', '.join(self._names)}")
 
     def __iter__(self) -> Iterator[SegmentRow]:
-        rows, position = self._iter_spooled(), 0
+        rows = self._iter_spooled()
+        position = 0  # the number of rows consumed
         for (number,) in self._database.execute("SELECT number FROM matches ORDER BY number"):
             yield next(islice(rows, number - position - 1, None))
             position = number
@@ -163,9 +171,13 @@ class RowStore:
         if not count:
             return None
         ranks = {key: (count - 1) * percent / 100 for key, percent in PERCENTILES.items()}
-        cursor, values, position = self._query(quote_name(name), f"{is_number} ORDER BY 1"), {}, 0
-        for rank in sorted({bound(rank) for rank in ranks.values() for bound in (math.floor, math.ceil)}):
-            (values[rank],), position = next(islice(cursor, rank - position, None)), rank + 1
+        needed_ranks = {*map(math.floor, ranks.values()), *map(math.ceil, ranks.values())}
+        ascending = self._query(quote_name(name), f"{is_number} ORDER BY 1")
+        values = {}
+        position = 0  # the number of values consumed
+        for rank in sorted(needed_ranks):
+            (values[rank],) = next(islice(ascending, rank - position, None))
+            position = rank + 1
         percentiles = {
             key: round(_interpolate(values[math.floor(rank)], values[math.ceil(rank)], rank % 1), 6)
             for key, rank in ranks.items()
@@ -200,7 +212,7 @@ def _to_sql(value: Any) -> float | str | None:
         value = float(str(value))  # float32 0.1 is 0.1, as it is saved
     elif isinstance(value, np.generic):
         value = value.item()
-    if value is None or isinstance(value, float) or (isinstance(value, int) and abs(value) < 1 << 63):
+    if value is None or isinstance(value, float) or (isinstance(value, int) and abs(value) < SQLITE_INTEGER_LIMIT):
         return value
     text = str(value)
     return escape_unprintable(text) if NOT_UTF8.search(text) else text

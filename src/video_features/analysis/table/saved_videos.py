@@ -38,14 +38,17 @@ class LoadedVideo:
         """The properties of the video track or, if only audio was read, of the audio track."""
         sources = (output.metadata.source for output in self.saved.outputs.values())
         # Legacy outputs lack `transposed`.
-        return max(sources, key=lambda one: (bool(one.transposed), one.width is not None, one.fps is not None))
+        return max(
+            sources, key=lambda source: (bool(source.transposed), source.width is not None, source.fps is not None)
+        )
 
     @cached_property
     def end_seconds(self) -> float:
         """The declared end of the video, or that of its last time step if the header lacks it or is too short."""
         declared = self.source.duration_seconds
         labels = self.saved.outputs if declared is None else (SHOTS, QUALITY)  # the others may be slow to load
-        last = max((float(one.end_seconds.max()) for one in map(self.get, labels) if one), default=0.0)
+        loaded = [self.get(label) for label in labels]
+        last = max((float(features.end_seconds.max()) for features in loaded if features), default=0.0)
         return declared if declared is not None and last <= declared + HEADER_TOLERANCE_SECONDS else last
 
 
@@ -66,9 +69,8 @@ class SavedRun:
                 )
         self.by_label = {label: feature_set.videos for label, feature_set in index.select().items()}
         if not self.by_label:
-            raise OutputError(
-                f"{self.name}: no saved features; if these are videos, {self.suggest('shots,quality', 'run')}"
-            )
+            advice = self.suggest_extraction("shots,quality", "run")
+            raise OutputError(f"{self.name}: no saved features; if these are videos, {advice}")
 
     @property
     def name(self) -> str:
@@ -85,17 +87,20 @@ class SavedRun:
             raise SettingsError(f"{self.name} has several features for {purpose}; choose one with {choices}")
         return label
 
-    def suggest(self, features: str, folder: str | None = None) -> str:
+    def suggest_extraction(self, features: str, folder: str | None = None) -> str:
         return f"first run `video-features extract {features} VIDEOS -o {shell_quote(folder or self.name)}`"
 
     def warn_if_incomplete(self, label: str, consequence: str) -> None:
-        if missing := len(self.index.videos) - len(self.by_label[label]):
+        missing = len(self.index.videos) - len(self.by_label[label])
+        if missing:
             log.warning(
                 "no %s for %d of %s: %s", label, missing, pluralize(len(self.index.videos), "video"), consequence
             )
 
     def warn_about_unfinished(self) -> None:
         label = max(self.by_label, key=lambda label: len(self.by_label[label]))
-        if len(self.by_label[label]) == len(self.index.videos) and (count := self.index.count_unfinished(label)):
+        if len(self.by_label[label]) != len(self.index.videos):
+            return
+        if count := self.index.count_unfinished(label):
             message = "no rows for %s that failed or did not finish; see `video-features status %s`"
             log.warning(message, pluralize(count, "video"), shell_quote(self.name))

@@ -1,5 +1,4 @@
 """Decides on the rows and columns of a table, and computes the rows one video at a time."""
-# MERGED given_segments: Assigns the rows of the user's segment table to saved videos.
 
 from __future__ import annotations
 
@@ -60,19 +59,21 @@ class TableBuilder:
         if not run.find_labels(feature):
             choices = " or ".join(f'--feature "{label}"' for label in run.by_label)
             raise SettingsError(f"{run.name} has no feature {feature!r}; use {choices}")
-        self._run, self._segments = run, segments
+        self._run = run
+        self._segments = segments
         self._rows_label = self._choose_rows_label(per, feature)
-        self._groups = list(self._choose_groups(texts, feature, pairs_file or find_pairs_file(run.index.root)))
+        pairs_file = pairs_file or find_pairs_file(run.index.root)
+        self._groups = list(self._choose_groups(texts, feature, pairs_file))
         computed = {name: kind for group in self._groups for name, kind in group.types.items()}
-        self._given_names = _rename_taken(segments.columns if segments is not None else (), list(computed))
-        self.columns: dict[str, type | None] = {**dict.fromkeys(self._given_names.values()), **computed}
+        self._user_column_names = _rename_taken(segments.columns if segments is not None else (), list(computed))
+        self.columns: dict[str, type | None] = {**dict.fromkeys(self._user_column_names.values()), **computed}
 
     def _choose_rows_label(self, per: str, feature: str | None) -> str | None:
         """Return the feature whose time steps are the rows, if any."""
         run = self._run
         if per == "shot":
             if SHOTS not in run.by_label:
-                raise SettingsError(f"{run.name} has no shots; {run.suggest(SHOTS)}")
+                raise SettingsError(f"{run.name} has no shots; {run.suggest_extraction(SHOTS)}")
             label = SHOTS
         elif per == "step":
             labels = [QUALITY] if feature is None and QUALITY in run.by_label else run.find_labels(feature)
@@ -113,10 +114,10 @@ class TableBuilder:
         has_predictions = any(isinstance(group, PredictionColumns) for group in self._groups)
         predictions = "prefix it with the feature" if has_predictions else "it needs `extract --show-pred`"
         return {
-            **dict.fromkeys(MEASURE_UNITS, run.suggest(QUALITY)),
+            **dict.fromkeys(MEASURE_UNITS, run.suggest_extraction(QUALITY)),
             **dict.fromkeys(("duplicate_group", "is_duplicate"), f"first run `{duplicates}`"),
             **dict.fromkeys(("prediction", "probability"), predictions),
-            "transcript": run.suggest(SPEECH),
+            "transcript": run.suggest_extraction(SPEECH),
             "similarity": "it needs --text",
             "similarity_2": "it needs a second --text",
             "duration": "use seconds for the row, or source_seconds for its video",
@@ -131,18 +132,23 @@ class TableBuilder:
             return
         for saved in with_progress_bar(self._run.index.videos, "Videos", progress):
             video = LoadedVideo(saved)
-            yield from self._iter_video_row(video) if self._rows_label is None else self._iter_step_rows(video)
+            if self._rows_label is None:
+                yield from self._iter_video_row(video)
+            else:
+                yield from self._iter_step_rows(video, self._rows_label)
 
     def _iter_video_row(self, video: LoadedVideo) -> Iterator[SegmentRow]:
         segment = video.saved.segment
-        start, end = (float(segment.start), float(segment.end or 0) or None) if segment else (None, None)
+        start = float(segment.start) if segment else None
+        end = float(segment.end) if segment and segment.end else None
         return self._annotate(video, [SegmentRow(video.saved.path, start, end)])
 
-    def _iter_step_rows(self, video: LoadedVideo) -> Iterator[SegmentRow]:
-        assert self._rows_label is not None
-        if (features := video.get(self._rows_label)) is None:
+    def _iter_step_rows(self, video: LoadedVideo, label: str) -> Iterator[SegmentRow]:
+        """Yield a row for each time step of the feature `label`, which may be `shots`."""
+        features = video.get(label)
+        if features is None:
             return
-        are_shots = self._rows_label == SHOTS
+        are_shots = label == SHOTS
         steps_of = None if are_shots else features
         ranges = TimeRanges(features.start_seconds.clip(0), features.end_seconds, steps_of, are_shots)
         times = zip(ranges.starts.tolist(), ranges.ends.tolist(), strict=True)
@@ -154,14 +160,15 @@ class TableBuilder:
 
     def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
         """Add the columns to the user's rows. These keep their order, although each video is read only once."""
-        rows = [_rename_columns(row, self._given_names) for row in segments]
-        for saved, numbers in with_progress_bar(assign_rows(self._run.index, rows).items(), "Videos", progress):
+        rows = [_rename_columns(row, self._user_column_names) for row in segments]
+        for saved, numbers in with_progress_bar(_assign_rows(self._run.index, rows).items(), "Videos", progress):
             annotated = self._annotate(LoadedVideo(saved), [rows[number] for number in numbers])
             for number, row in zip(numbers, annotated, strict=True):
                 rows[number] = row
         return [replace(row, columns=dict.fromkeys(self.columns) | dict(row.columns)) for row in rows]
 
     def _annotate(self, video: LoadedVideo, rows: Sequence[SegmentRow]) -> Iterator[SegmentRow]:
+        """Add the computed columns to rows of one video. Their times count only as far as they are within it."""
         last = video.end_seconds
         starts = np.array([row.start_seconds or 0 for row in rows], float)
         ends = np.array([min(row.end_seconds or last, last) for row in rows], float).clip(min=starts)
@@ -171,7 +178,8 @@ class TableBuilder:
     def _compute_cells(self, video: LoadedVideo, ranges: TimeRanges) -> Iterator[dict[str, Any]]:
         columns: dict[str, Sequence[Any]] = {}
         for group in self._groups:
-            columns |= dict.fromkeys(group.types, [None] * len(ranges.starts)) | group.compute(video, ranges)
+            columns.update(dict.fromkeys(group.types, [None] * len(ranges.starts)))
+            columns.update(group.compute(video, ranges))
         return (dict(zip(columns, cells, strict=True)) for cells in zip(*columns.values(), strict=True))
 
 
@@ -180,24 +188,28 @@ def _rename_columns(row: SegmentRow, names: dict[str, str]) -> SegmentRow:
     return replace(row, columns=columns, written_as={names[name]: text for name, text in row.get_spellings().items()})
 
 
-def _rename_taken(given: Sequence[str], computed: Sequence[str]) -> dict[str, str]:
+def _rename_taken(user_columns: Sequence[str], computed: Sequence[str]) -> dict[str, str]:
     """Return the name in the result for each column of the user's table."""
-    names = {name: name for name in given}
-    for name in (name for name in given if name.lower() in computed):
-        while names[name] in given:
+    names = {name: name for name in user_columns}
+    renamed = [name for name in user_columns if name.lower() in computed]
+    for name in renamed:
+        while names[name] in user_columns:
             names[name] = GIVEN_PREFIX + names[name]
-    if renamed := [name for name in given if names[name] != name]:
+    if renamed:
         log.warning("%s: computed again; the table's own values are kept as %sNAME", ", ".join(renamed), GIVEN_PREFIX)
     return names
 
 
-def assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVideo, list[int]]:
+def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVideo, list[int]]:
     """Return the indices of the rows of each video. Warns about rows without features."""
     videos = index.match_paths(row.path for row in rows)
-    matched, unmatched = defaultdict[SavedVideo, list[int]](list), list[str]()
+    matched: dict[SavedVideo, list[int]] = defaultdict(list)
+    unmatched = []
     for number, row in enumerate(rows):
-        if candidates := videos[row.path]:  # several if time ranges of the video were extracted separately
-            matched[max(candidates, key=lambda video: _rate_fit(video.segment, row))].append(number)
+        candidates = videos[row.path]  # several if time ranges of the video were extracted separately
+        if candidates:
+            best = max(candidates, key=lambda video: _get_overlap_seconds(video.segment, row))
+            matched[best].append(number)
         else:
             unmatched.append(row.path)
     if unmatched:
@@ -212,7 +224,7 @@ def assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVid
     return matched
 
 
-def _rate_fit(segment: Segment | None, row: SegmentRow) -> float:
+def _get_overlap_seconds(segment: Segment | None, row: SegmentRow) -> float:
     """Return the seconds by which an extracted time range overlaps a row."""
     segment = segment or Segment()
     end = min(float(segment.end or math.inf), row.end_seconds or math.inf)
