@@ -3,7 +3,7 @@
 `extract` processes many videos, and `load` returns an extractor for repeated use:
 
     from video_features import extract
-    for outcome in extract("video.mp4", "resnet", model_name="resnet18"):
+    for outcome in extract("video.mp4", "resnet", model="resnet18"):
         print(outcome.features.embeddings.shape)
 
 Importing this package does not import PyTorch, nor does running a model that was already converted to OpenVINO.

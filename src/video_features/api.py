@@ -12,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ._utils.iterators import warn_if_unconsumed
+from ._utils.option_names import ALIASES
 from .analysis.classification.classification import Classification, Evaluation
 from .analysis.classification.classify import classify
 from .analysis.duplicates.duplicate_pairs import Duplicates, Pair
@@ -19,7 +20,7 @@ from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
 from .analysis.metrics.comparison import Comparison, Score
 from .analysis.search.search import search
-from .analysis.search.text_embeddings import TextEmbedder
+from .analysis.search.text_embeddings import TextEmbedder, checkpoint_inputs
 from .analysis.table.table import table
 from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
@@ -28,6 +29,7 @@ from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import read_list
 from .inputs.videos import VideoInputs
 from .media.video_spec import Video
+from .models import registry
 from .models.loading import load_extractor, with_absolute_paths
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
@@ -43,6 +45,8 @@ from .runner.job import Job
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
+from .settings.parsing import get_setting_names
+from .storage.write_guard import WriteGuard
 
 __all__ = [
     "Classification",
@@ -94,38 +98,17 @@ class _Default:
         return "DEFAULT"
 
 
-# Leaves a setting to the recipe or the model. None is a value: `extraction_fps=None` means every frame.
+# Leaves a setting to the recipe or the model. None is a value: `fps=None` means every frame.
 DEFAULT: Any = _Default()
-
-
-def _drop_defaults(**keywords: Any) -> dict[str, Any]:
-    return {name: value for name, value in keywords.items() if not isinstance(value, _Default)}
-
-
-def _check_argument_order(function: str, paths: object, features: object) -> None:
-    """Raise SettingsError for `extract("clip", "a.mp4")`, which is the order of the command line."""
-
-    def is_input(value: object) -> bool:
-        if isinstance(value, str):
-            return is_input_path(value) and value not in list_names()
-        return isinstance(value, Video | np.ndarray) or (isinstance(value, PathLike) and is_input_path(fspath(value)))
-
-    first, second = (value[0] if isinstance(value, list | tuple) and value else value for value in (paths, features))
-    if is_input(second) and isinstance(first, str) and not is_input(first):
-        raise SettingsError(
-            f"the arguments are swapped: the videos come first, as in {function}(videos, {short_repr(paths)})"
-        )
 
 
 def extract(
     paths: VideoInputs,
     features: str | Sequence[str] | None = None,
     *,
-    model_name: str = DEFAULT,
     model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
-    extraction_fps: float | str | None = DEFAULT,
     fps: float | str | None = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
@@ -133,6 +116,7 @@ def extract(
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     normalize: bool = DEFAULT,
+    colors: Literal["bt601", "tagged"] = DEFAULT,
     device: str | None = DEFAULT,
     batch_size: int | None = DEFAULT,
     fast: bool = DEFAULT,
@@ -140,8 +124,8 @@ def extract(
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
     source_fps: float | str | None = DEFAULT,
-    output_path: str | PathLike[str] | None = DEFAULT,
-    on_extraction: OutputFormat | str | None = DEFAULT,
+    output: str | PathLike[str] | None = DEFAULT,
+    format: OutputFormat | str | None = DEFAULT,
     overwrite: bool = DEFAULT,
     show_pred: bool = DEFAULT,
     progress: bool = False,
@@ -163,18 +147,17 @@ def extract(
             choose the names.
         features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". Each
             video is decoded once for all of them. May be omitted with a `recipe`.
-        model_name: The model, such as "ViT-B/32". `list_models(feature)` lists them.
-        model: Short for `model_name`, like `--model`.
+        model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
-        extraction_fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
-        fps: Short for `extraction_fps`, like `--fps`.
+        fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
         per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
         pool: How a transformer's tokens are pooled. Each feature supports some choices.
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
+        colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
@@ -182,14 +165,15 @@ def extract(
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
         dtype: The data type of the stored values. `Features.embeddings` is always float32.
         source_fps: The frame rate of arrays and folders of images.
-        output_path: The folder or URL to save to. By default, nothing is saved.
-        on_extraction: The output format, like `--format`. By default, "numpy". Plug-ins may add formats.
+        output: The folder or URL to save to. By default, nothing is saved.
+        format: The output format. By default, "numpy". Plug-ins may add formats.
         overwrite: Whether to replace outputs that were computed with other settings or from another video.
         show_pred: Whether to also compute the top-5 predictions for each time step.
         progress: Whether to report progress on standard error: a progress bar in a terminal or notebook, otherwise a
             line every 30 seconds.
         **settings: Any other option of `video-features extract FEATURE --help`, with underscores. For a setting of one
-            feature only, pass `clip={"model_name": "RN50"}`.
+            feature only, pass `clip={"model": "RN50"}`. The names that config files and metadata use work too:
+            `model_name`, `extraction_fps`, `output_path`, `on_extraction` and `colours`.
 
     Returns:
         An iterator with one outcome per video and feature, in input order. With several processes, outcomes arrive in
@@ -201,7 +185,7 @@ def extract(
 
     Examples:
         ```python
-        for outcome in extract(["a.mp4", "b.mp4"], "clip", model_name="ViT-B/32", extraction_fps=1):
+        for outcome in extract(["a.mp4", "b.mp4"], "clip", model="ViT-B/32", fps=1):
             if outcome.features is not None:
                 print(outcome.location, outcome.features.embeddings.shape)
         ```
@@ -209,11 +193,9 @@ def extract(
     began = time.monotonic()
     _check_argument_order("extract", paths, features)
     settings |= _drop_defaults(
-        model_name=model_name,
         model=model,
         weights=weights,
         recipe=recipe,
-        extraction_fps=extraction_fps,
         fps=fps,
         stack_size=stack_size,
         step_size=step_size,
@@ -221,6 +203,7 @@ def extract(
         per=per,
         pool=pool,
         normalize=normalize,
+        colors=colors,
         device=device,
         batch_size=batch_size,
         fast=fast,
@@ -228,12 +211,12 @@ def extract(
         runtime=runtime,
         dtype=dtype,
         source_fps=source_fps,
-        output_path=output_path,
-        on_extraction=on_extraction,
+        output=output,
+        format=format,
         overwrite=overwrite,
         show_pred=show_pred,
     )
-    job = Job(Request.from_settings(features, settings, paths))
+    job = Job(Request.from_settings(features, _rename_to_settings(settings, features), paths))
     observer = ProgressObserver(job.total, began, job.suggest_fast) if progress else None
     return warn_if_unconsumed(job.outcomes(observer), "extract")
 
@@ -241,11 +224,9 @@ def extract(
 def load(
     feature: str,
     *,
-    model_name: str = DEFAULT,
     model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
-    extraction_fps: float | str | None = DEFAULT,
     fps: float | str | None = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
@@ -253,6 +234,7 @@ def load(
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     normalize: bool = DEFAULT,
+    colors: Literal["bt601", "tagged"] = DEFAULT,
     batch_size: int | None = DEFAULT,
     fast: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
@@ -268,18 +250,17 @@ def load(
 
     Args:
         feature: The feature name, such as "clip".
-        model_name: The model, such as "ViT-B/32". `list_models(feature)` lists them.
-        model: Short for `model_name`, like `--model`.
+        model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
-        extraction_fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
-        fps: Short for `extraction_fps`, like `--fps`.
+        fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
         per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
         pool: How a transformer's tokens are pooled. Each feature supports some choices.
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
+        colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
@@ -296,17 +277,17 @@ def load(
         SettingsError: The feature, model or a setting is invalid.
         WeightsError: The weights cannot be obtained or do not match the model.
     """
-    if misplaced := settings.keys() & RUN_SETTING_NAMES - {"recipe"}:
+    settings = _rename_to_settings(settings | _drop_defaults(colors=colors), feature)
+    misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe"})
+    if misplaced:
         raise SettingsError(
             f"load does not take {' or '.join(sorted(misplaced))}: give source_fps to the method of the extractor, "
             "load(…).extract(video, source_fps=…), and other settings of a run to the function video_features.extract"
         )
     settings |= _drop_defaults(
-        model_name=model_name,
         model=model,
         weights=weights,
         recipe=recipe,
-        extraction_fps=extraction_fps,
         fps=fps,
         stack_size=stack_size,
         step_size=step_size,
@@ -322,7 +303,10 @@ def load(
     )
     request = Request.from_settings([feature], {**settings, "device": device, "show_pred": show_pred})
     # Worker processes load the files again, perhaps after the working directory has changed.
-    features = {name: with_absolute_paths(request.get_feature(name), one) for name, one in request.features.items()}
+    features = {
+        name: with_absolute_paths(request.get_feature(name), feature_settings)
+        for name, feature_settings in request.features.items()
+    }
     (extractor,) = replace(request, features=features).build_extractors()
     return load_extractor(extractor, request.run)
 
@@ -331,10 +315,8 @@ def plan(
     paths: VideoInputs,
     features: str | Sequence[str] | None = None,
     *,
-    model_name: str = DEFAULT,
     model: str = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
-    extraction_fps: float | str | None = DEFAULT,
     fps: float | str | None = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
@@ -350,14 +332,14 @@ def plan(
     """Predict the output shapes of `extract` without running a model, like `--dry-run`.
 
     Shapes are computed from the duration and frame rate in each file's header. They may be wrong for a damaged file, or
-    with `extraction_fps` at a variable frame rate. Nothing is decoded, except the first frame if the shape depends on
+    with `fps` at a variable frame rate. Nothing is decoded, except the first frame if the shape depends on
     the frame size, as for optical flow. No weights are needed, except for clip's `custom` model.
 
     Args:
         paths: The inputs, as for `extract`.
         features: The features, as for `extract`.
         **settings: These and the named keywords are as for `extract`. Device and output settings, such as `device` and
-            `output_path`, are not checked.
+            `output`, are not checked.
 
     Returns:
         A lazy iterator with one plan per video.
@@ -369,10 +351,8 @@ def plan(
     """
     _check_argument_order("plan", paths, features)
     settings |= _drop_defaults(
-        model_name=model_name,
         model=model,
         recipe=recipe,
-        extraction_fps=extraction_fps,
         fps=fps,
         stack_size=stack_size,
         step_size=step_size,
@@ -384,20 +364,20 @@ def plan(
         dtype=dtype,
         source_fps=source_fps,
     )
-    return plan_videos(Request.from_settings(features, settings, paths))
+    return plan_videos(Request.from_settings(features, _rename_to_settings(settings, features), paths))
 
 
 def embed_text(
     feature: str,
     texts: str | Sequence[str],
     *,
-    model_name: str = DEFAULT,
     model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     normalize: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
+    output: str | PathLike[str] | None = None,
     **settings: Any,
 ) -> npt.NDArray[np.float32]:
     """Embed texts into the same space as a feature's video or audio embeddings.
@@ -405,7 +385,8 @@ def embed_text(
     Args:
         feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP.
         texts: One or more non-empty strings.
-        **settings: These and the named keywords are as for `extract`. Pass the same ones, so that the model and the
+        output: A .npy file to also save the embeddings to.
+        **settings: These and the other named keywords are as for `extract`. Pass the same ones, so that the model and the
             normalization match.
 
     Returns:
@@ -414,6 +395,7 @@ def embed_text(
     Raises:
         SettingsError: The model has no text encoder, or a text is empty.
         WeightsError: The weights cannot be loaded.
+        OutputError: `output` cannot be written.
 
     Examples:
         ```python
@@ -425,7 +407,6 @@ def embed_text(
     if not texts or not all(isinstance(text, str) and text.strip() for text in texts):
         raise SettingsError("texts must be one or more non-empty strings")
     settings |= _drop_defaults(
-        model_name=model_name,
         model=model,
         weights=weights,
         recipe=recipe,
@@ -433,5 +414,54 @@ def embed_text(
         normalize=normalize,
         precision=precision,
     )
-    (extractor,) = Request.from_settings([feature], settings).build_extractors()
-    return TextEmbedder(extractor)(texts)
+    (extractor,) = Request.from_settings([feature], _rename_to_settings(settings, feature)).build_extractors()
+    if output is None:
+        return TextEmbedder(extractor)(texts)
+    guard = WriteGuard(checkpoint_inputs(extractor))
+    guard.check(output)  # before the model is loaded
+    embeddings = TextEmbedder(extractor)(texts)
+    with guard.write(output) as temporary, temporary.open("xb") as file:
+        np.save(file, embeddings)
+    return embeddings
+
+
+def _drop_defaults(**keywords: Any) -> dict[str, Any]:
+    return {name: value for name, value in keywords.items() if not isinstance(value, _Default)}
+
+
+def _rename_to_settings(keywords: Mapping[str, Any], features: str | Sequence[str] | None) -> dict[str, Any]:
+    """Give `output`, `format` and `colors` the names of their settings. `Request` does so for `model` and `fps`."""
+    settings = dict(keywords)
+    for setting in ("output_path", "on_extraction", "colours"):
+        keyword = ALIASES[setting]
+        if keyword not in settings or _has_setting(features, keyword):  # a plug-in's own setting takes precedence
+            continue
+        if setting in settings:
+            raise SettingsError(f"{keyword} and {setting} are the same setting: give only one of them")
+        settings[setting] = settings.pop(keyword)
+    return settings
+
+
+def _has_setting(features: str | Sequence[str] | None, setting: str) -> bool:
+    names = registry.split(features) if features else []
+    return any(
+        setting in get_setting_names(registry.family(name).Settings) for name in names if name in registry.names()
+    )
+
+
+def _check_argument_order(function: str, paths: object, features: object) -> None:
+    """Raise SettingsError for `extract("clip", "a.mp4")`, which is the order of the command line."""
+
+    def is_input(value: object) -> bool:
+        if isinstance(value, str):
+            return is_input_path(value) and value not in list_names()
+        return isinstance(value, Video | np.ndarray) or (isinstance(value, PathLike) and is_input_path(fspath(value)))
+
+    def first_item(value: object) -> object:
+        return value[0] if isinstance(value, list | tuple) and value else value
+
+    path, feature = first_item(paths), first_item(features)
+    if is_input(feature) and isinstance(path, str) and not is_input(path):
+        raise SettingsError(
+            f"the arguments are swapped: the videos come first, as in {function}(videos, {short_repr(paths)})"
+        )

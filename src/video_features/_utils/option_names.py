@@ -1,4 +1,4 @@
-"""Short command-line spellings of settings. Config files, metadata and Python use the settings' own names."""
+"""The names of settings as options and as Python keywords. Config files and metadata use the settings' own names."""
 
 from __future__ import annotations
 

@@ -107,4 +107,5 @@ DYNAMIC_CHOICES: dict[str, Callable[[], Iterable[str]]] = {
     "device": _list_devices,
 }
 
+folder_argument = click.argument("folder", shell_complete=complete_folder)
 output_path_argument = click.argument("output_path", metavar="OUTPUT_PATH", shell_complete=complete_folder)

@@ -24,6 +24,7 @@ from ..runner.engines.base import Observer
 from ..runner.progress import ProgressObserver
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK
+from .hidden_aliases import AliasedOption
 from .report import format_duration, progress_bar_hidden
 
 
@@ -31,9 +32,9 @@ from .report import format_duration, progress_bar_hidden
 @click.argument("table", shell_complete=completion.complete_file)
 @click.option(
     "-o",
-    "--into",
     "--output",
-    "into",
+    cls=AliasedOption,
+    aliases=("--into",),
     required=True,
     metavar="DIR",
     shell_complete=completion.complete_folder,
@@ -76,7 +77,7 @@ from .report import format_duration, progress_bar_hidden
 @click.option("--log-json", is_flag=True, help="Log to standard error as JSON, one object per line.")
 def cut(
     table: str,
-    into: str,
+    output: str,
     overwrite: bool,
     prune: bool,
     video_root: str | None,
@@ -87,9 +88,9 @@ def cut(
     """Write a file for each row of TABLE, with exactly the frames that `extract` selects for it.
 
     \b
-      video-features cut hits.csv --into clips
-      video-features cut hits.csv --into clips --copy
-      video-features cut shots.csv --into dataset --fps 16 --size 832x480 --frames 81
+      video-features cut hits.csv -o clips
+      video-features cut hits.csv -o clips --copy
+      video-features cut shots.csv -o dataset --fps 16 --size 832x480 --frames 81
 
     TABLE has the columns path, start_seconds and end_seconds, in any format that `extract --from-list` reads. Files are
     named after the id column, or else the source and the times. DIR/metadata.csv lists them with the other columns.
@@ -101,7 +102,7 @@ def cut(
 
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = CutSettings(**{name: value for name, value in options.items() if value is not None})
-        job = CutJob(table, into, settings, overwrite=overwrite, prune=prune, video_root=video_root)
+        job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root)
         sys.exit(cut_and_report(job, as_json=log_json, quiet=quiet))
 
 

@@ -5,13 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import click
-import numpy as np
 
 from ..errors import SettingsError
 from ..runner.request import Request
 from ..storage.locations import display_location
-from ..storage.write_guard import WriteGuard
 from .completion import complete_feature, complete_model
+from .hidden_aliases import AliasedOption
 
 
 @click.command("embed-text", short_help="Embed texts for text-to-video search.")
@@ -19,8 +18,9 @@ from .completion import complete_feature, complete_model
 @click.argument("texts", nargs=-1)
 @click.option(
     "--model",
-    "--model-name",
     "model_name",
+    cls=AliasedOption,
+    aliases=("--model-name",),
     metavar="NAME",
     help="The model used with `extract`.",
     shell_complete=complete_model,
@@ -49,19 +49,17 @@ def embed_text(
       video-features embed-text clap "rain" "applause" -o sounds.npy
     """
     from .. import api
-    from ..analysis.search.text_embeddings import checkpoint_inputs, embed_queries
+    from ..analysis.search.text_embeddings import embed_queries
 
     settings: dict[str, Any] = {name: value for name, value in options.items() if value not in (None, False)}
     if queries is not None and texts:
         raise SettingsError("TEXTS and --queries are mutually exclusive")
-    (extractor,) = Request.from_settings([feature], settings).build_extractors()
     if queries is not None:
+        (extractor,) = Request.from_settings([feature], settings).build_extractors()
         folder = output or "texts"
-        click.echo(f"{display_location(folder)}: {embed_queries(queries, folder, extractor)} files")
+        num_files = embed_queries(queries, folder, extractor)
+        click.echo(f"{display_location(folder)}: {num_files} files")
         return
-    path, guard = output or "texts.npy", WriteGuard(checkpoint_inputs(extractor))
-    guard.check(path)
-    embeddings = api.embed_text(feature, texts, **settings)
-    with guard.write(path) as temporary, temporary.open("xb") as file:
-        np.save(file, embeddings)
+    path = output or "texts.npy"
+    embeddings = api.embed_text(feature, texts, output=path, **settings)
     click.echo(f"{display_location(path)}: {embeddings.shape[0]} × {embeddings.shape[1]}, float32")

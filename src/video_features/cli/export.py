@@ -11,8 +11,9 @@ import click
 
 from ..settings.parsing import check_not_empty
 from ..storage.locations import absolute_path, is_remote
-from .completion import complete_folder, output_path_argument
+from .completion import complete_folder, folder_argument
 from .error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
+from .hidden_aliases import AliasedOption
 
 if TYPE_CHECKING:
     from ..outputs.export.segment_exports import Per
@@ -36,16 +37,23 @@ CONVERT_FORMATS = (
 
 
 @click.command(short_help="Convert extracted features to another format.")
-@output_path_argument
-@click.option("--format", "--to", "to", required=True, type=click.Choice(CONVERT_FORMATS), help="The target format.")
+@folder_argument
+@click.option(
+    "--format",
+    cls=AliasedOption,
+    aliases=("--to",),
+    required=True,
+    type=click.Choice(CONVERT_FORMATS),
+    help="The target format.",
+)
 @click.option(
     "-o",
     "--output",
-    "--into",
-    "into",
+    cls=AliasedOption,
+    aliases=("--into",),
     metavar="DIR",
     shell_complete=complete_folder,
-    help="Target folder or URL.  [default: OUTPUT_PATH-FORMAT]",
+    help="Target folder or URL.  [default: FOLDER-FORMAT]",
 )
 @click.option(
     "--per",
@@ -54,14 +62,14 @@ CONVERT_FORMATS = (
 )
 @click.option("--overwrite", is_flag=True, help="Replace converted outputs with other settings, and other subtitles.")
 @click.option("--verify", is_flag=True, help="Read converted outputs in full, and convert damaged ones again.")
-def convert(output_path: str, to: str, into: str | None, per: Per | None, overwrite: bool, verify: bool) -> None:
-    """Convert the finished outputs in OUTPUT_PATH to another format. The originals are kept.
+def convert(folder: str, format: str, output: str | None, per: Per | None, overwrite: bool, verify: bool) -> None:
+    """Convert the finished outputs in FOLDER to another format. The originals are kept.
 
     \b
     parquet, lance, hdf5 and webdataset store many videos per file:
       video-features convert output --format parquet
     srt and vtt are subtitles from speech, named after each video:
-      video-features convert output --to srt --into videos
+      video-features convert output --format srt -o videos
     csv and json are tables of shots, sentences and words, for `extract` and `cut`.
     edl and otio are shot lists for video editors.
     Conversions are resumable. Outputs of v-iashin/video_features can be converted too.
@@ -70,11 +78,12 @@ def convert(output_path: str, to: str, into: str | None, per: Per | None, overwr
 
     from ..runner.convert import convert as convert_outputs
 
-    check_not_empty("output_path", output_path)
-    has_name = is_remote(output_path) or Path(output_path).name not in ("", "..")
-    target = into or f"{output_path.rstrip('/') if has_name else absolute_path(output_path)}-{to}"
+    check_not_empty("folder", folder)
+    has_name = is_remote(folder) or Path(folder).name not in ("", "..")
+    named_folder = folder.rstrip("/") if has_name else absolute_path(folder)
+    target = output or f"{named_folder}-{format}"
     counts: Counter[str] = Counter()
-    outcomes = convert_outputs(output_path, to, target, overwrite=overwrite, verify=verify, per=per)
+    outcomes = convert_outputs(folder, format, target, overwrite=overwrite, verify=verify, per=per)
     with tqdm(outcomes, unit=" outputs", leave=False, disable=None) as progress_bar:
         for outcome in progress_bar:
             counts[outcome.status] += 1
@@ -86,18 +95,18 @@ def convert(output_path: str, to: str, into: str | None, per: Per | None, overwr
 
 
 @click.command(short_help="Upload extracted features to the Hugging Face Hub.")
-@output_path_argument
+@folder_argument
 @click.argument("target", metavar="hf://datasets/OWNER/NAME")
 @click.option("--dry-run", is_flag=True, help="Print the dataset card and the file names without uploading.")
-def push(output_path: str, target: str, dry_run: bool) -> None:
-    """Upload the finished outputs in OUTPUT_PATH as a dataset, with a card that describes how they were extracted.
+def push(folder: str, target: str, dry_run: bool) -> None:
+    """Upload the finished outputs in FOLDER as a dataset, with a card that describes how they were extracted.
 
     New datasets are private. The uploaded metadata includes the paths of your videos. Uploads are resumable, and manual
     edits to the dataset card are kept. Log in first with `hf auth login`.
     """
     from ..outputs.export.push import push as upload
 
-    card, names = upload(output_path, target, dry_run=dry_run)
+    card, names = upload(folder, target, dry_run=dry_run)
     if dry_run:
         click.echo(card)
         click.echo("\n".join(names))

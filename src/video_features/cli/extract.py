@@ -7,6 +7,7 @@ import os
 import sys
 from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 import click
@@ -25,10 +26,11 @@ from ..settings.visual_settings import has_small_footprint
 from . import completion
 from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
 from .error_handling import check_not_a_path, handle_errors
+from .hidden_aliases import AliasedOption
 from .option_groups import GroupedCommand
 from .report import report_dry_run, run_and_report
 
-# Options can also be spelled like the settings: --output_path as well as --output-path.
+# Options can also be spelled like the settings: --batch_size as well as --batch-size.
 CONTEXT_SETTINGS = {
     "help_option_names": ["-h", "--help"],
     "token_normalize_func": lambda name: name.replace("_", "-"),
@@ -114,8 +116,9 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
         params=[
             click.Argument(["paths"], nargs=-1, metavar="PATH…", shell_complete=completion.complete_file),
             *_feature_options(features),
-            click.Option(
-                [*_option_names("file_with_video_paths", taken), "file_with_video_paths"],
+            _make_option(
+                "file_with_video_paths",
+                *_option_names("file_with_video_paths", taken),
                 metavar="FILE",
                 shell_complete=completion.complete_file,
                 help="Read more inputs from a text file with one path per line, or from a table (CSV, JSON or .xlsx) "
@@ -196,41 +199,51 @@ def _setting_options(
     default = CLI_DEFAULTS.get(setting, field.default)
     if field.type in ("bool", bool):
         flag = to_option(field.name)
+        if default:
+            flag += f"/--no-{flag.removeprefix('--')}"
         short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
-        flags = f"{flag}/--no-{flag.removeprefix('--')}" if default else flag
-        yield _make_option([*short, flags], prefix, field.name, is_flag=True, default=None, help=help, hidden=hidden)
+        yield _make_option(field.name, [*short, flag], [], prefix, is_flag=True, default=None, help=help, hidden=hidden)
         return
     choices = list_choices(cls, field.name)
     if choices and metavar == DEFAULT_METAVAR:
         metavar = "|".join(choices)
     if default not in (None, ""):
-        help = f"{help}  [default: {f'{default:g}' if isinstance(default, float) else default}]"
+        default_text = f"{default:g}" if isinstance(default, float) else default
+        help = f"{help}  [default: {default_text}]"
     complete = completion.get_setting_completer(field, choices, features)
-    names = _option_names(field.name, taken, is_model=is_model_field(field))
-    yield _make_option(names, prefix, field.name, help=help, metavar=metavar, shell_complete=complete, hidden=hidden)
-    for part in (f"{field.name}.{part}" for part in field.metadata["parts"]):
-        names = _option_names(part, taken)
-        yield _make_option(names, prefix, part, metavar=metavar, shell_complete=complete, hidden=True)
+    make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
+    names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
+    yield make_option(field.name, names, aliases, help=help, hidden=hidden)
+    for part in field.metadata["parts"]:  # such as `weights.rgb`
+        part_setting = f"{field.name}.{part}"
+        yield make_option(part_setting, [to_option(part_setting)], [], hidden=True)
 
 
-def _make_option(spellings: list[str], prefix: str, setting: str, **attributes: Any) -> click.Option:
-    """Return the option for `prefix + setting`. Click would split a declaration at the slash in a model's name."""
-    option = click.Option([*spellings, "value"], **attributes)
+def _make_option(
+    setting: str, names: list[str], aliases: list[str], prefix: str = "", **attributes: Any
+) -> click.Option:
+    """Return a setting's option. With the prefix `clip.`, `--fps` becomes `--clip.fps`."""
+    # The prefix is added afterward, because click would split a declaration at the slash in a model's name.
+    aliases = [alias.replace("--", to_option(prefix), 1) for alias in aliases]
+    option = AliasedOption([*names, "value"], aliases=aliases, **attributes)
     option.name = prefix + setting
-    option.opts = [spelling.replace("--", to_option(prefix), 1) for spelling in option.opts]
+    option.opts = [name.replace("--", to_option(prefix), 1) for name in option.opts]
     option.secondary_opts = [flag.replace("--no-", to_option(f"no-{prefix}"), 1) for flag in option.secondary_opts]
     return option
 
 
-def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> list[str]:
-    """Return an option's spellings, the preferred one first.
+def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> tuple[list[str], list[str]]:
+    """Return the spellings that help lists, and the hidden ones: `["-o", "--output"], ["--output-path"]`.
 
-    `taken` holds the names of the features' settings, which take precedence over an alias.
+    `taken` holds the names of the features' settings, which take precedence over a short name.
     """
-    alias = ALIASES.get("model_name" if is_model and "model_name" not in taken else setting)
-    spellings = [setting] if alias is None or alias in taken else [alias, setting]
-    short = SHORT_OPTIONS.get(setting, [])
-    return [*short, *map(to_option, spellings)]
+    letters = SHORT_OPTIONS.get(setting, [])
+    short_name = ALIASES.get(setting)
+    if is_model and "model_name" not in taken:  # such as RAFT's `finetuned_on`
+        short_name = ALIASES["model_name"]
+    if short_name is None or short_name in taken:
+        return [*letters, to_option(setting)], []
+    return [*letters, to_option(short_name)], [to_option(setting)]
 
 
 def _setting_names(features: Iterable[str]) -> set[str]:
@@ -265,8 +278,11 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | Non
     if others := [path for path in missing if path in features]:
         joined = ",".join([*names, *others])
         raise SettingsError(f"{others[0]} is a feature: join features with commas, as in `extract {joined} a.mp4`")
-    options = {option for param in click.get_current_context().command.params for option in param.opts}
-    for key, equals, value in (path.partition("=") for path in missing):
+    options: set[str] = set()
+    for param in click.get_current_context().command.params:
+        options.update(param.opts, getattr(param, "aliases", ()))
+    for path in missing:
+        key, equals, value = path.partition("=")
         if equals and to_option(key) in options:
             raise SettingsError(f"{key}={value}: no such file; to set {key}, use the option {preferred_option(key)}")
     if list_file is not None and os.path.isdir(list_file):  # noqa: PTH112

@@ -28,6 +28,7 @@ from .embed_text import embed_text
 from .error_handling import RootGroup
 from .export import convert, push
 from .extract import CONTEXT_SETTINGS, extract
+from .hidden_aliases import AliasedOption
 from .models import models
 from .search import search
 from .status import status
@@ -80,8 +81,8 @@ for command in COMMANDS:
 
 
 @cli.command(short_help="Browse and search extracted features in a web browser.")
-@completion.output_path_argument
-@click.option("--open", "opens", is_flag=True, help="Open the viewer in the browser.")
+@completion.folder_argument
+@click.option("--open", "open_browser", is_flag=True, help="Open the viewer in the browser.")
 @click.option("--port", type=click.IntRange(1, 65535), help="[default: 8642, or the next free one]")
 @click.option(
     "--host",
@@ -95,39 +96,48 @@ for command in COMMANDS:
     multiple=True,
     help="Show a table of time ranges, such as labels or predictions, as a lane. Can be repeated.",
 )
-@click.option("--export", metavar="DIR", help="Export one video as a static page, and exit.")
-@click.option("--video", metavar="NAME", help="With --export: the video to export, if there are several.")
+@click.option(
+    "-o",
+    "--output",
+    cls=AliasedOption,
+    aliases=("--export",),
+    metavar="DIR",
+    shell_complete=completion.complete_folder,
+    help="Export one video as a static page, and exit.",
+)
+@click.option("--video", metavar="NAME", help="With --output: the video to export, if there are several.")
 def view(
-    output_path: str,
-    opens: bool,
+    folder: str,
+    open_browser: bool,
     port: int | None,
     host: str,
     segments: tuple[str, ...],
-    export: str | None,
+    output: str | None,
     video: str | None,
 ) -> None:
-    """Start a viewer for OUTPUT_PATH: play videos next to their features, and search them.
+    """Start a viewer for FOLDER: play videos next to their features, and search them.
 
     The viewer runs locally and uploads nothing. It needs: pip install "video_features[view]".
     """
-    check_not_empty("output_path", output_path)
-    if export is not None:
+    check_not_empty("folder", folder)
+    if output is not None:
         from ..viewer.static_export import export_viewer
 
-        check_not_empty("--export", export)
-        if not isinstance(folder := parse_location(export), Path):
-            raise SettingsError(f"--export {folder}: expected a local folder; upload the page afterward")
-        page = export_viewer(output_path, folder, video, segments=segments)
+        check_not_empty("--output", output)
+        target = parse_location(output)
+        if not isinstance(target, Path):
+            raise SettingsError(f"--output {target}: expected a local folder; upload the page afterward")
+        page = export_viewer(folder, target, video, segments=segments)
         click.echo(f"{page}: open this file in a browser")
         return
     from ..viewer.serve import serve
 
     def announce(address: str) -> None:
         click.echo(f"{address}\nPress Ctrl-C to stop.")
-        if opens:
+        if open_browser:
             click.launch(address)
 
-    serve(output_path, host=host, port=port, announce=announce, segments=segments)
+    serve(folder, host=host, port=port, announce=announce, segments=segments)
 
 
 @cli.command(short_help="List the benchmark recipes, or describe one.")
@@ -154,24 +164,24 @@ def _print_listing(descriptions: dict[str, str]) -> None:
 @click.option(
     "-o",
     "--output",
-    "--output-path",
-    "output_path",
+    cls=AliasedOption,
+    aliases=("--output-path",),
     default="output/demo",
     metavar="DIR",
     shell_complete=completion.complete_folder,
     help="Output folder.  [default: output/demo]",
 )
-def demo(output_path: str) -> None:
+def demo(output: str) -> None:
     """Extract features from three sample videos with pretrained weights, and plot them over time.
 
     Writes the features and DIR/demo.png, which shows shots, motion, labels, audio level and self-similarity. The videos
     and weights come with pip install "video_features[demo]". Without that extra, the demo downloads them with pip
     (20 MB) and skips the figure.
     """
-    check_not_empty("output_path", output_path)
+    check_not_empty("--output", output)
     from .demo import run_demo
 
-    sys.exit(run_demo(Path(output_path)))
+    sys.exit(run_demo(Path(output)))
 
 
 def main() -> None:

@@ -7,6 +7,7 @@ Values are YAML, as in an OmegaConf dotlist: `extraction_fps=null`, `video_paths
 from __future__ import annotations
 
 import difflib
+import logging
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -38,6 +39,8 @@ from .config import (
 )
 from .error_handling import EXIT_OK, handle_errors
 from .report import report_dry_run, run_and_report
+
+log = logging.getLogger(__name__)
 
 USAGE = """\
 python main.py feature_type=FEATURE video_paths=PATH [key=value …]
@@ -122,7 +125,7 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for key, value in map(_split_pair, words):
         if key in values:
-            click.echo(f"Warning: {key} is given more than once; {key}={value} is used", err=True)
+            log.warning("%s is given more than once; %s=%s is used", key, key, value)
         values[key] = _parse_value(value)
     values = drop_empty_values(values)
     if (file := values.pop(CONFIG_KEY, None)) is None:

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 STATUSES = ("done", "skipped", "failed")  # always reported, even if the count is 0
 CHANGES = ("new", "moved", "changed")
+# {key in the JSON output of --profile: name in its text output}
+ACTIVITY_NAMES = {"network": "model inference", "loading networks": "loading models"}
 
 
 def run_and_report(
@@ -127,7 +129,7 @@ def _print_profile(seconds: Mapping[str, float], as_json: bool) -> None:
         return
     click.echo("time spent by all threads, which run in parallel:", err=True)
     for activity, spent in sorted(seconds.items(), key=lambda item: -item[1]):
-        click.echo(f"{spent:10.2f} s  {activity}", err=True)
+        click.echo(f"{spent:10.2f} s  {ACTIVITY_NAMES.get(activity, activity)}", err=True)
 
 
 def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = True, with_logits: bool = False) -> None:
@@ -208,10 +210,9 @@ def _print_plan(plan: Plan, request: Request) -> None:
         frames = plan.frames.get(name)
         source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
         for key, shape in shapes.items():
-            rows = pluralize(shape[0], "row")
-            click.echo(
-                f"  {_output_name(name, request.get_feature(name), key)}: {about}{source} → {about}{rows}, {shape}"
-            )
+            title = _output_name(name, request.get_feature(name), key)
+            steps = pluralize(shape[0], "time step")
+            click.echo(f"  {title}: {about}{source} → {about}{steps}, {shape}")
     for path, arrays in plan.files.items():
         contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
         click.echo(f"  → {escape_unprintable(path)}: {', '.join(contents)}")

@@ -11,7 +11,7 @@ import click
 from .._utils.hints import fit_hints
 from ..errors import escape_unprintable, pluralize
 from ..results import NOT_APPLICABLE
-from .completion import output_path_argument
+from .completion import folder_argument
 from .error_handling import EXIT_FAILED, EXIT_OK
 
 if TYPE_CHECKING:
@@ -19,17 +19,17 @@ if TYPE_CHECKING:
 
 
 @click.command(short_help="Show the progress of the runs in an output folder.")
-@output_path_argument
+@folder_argument
 @click.option("--json", "as_json", is_flag=True, help="Print JSON on standard output.")
 @click.option("--verify", is_flag=True, help="Read all outputs in full. Exit with status 1 if any is damaged.")
-def status(output_path: str, as_json: bool, verify: bool) -> None:
-    """Count the videos in OUTPUT_PATH that are done, in progress, left, failed (with reasons) or conflicting.
+def status(folder: str, as_json: bool, verify: bool) -> None:
+    """Count the videos in FOLDER that are done, in progress, left, failed (with reasons) or conflicting.
 
     Each output is checked against the settings of the latest run, and against the current weights and video.
     """
     from ..runner.status import status as read_status
 
-    states = read_status(output_path, verify=verify)
+    states = read_status(folder, verify=verify)
     if as_json:
         click.echo(json.dumps([state.as_json() for state in states], indent=2))
     else:

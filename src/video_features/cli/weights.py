@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import sys
 from collections.abc import Iterator
 from dataclasses import asdict
@@ -21,7 +22,10 @@ from ..weights.resolve import fetch_command, fetch_weights, find_local_weights, 
 from ..weights.shards import checkpoint_size
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK
+from .hidden_aliases import AliasedOption
 from .terminal_table import format_table
+
+log = logging.getLogger(__name__)
 
 
 @click.group()
@@ -35,8 +39,9 @@ def weights() -> None:
 _optional_feature = click.argument("feature", required=False, shell_complete=completion.complete_feature)
 _model_option = click.option(
     "--model",
-    "--model-name",
     "model_name",
+    cls=AliasedOption,
+    aliases=("--model-name",),
     metavar="NAME",
     help="Only the weights of this model.",
     shell_complete=completion.complete_model,
@@ -169,7 +174,7 @@ def _iter_published_weights(feature: str | None, model_name: str | None) -> Iter
         except Exception as error:  # a broken plug-in must not hide the other features
             if feature:
                 raise
-            click.echo(f"Warning: {name} is skipped: {error}", err=True)
+            log.warning("%s is skipped: %s", name, error)
             continue
         for model in [model_name] if model_name else family.list_models():
             yield name, model, family.published_weights(model)

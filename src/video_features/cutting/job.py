@@ -27,7 +27,7 @@ from ..results import Outcome
 from ..runner.engines.base import Observer
 from ..runner.progress import ProgressObserver
 from ..settings.parsing import check_not_empty
-from ..storage.locations import display_location, parse_location
+from ..storage.locations import display_location, is_remote, parse_location, to_local_path
 from ..storage.write_guard import WriteGuard
 from .clip import DEFAULT_CRF, DEFAULT_PRESET, Clip, ClipStatus, ClipTask, CutSettings, TooShort, WrittenClip
 from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, fold_name, open_clip_folder
@@ -45,7 +45,7 @@ REVISION = {"revision": 1}  # in `FileEntry.inputs`. Clips without it may have f
 def cut(
     table: TableInput,
     *,
-    into: str | os.PathLike[str],
+    output: str | os.PathLike[str],
     copy: bool = False,
     fps: float | None = None,
     size: int | str | None = None,
@@ -72,7 +72,7 @@ def cut(
 
     Args:
         table: The path or URL of a table, a `SegmentTable`, or rows such as the hits of `search`.
-        into: The local output folder.
+        output: The local output folder.
         copy: Copy the streams without re-encoding. Clips are widened to keyframes; see `Clip.widened_seconds`.
         fps: The frame rate of the clips. By default, every frame is kept at its time.
         size: The shorter side in pixels, or "WIDTHxHEIGHT", which scales and then crops the center.
@@ -114,7 +114,7 @@ def cut(
         deinterlace=deinterlace,
         background=background,
     )
-    job = CutJob(table, into, settings, overwrite=overwrite, prune=prune, video_root=video_root)
+    job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root)
     clips = dict(job.run(ProgressObserver(job.num_sources) if progress else Observer()))
     if failed := [clip for clip in clips.values() if clip.status == "failed"]:
         log.warning("%s failed; the first: %s", pluralize(len(failed), "row"), failed[0].reason)
@@ -132,16 +132,19 @@ class CutJob:
     def __init__(
         self,
         table: TableInput,
-        into: str | os.PathLike[str],
+        output: str | os.PathLike[str],
         settings: CutSettings,
         *,
         overwrite: bool = False,
         prune: bool = False,
         video_root: str | os.PathLike[str] | None = None,
     ) -> None:
-        check_not_empty("into", os.fspath(into))
-        if not isinstance(folder := parse_location(into), Path):
-            raise SettingsError(f"{display_location(folder)}: into must be a local folder; upload the clips afterward")
+        check_not_empty("output", os.fspath(output))
+        folder = parse_location(output)
+        if not isinstance(folder, Path):
+            raise SettingsError(
+                f"{display_location(folder)}: output must be a local folder; upload the clips afterward"
+            )
         self.folder = folder
         self.rows = read_rows(table, settings.source_fps, video_root)
         self._settings = settings
@@ -325,7 +328,9 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> 
         try:
             return identify(path)
         except Exception as error:  # any error fails this source only
-            return MediaError(f"{error}; {suggest(path)}") if str(error).endswith(": no such file") else error
+            if isinstance(error, MediaError) and _is_missing_file(path):
+                return MediaError(f"{error}; {suggest(path)}")
+            return error
 
     tasks: dict[tuple[object, ...], ClipTask] = {}
     failed = {}
@@ -342,6 +347,17 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> 
         task = ClipTask(video, identity, None if name in (None, "") else str(name))
         tasks.setdefault((task.source_key, task.segment, task.id), task).rows[index] = row
     return list(tasks.values()), failed
+
+
+def _is_missing_file(path: str) -> bool:
+    """Return whether nothing exists at a local path. A broken symlink or a denied access does not count."""
+    if is_remote(path):
+        return False
+    try:
+        to_local_path(path).lstat()
+    except (OSError, ValueError, MediaError) as error:
+        return isinstance(error, FileNotFoundError)
+    return False
 
 
 def _to_cells(row: SegmentRow) -> dict[str, Any]:

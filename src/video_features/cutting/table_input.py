@@ -65,7 +65,7 @@ def _read_file(file: str, source_fps: float | None, video_root: PathLike | None)
     if file and os.path.isdir(file):  # noqa: PTH112  # returns False where Path.is_dir() would raise
         raise SettingsError(
             f"{shown}: expected a table, found a folder; name the table's file. "
-            "For saved shots, `convert FOLDER --to csv -o DIR` writes one"
+            "For saved shots, `convert FOLDER --format csv -o DIR` writes one"
         )
     if has_media_suffix(file):
         raise SettingsError(f"{shown}: expected a table; list this file in a CSV with {','.join(SEGMENT_COLUMNS)}")

@@ -29,9 +29,9 @@ from .resume.decision import OutputState, check_output
 
 
 def convert(
-    output_path: str | PathLike[str],
-    to: str,
-    into: str | PathLike[str],
+    folder: str | PathLike[str],
+    format: str,
+    output: str | PathLike[str],
     *,
     overwrite: bool = False,
     verify: bool = False,
@@ -50,25 +50,25 @@ def convert(
         ```
 
     Args:
-        output_path: The `output_path` of a run, or a folder inside it, as a local path or a URL. It is not modified.
+        folder: The output folder of a run, or a folder inside it, as a local path or a URL. It is not modified.
             Outputs of the reference tool, v-iashin/video_features, are supported.
-        to: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy" or "pickle". Shots and speech can also be
-            exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
+        format: "parquet", "lance", "hdf5", "webdataset", "safetensors", "npy" or "pickle". Shots and speech can also
+            be exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
             ("edl", "otio"). Tables and timelines that `convert` wrote are rewritten, and others are kept.
-        into: The folder or URL to write to.
-        overwrite: Replace outputs in `into` that come from other settings or another video, and other subtitles.
-        verify: Read the outputs in `into` in full, and convert damaged ones again.
+        output: The folder or URL to write to.
+        overwrite: Replace outputs in `output` that come from other settings or another video, and other subtitles.
+        verify: Read the outputs in `output` in full, and convert damaged ones again.
         per: Export one row or cue per "shot", "sentence" or "word". With it, "parquet" is a segment table too.
 
     Raises:
         SettingsError: The format is unknown, one folder contains the other, or there are no shots or words to export.
-        OutputError: `output_path` does not exist, or `into` is not writable.
+        OutputError: `folder` does not exist, or `output` is not writable.
     """
-    check_not_empty("output_path", fspath(output_path))
-    check_not_empty("into", fspath(into))
-    source, target = parse_location(output_path), parse_location(into)
+    check_not_empty("folder", fspath(folder))
+    check_not_empty("output", fspath(output))
+    source, target = parse_location(folder), parse_location(output)
     # Parquet, and a plug-in with the name of a segment format, hold features unless `per` asks for segments.
-    is_export = per is not None or (to in SEGMENT_FORMATS and f"save_{to}" not in list_format_names())
+    is_export = per is not None or (format in SEGMENT_FORMATS and f"save_{format}" not in list_format_names())
     if _is_inside(target, source) or (_is_inside(source, target) and not is_export):
         raise SettingsError(
             f"{display_location(target)}: give a folder outside of {display_location(source)}, which is never modified"
@@ -77,10 +77,12 @@ def convert(
     index.warn_about_missing()
     if is_export:
         outcomes = export_segments(
-            index.outputs, to, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite
+            index.outputs, format, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite
         )
         return warn_if_unconsumed(outcomes, "convert")
-    on_extraction = normalize_format(f"save_{to}" if to == "print" else to)
+    if format == "print":
+        format = "save_print"  # printing is no conversion, so let it be reported as an unknown format
+    on_extraction = normalize_format(format)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     outputs = [*index.outputs, *index.former_outputs]
     return warn_if_unconsumed(_convert_all(outputs, create_sink(run, cache_listings=True), run), "convert")

@@ -13,7 +13,7 @@ from os import PathLike
 from typing import TYPE_CHECKING
 
 from .._utils.signals import POLL_SECONDS, raise_on_interrupt
-from ..errors import SettingsError
+from ..errors import SettingsError, missing_extra_message
 from .catalog import Catalog
 from .payloads import ViewerApi
 from .transcoding import PreviewTranscoder
@@ -28,7 +28,7 @@ INITIAL_OUTPUTS = 200  # listed before serving starts; the rest follow in the ba
 
 
 def serve(
-    output_path: str | PathLike[str],
+    folder: str | PathLike[str],
     *,
     host: str = "127.0.0.1",
     port: int | None = None,
@@ -41,7 +41,7 @@ def serve(
     8642. Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError without outputs.
     Each of the `segments` files is shown as a lane.
     """
-    with prepare_server(output_path, host=host, port=port, segments=segments) as (url, server, listener):
+    with prepare_server(folder, host=host, port=port, segments=segments) as (url, server, listener):
         # Outside the main thread, uvicorn installs no signal handlers, so Ctrl-C need not wait for open requests.
         thread = threading.Thread(target=server.run, args=[[listener]], name="server", daemon=True)
         thread.start()
@@ -52,7 +52,7 @@ def serve(
 
 @contextmanager
 def prepare_server(
-    output_path: str | PathLike[str],
+    folder: str | PathLike[str],
     *,
     host: str = "127.0.0.1",
     port: int | None = None,
@@ -64,10 +64,10 @@ def prepare_server(
 
         from .app import create_app
     except ImportError as error:
-        raise SettingsError(f'view needs an extra: pip install "video_features[view]" ({error})') from None
+        raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     limit = None if segments else INITIAL_OUTPUTS  # the paths in a table are checked against all videos
-    api = ViewerApi(Catalog(output_path, limit=limit), segments)
+    api = ViewerApi(Catalog(folder, limit=limit), segments)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):

@@ -35,8 +35,8 @@ EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details f
 
 
 def export_viewer(
-    output_path: str | PathLike[str],
-    folder: Path,
+    folder: str | PathLike[str],
+    output: Path,
     name: str | None = None,
     *,
     segments: Sequence[str | PathLike[str]] = (),
@@ -44,14 +44,14 @@ def export_viewer(
     """Write the viewer with one video, its filmstrip, lanes and transcript, and return the path of `index.html`.
 
     `name` is the video's path, the end of its path or its ID. It is optional if there is only one video.
-    Each of the `segments` files adds a lane. Raises OutputError if the folder has other files of the same names.
+    Each of the `segments` files adds a lane. Raises OutputError if `output` has other files of the same names.
     """
-    api = ViewerApi(Catalog(output_path), segments)
+    api = ViewerApi(Catalog(folder), segments)
     video = _find_video(api.catalog, name)
     media_type = get_browser_media_type(video.path) if video.path else None
     video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
     assets = [f"static/{path.name}" for path in sorted(STATIC.iterdir()) if path.is_file() and path.name != PAGE_FILE]
-    target = GuardedFolder(folder, "view --export", WriteGuard(folder_inputs(output_path), *segments), _is_exported)
+    target = GuardedFolder(output, "view --output", WriteGuard(folder_inputs(folder), *segments), _is_exported)
     target.check(video_file, STRIP_FILE, PAGE_FILE, RESPONSES_FILE, *assets)
 
     title = escape_unprintable(video.name)
@@ -89,7 +89,7 @@ def export_viewer(
     target.write_bytes(RESPONSES_FILE, f"{RESPONSES_PREFIX}{text};\n".encode())
     html = (STATIC / PAGE_FILE).read_text(encoding="utf-8")
     target.write_bytes(PAGE_FILE, html.replace("<script defer", f"{RESPONSES_TAG}\n    <script defer", 1).encode())
-    return folder / PAGE_FILE
+    return output / PAGE_FILE
 
 
 def _write_video(video: CatalogVideo, target: GuardedFolder, name: str, *, can_copy: bool) -> bool:
@@ -128,4 +128,4 @@ def _find_video(catalog: Catalog, name: str | None) -> CatalogVideo:
     if len(matches) == 1:
         return matches[0]
     names = ", ".join(escape_unprintable(video.name) for video in (matches or videos)[:5])
-    raise SettingsError(f"--export writes one video: pass --video NAME, such as {names}")
+    raise SettingsError(f"--output writes one video: pass --video NAME, such as {names}")

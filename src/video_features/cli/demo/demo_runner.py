@@ -36,11 +36,11 @@ The labels are ImageNet classes from a small model, so some are wrong. Next, try
   video-features extract timm VIDEO.mp4 --model {MODEL} --show-pred"""
 
 
-def run_demo(output_path: Path) -> int:
-    """Run the demo, writing its files to `output_path`, and return the exit status."""
+def run_demo(output: Path) -> int:
+    """Run the demo, writing its files to `output`, and return the exit status."""
     ensure_packages(PACKAGES, cache_folder() / "demo")
     has_figure = has_opencv() and not missing_packages(FIGURE_PACKAGES)
-    folder = GuardedFolder(output_path, "demo", WriteGuard(), is_demo_figure)
+    folder = GuardedFolder(output, "demo", WriteGuard(), is_demo_figure)
     if has_figure:
         folder.check(FIGURE_NAME)
     shot_model = ", and TransNetV2 for shots" if has_figure else ""
@@ -48,9 +48,7 @@ def run_demo(output_path: Path) -> int:
     timelines = []
     paths = [packaged_video(name) for name in VIDEOS]
     features = ["timm", "shots", "quality"] if has_figure else ["timm"]
-    outcomes = list(
-        extract(paths, features, timm={"model_name": MODEL}, show_pred=True, output_path=output_path, progress=True)
-    )
+    outcomes = list(extract(paths, features, timm={"model": MODEL}, show_pred=True, output=output, progress=True))
     extracted = {}
     for outcome in outcomes:
         if outcome.features is None:
@@ -63,7 +61,7 @@ def run_demo(output_path: Path) -> int:
     if has_figure:
         with folder.write(FIGURE_NAME) as temporary:
             draw_figure(timelines, temporary)
-    click.echo((WITH_FIGURE if has_figure else WITHOUT_FIGURE).format(figure=output_path / FIGURE_NAME))
+    click.echo((WITH_FIGURE if has_figure else WITHOUT_FIGURE).format(figure=output / FIGURE_NAME))
     click.echo(CLOSING.format(features=next(file for file in outcomes[0].files if str(file).endswith("_timm.npy"))))
     return EXIT_OK
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from ...errors import VideoFeaturesError
+from ...errors import VideoFeaturesError, missing_extra_message
 from ...models.shots import PACKAGE as SHOTS_PACKAGE
 from ...models.timm.lite0 import PACKAGE as LITE0_PACKAGE
 
@@ -28,7 +28,7 @@ def missing_packages(packages: Sequence[str]) -> list[str]:
 
 def check_packages(packages: Sequence[str]) -> None:
     if missing := missing_packages(packages):
-        raise VideoFeaturesError(f"the demo needs {', '.join(missing)}: {INSTALL}")
+        raise VideoFeaturesError(f"{missing_extra_message('the demo', 'demo')} (missing: {', '.join(missing)})")
 
 
 def ensure_packages(packages: Sequence[str], folder: Path) -> None:

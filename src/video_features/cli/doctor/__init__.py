@@ -11,14 +11,16 @@ from ...errors import SettingsError, VideoFeaturesError, format_exception
 from ...models import lookup, registry
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
+from ..hidden_aliases import AliasedOption
 
 
 @click.command(short_help="Report versions and devices, and check that models run.")
 @click.argument("features", metavar="[FEATURE]...", nargs=-1, shell_complete=completion.complete_feature)
 @click.option(
     "--model",
-    "--model-name",
     "model_name",
+    cls=AliasedOption,
+    aliases=("--model-name",),
     metavar="NAME",
     help="The model to check.  [default: the feature's default, or else its first example]",
     shell_complete=completion.complete_model,

@@ -102,7 +102,7 @@ def suggest_conversion(folder: Path, format: str, target: str) -> str:
     source = folder if folder.name not in ("", "..") else absolute_path(folder)
     converted = source.with_name(f"{source.name}-{format}")
     return (
-        f"convert them with `video-features convert {shell_quote(str(source))} --to {format}`, "
+        f"convert them with `video-features convert {shell_quote(str(source))} --format {format}`, "
         f"then `video-features push {shell_quote(str(converted))} {target}`"
     )
 

@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 HUB_TARGET_PATTERN = re.compile(r"hf://datasets/([\w.-]+/[\w.-]+)/?")
 
 
-def push(output_path: str | PathLike[str], target: str, *, dry_run: bool = False) -> tuple[str, list[str]]:
+def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> tuple[str, list[str]]:
     """Upload the finished outputs in a folder as a dataset on the Hugging Face Hub.
 
     Uploads are resumable. They require a login, through `hf auth login` or the `HF_TOKEN` environment variable.
@@ -37,7 +37,7 @@ def push(output_path: str | PathLike[str], target: str, *, dry_run: bool = False
         ```
 
     Args:
-        output_path: The `output_path` of a run. It must be a local folder.
+        folder: The output folder of a run. It must be local.
         target: `hf://datasets/OWNER/NAME`. If the dataset does not exist, it is created as private.
         dry_run: Do not connect to the Hub. The returned card is then the one for a new dataset.
 
@@ -45,19 +45,21 @@ def push(output_path: str | PathLike[str], target: str, *, dry_run: bool = False
         The text of the dataset card (README.md), and the names of the uploaded files.
 
     Raises:
-        SettingsError: `target` is invalid, or `output_path` is not local.
+        SettingsError: `target` is invalid, or `folder` is not local.
         OutputError: There is nothing to upload, a folder has more files than the Hub allows, the existing card cannot
             be parsed, or the upload fails.
     """
-    if (match := HUB_TARGET_PATTERN.fullmatch(target)) is None:
+    match = HUB_TARGET_PATTERN.fullmatch(target)
+    if match is None:
         raise SettingsError(f"expected hf://datasets/OWNER/NAME, got {target}")
-    repo_id, folder = match[1], parse_location(output_path)
-    if not isinstance(folder, Path):
-        raise SettingsError(f"{folder}: expected a local folder; copy the outputs there first")
-    index = open_index(folder)
-    groups = _group_by_provenance(index, folder)
+    repo_id = match[1]
+    root = parse_location(folder)
+    if not isinstance(root, Path):
+        raise SettingsError(f"{root}: expected a local folder; copy the outputs there first")
+    index = open_index(root)
+    groups = _group_by_provenance(index, root)
     if not groups:
-        raise OutputError(f"{folder}: has no finished outputs to upload")
+        raise OutputError(f"{root}: has no finished outputs to upload")
     index.warn_about_missing()
     if index.former_outputs:
         log.warning(
@@ -65,11 +67,11 @@ def push(output_path: str | PathLike[str], target: str, *, dry_run: bool = False
             pluralize(len(index.former_outputs), "output"),
         )
     feature_files = (name for group in groups for name in group.files)
-    names = sorted({*feature_files, *_iter_lance_metadata_files(groups, folder)} - {CARD_NAME})
+    names = sorted({*feature_files, *_iter_lance_metadata_files(groups, root)} - {CARD_NAME})
     has_flow = any(is_flow([0, *shape]) for group in groups for shape in group.shapes.values())
-    check_hub_limits(folder, names, pack_as="webdataset" if has_flow else "parquet", target=target)
-    card = render_dataset_card(repo_id, groups, folder)
-    return card if dry_run else _upload(folder, repo_id, card, names), names
+    check_hub_limits(root, names, pack_as="webdataset" if has_flow else "parquet", target=target)
+    card = render_dataset_card(repo_id, groups, root)
+    return card if dry_run else _upload(root, repo_id, card, names), names
 
 
 def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
