@@ -386,8 +386,8 @@ def embed_text(
         feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP.
         texts: One or more non-empty strings.
         output: A .npy file to also save the embeddings to.
-        **settings: These and the other named keywords are as for `extract`. Pass the same ones, so that the model and the
-            normalization match.
+        **settings: These and the other named keywords are as for `extract`. Pass the same ones, so that the model
+            and the normalization match.
 
     Returns:
         A float32 array of shape (number of texts, D).

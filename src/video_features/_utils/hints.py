@@ -60,6 +60,7 @@ class CommandOptions:
         return "\n".join(map(self._fit_line, message.split("\n")))
 
     def _fit_line(self, line: str) -> str:
+        """Keep the cause, which is the first clause, and each further alternative that names no foreign option."""
         fitted = ""
         for separator, clause in _split_outside_parentheses(line, HINT_SEPARATOR):
             usable: list[str] = []
@@ -79,7 +80,8 @@ class CommandOptions:
 
 def _split_outside_parentheses(text: str, separator: re.Pattern[str]) -> Iterator[tuple[str, str]]:
     """Yield each part of a text with the separator before it, which is "" for the first."""
-    start, previous = 0, ""
+    start = 0
+    previous = ""
     for match in separator.finditer(text):
         part = text[start : match.start()]
         if part.count("(") <= part.count(")") or ")" not in text[match.end() :]:

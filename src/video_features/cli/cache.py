@@ -32,7 +32,8 @@ def cache(context: click.Context) -> None:
         return
     sizes = {name: disk_usage(cache_folder() / name) for name in CACHE_CONTENTS}
     click.echo(f"{cache_folder()}: {format_gigabytes(sum(sizes.values()))}")
-    if rows := [[name, format_gigabytes(size), CACHE_CONTENTS[name]] for name, size in sizes.items() if size]:
+    rows = [[name, format_gigabytes(size), CACHE_CONTENTS[name]] for name, size in sizes.items() if size]
+    if rows:
         click.echo("\n".join(format_table(["FOLDER", "SIZE", "CONTENTS"], rows)))
     limit = format_gigabytes(get_cache_limit())
     click.echo(f"Limit for converted models and text embeddings: {limit} ({CACHE_LIMIT_VARIABLE})")

@@ -1,4 +1,4 @@
-"""Shell completion of features, models and setting values. Must not import heavy libraries."""
+"""Shell completion of features, models and settings, and shared parameters. Must not import heavy libraries."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from ..runtimes.devices import may_have_gpu
 from ..settings.parsing import is_model_field
 from ..settings.recipes import list_recipes
 from ..storage.disk_cache import CacheMissError, cached_only
+from .hidden_aliases import AliasedOption
 
 Items = list[CompletionItem]
 Completer = Callable[[Context, Parameter, str], Items]
@@ -35,7 +36,7 @@ def complete_folder(ctx: Context, param: Parameter, incomplete: str) -> Items:
 
 def complete_feature(ctx: Context, param: Parameter, incomplete: str) -> Items:
     names = [name for name in lookup.list_names() if name.startswith(incomplete)]
-    return [CompletionItem(name, help=_describe(name)) for name in names]
+    return [CompletionItem(name, help=_describe_feature(name)) for name in names]
 
 
 def complete_feature_list(incomplete: str) -> Items:
@@ -43,18 +44,15 @@ def complete_feature_list(incomplete: str) -> Items:
     before, comma, last = incomplete.rpartition(",")
     taken = registry.split(before)
     names = [name for name in lookup.list_names() if name.startswith(last) and name not in taken]
-    return [CompletionItem(f"{before}{comma}{name}", help=_describe(name)) for name in names]
+    return [CompletionItem(f"{before}{comma}{name}", help=_describe_feature(name)) for name in names]
 
 
-def _describe(name: str) -> str:
-    return registry.summary(name) if name in registry.names() else WELL_KNOWN[name].model
-
-
-def complete_model(ctx: Context, param: Parameter, incomplete: str) -> Items:
+def _complete_model(ctx: Context, param: Parameter, incomplete: str) -> Items:
     """Complete a model name of the command's FEATURE argument."""
     # While an option's value is missing, click leaves the arguments in `ctx.args`.
     words = [ctx.params.get("feature"), *ctx.args]
-    return _matching_items(_list_cached_models([word for word in words if word in registry.names()][:1]), incomplete)
+    features = [word for word in words if word in registry.names()]
+    return _matching_items(_list_cached_models(features[:1]), incomplete)
 
 
 def get_setting_completer(field: dataclasses.Field[Any], choices: list[str], features: list[str]) -> Completer | None:
@@ -68,11 +66,17 @@ def get_setting_completer(field: dataclasses.Field[Any], choices: list[str], fea
         return _complete_from(lambda: _list_cached_models(features))
     if field.name == "on_extraction":
         return _complete_format
-    if field.name in DYNAMIC_CHOICES:
-        return _complete_from(DYNAMIC_CHOICES[field.name])
+    if field.name == "recipe":
+        return complete_recipe
+    if field.name == "device":
+        return _complete_from(_list_devices)
     if "|" in metavar and metavar.islower():  # a plug-in's `str` setting that lists its choices in the metavar
         choices = metavar.split("|")
     return _complete_from(lambda: choices) if choices else None
+
+
+def _describe_feature(name: str) -> str:
+    return registry.summary(name) if name in registry.names() else WELL_KNOWN[name].model
 
 
 def _complete_format(ctx: Context, param: Parameter, incomplete: str) -> Items:
@@ -101,11 +105,20 @@ def _list_devices() -> list[str]:
     return [gpu, "cpu"] if may_have_gpu() else ["cpu"]
 
 
+def model_option(help: str) -> Callable[[Callable[..., Any]], Any]:
+    """Return the decorator for `--model` in a command that has a FEATURE argument."""
+    return click.option(
+        "--model",
+        "model_name",
+        cls=AliasedOption,
+        aliases=("--model-name",),
+        metavar="NAME",
+        help=help,
+        shell_complete=_complete_model,
+    )
+
+
 complete_recipe = _complete_from(list_recipes)
-DYNAMIC_CHOICES: dict[str, Callable[[], Iterable[str]]] = {
-    "recipe": list_recipes,
-    "device": _list_devices,
-}
 
 folder_argument = click.argument("folder", shell_complete=complete_folder)
 output_path_argument = click.argument("output_path", metavar="OUTPUT_PATH", shell_complete=complete_folder)

@@ -1,7 +1,8 @@
-"""`video-features config`, and the handling of `--config FILE` and `--recipe NAME` in `video-features extract`."""
-# MERGED parsed_config: Splits a config file or a `key=value` command line into features, paths and settings.
-#
-# The keys of the reference tool (v-iashin/video_features) are accepted too. Those that do not apply here are dropped.
+"""Config files: `video-features config` writes a template, and `extract --config FILE` reads one.
+
+A config is split into features, paths and settings. The keys of the reference tool (v-iashin/video_features) are
+accepted too, and those that do not apply here are dropped.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +18,8 @@ from typing import Any
 import click
 
 from ..errors import OutputError, SettingsError, VideoFeaturesError
-from ..models import lookup, registry
-from ..models.lookup import Selection, resolve_settings, select_all
+from ..models import registry
+from ..models.lookup import Selection, is_input_path, resolve_settings, select_all
 from ..runner.request import Request, check_setting_name, merge_settings
 from ..settings.config_files import (
     FEATURE_KEY,
@@ -52,79 +53,6 @@ FEATURE_SPECIFIC_KEYS = {
 }
 
 
-def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
-    """Read a config file and check its setting names. `features` defaults to those that the file names."""
-    where = f"{CONFIG_OPTION} {file}"
-    values = read_config_values(file, where, features)
-    try:
-        parsed = parse_config(values, features)
-    except SettingsError as error:
-        raise SettingsError(f"{where}: {error}") from error
-    known = {}
-    for name, (feature, _) in lookup.select_all(features or parsed.features).items():
-        known[name] = get_setting_names(registry.family(feature).Settings)
-        if any(key.startswith(f"{feature}.") for key in parsed.settings):
-            known[feature] = known[name]
-    for name in parsed.settings:
-        check_setting_name(name, known, where, also=(*PATH_KEYS, VIDEO_LIST_KEY, "video_root", FEATURE_KEY))
-    return parsed
-
-
-def read_config_values(file: str, where: str, features: Sequence[str] = ()) -> dict[str, Any]:
-    """Read a YAML file, accepting hyphens in setting names."""
-    values = read_config(file, where)
-    names = [*registry.names(), *features]
-    with suppress(SettingsError):  # `parse_config` reports it
-        names += list_feature_names(values)
-    return {normalize_setting_name(key, names): value for key, value in values.items()}
-
-
-def prepend_features(args: Sequence[str]) -> list[str]:
-    """If the arguments of `extract` lack FEATURE, insert the features of `--recipe NAME` or `--config FILE`."""
-    if args and args[-1] in (CONFIG_OPTION, RECIPE_OPTION):
-        raise click.UsageError(f"Option '{args[-1]}' requires an argument.")
-    recipe, file = _last_option_value(args, RECIPE_OPTION), _last_option_value(args, CONFIG_OPTION)
-    if (recipe is None and file is None) or (args and _looks_like_features(args[0])):
-        return list(args)
-    try:
-        if recipe is not None:
-            return [",".join(find_recipe(recipe).features), *args]
-        parsed = load_config_file(file or "")
-        features = parsed.features
-        if not features and (named := parsed.settings.get("recipe")) is not None:
-            features = list(find_recipe(named).features)
-    except SettingsError as error:
-        raise click.UsageError(str(error)) from None
-    if not features:
-        raise click.UsageError(
-            f"{CONFIG_OPTION} {file}: names no feature; add `feature: NAME` to it, or run `extract FEATURE …`"
-        )
-    return [",".join(features), *args]
-
-
-def _last_option_value(args: Sequence[str], option: str) -> str | None:
-    value = None
-    for index, word in enumerate(args):
-        if word == "--":
-            break
-        if word == option and index + 1 < len(args):
-            value = args[index + 1]
-        elif word.startswith(f"{option}="):
-            value = word.partition("=")[2]
-    return value
-
-
-def _looks_like_features(word: str) -> bool:
-    """Return whether an argument is a list of features, possibly misspelled, rather than a path or an option."""
-    if all(name in registry.names() for name in registry.split(word)):
-        return True
-    if lookup.is_input_path(word) or word.startswith("-"):
-        return False
-    with suppress(VideoFeaturesError):
-        return bool(lookup.select_all(word))
-    return bool(re.fullmatch(r"\w[\w,-]*", word))
-
-
 @click.command(short_help="Write a config file template.")
 @click.argument("features", metavar="FEATURE[,FEATURE…]")
 @click.option("-o", "--output", metavar="FILE", help="File to write.  [default: standard output]")
@@ -137,11 +65,14 @@ def config(features: str, output: str | None) -> None:
 
     Command-line options take precedence over the file.
     """
-    selections = lookup.select_all(features)
+    selections = select_all(features)
     all_features = [selection.feature for selection in selections.values()]
-    sections = {name if all_features.count(one.feature) > 1 else one.feature: one for name, one in selections.items()}
+    sections = {}  # titled by feature, unless several models share it
+    for name, selection in selections.items():
+        is_shared = all_features.count(selection.feature) > 1
+        sections[name if is_shared else selection.feature] = selection
     classes = {name: registry.family(selection.feature).Settings for name, selection in sections.items()}
-    text = render_config_template(classes, CLI_DEFAULTS, lookup.resolve_settings(sections, {}))
+    text = render_config_template(classes, CLI_DEFAULTS, resolve_settings(sections, {}))
     if output is None:
         click.echo(text, nl=False)
         return
@@ -175,8 +106,9 @@ class ParsedConfig:
 
         `names` are those of the run's extractors.
         """
-        inputs = (paths, () if list_file is None else (list_file,))
-        paths, list_files = inputs if any(inputs) else (self.paths, self.list_files)
+        list_files: tuple[str, ...] = () if list_file is None else (list_file,)
+        if not paths and not list_files:
+            paths, list_files = self.paths, self.list_files
         merged = merge_settings(self.settings, settings, [*registry.names(), *self.features, *names])
         if self.is_reference_syntax:
             for text in self.warnings:
@@ -200,10 +132,64 @@ class ParsedConfig:
 
         run = request.run
         videos = chain.from_iterable(iter_list(file, video_root, run.source_fps) for file in self.list_files)
-        first = list(islice(videos, 1 if run.streams_list else None))  # fail early if a list cannot be read
+        # Even of a streamed list, read one video now, to fail early if the list cannot be read.
+        num_preloaded = 1 if run.streams_list else None
+        preloaded = list(islice(videos, num_preloaded))
         if not self.paths and not run.streams_list:
-            return replace(request, videos=first, list_file=self.list_files[0])
-        return replace(request, videos=chain(self.paths, first, videos))
+            return replace(request, videos=preloaded, list_file=self.list_files[0])
+        return replace(request, videos=chain(self.paths, preloaded, videos))
+
+
+def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
+    """Read a config file and check its setting names. `features` defaults to those that the file names."""
+    where = f"{CONFIG_OPTION} {file}"
+    values = read_config_values(file, where, features)
+    try:
+        parsed = parse_config(values, features)
+    except SettingsError as error:
+        raise SettingsError(f"{where}: {error}") from error
+    known = {}
+    for name, (feature, _) in select_all(features or parsed.features).items():
+        known[name] = get_setting_names(registry.family(feature).Settings)
+        if any(key.startswith(f"{feature}.") for key in parsed.settings):
+            known[feature] = known[name]
+    for name in parsed.settings:
+        check_setting_name(name, known, where, also=(*PATH_KEYS, VIDEO_LIST_KEY, "video_root", FEATURE_KEY))
+    return parsed
+
+
+def read_config_values(file: str, where: str, features: Sequence[str] = ()) -> dict[str, Any]:
+    """Read a YAML file, accepting hyphens in setting names."""
+    values = read_config(file, where)
+    names = [*registry.names(), *features]
+    with suppress(SettingsError):  # `parse_config` reports it
+        names += _list_feature_names(values)
+    return {normalize_setting_name(key, names): value for key, value in values.items()}
+
+
+def prepend_features(args: Sequence[str]) -> list[str]:
+    """If the arguments of `extract` lack FEATURE, insert the features of `--recipe NAME` or `--config FILE`."""
+    if args and args[-1] in (CONFIG_OPTION, RECIPE_OPTION):
+        raise click.UsageError(f"Option '{args[-1]}' requires an argument.")
+    recipe = _last_option_value(args, RECIPE_OPTION)
+    file = _last_option_value(args, CONFIG_OPTION)
+    if (recipe is None and file is None) or (args and _looks_like_features(args[0])):
+        return list(args)
+    try:
+        if recipe is not None:
+            return [",".join(find_recipe(recipe).features), *args]
+        parsed = load_config_file(file or "")
+        features = parsed.features
+        recipe_in_file = parsed.settings.get("recipe")
+        if not features and recipe_in_file is not None:
+            features = list(find_recipe(recipe_in_file).features)
+    except SettingsError as error:
+        raise click.UsageError(str(error)) from None
+    if not features:
+        raise click.UsageError(
+            f"{CONFIG_OPTION} {file}: names no feature; add `feature: NAME` to it, or run `extract FEATURE …`"
+        )
+    return [",".join(features), *args]
 
 
 def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> ParsedConfig:
@@ -211,12 +197,14 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
 
     `features` defaults to those named in `values`. Settings of named features that are not extracted are dropped.
     """
-    named = select_all(list_feature_names(values))
+    named = select_all(_list_feature_names(values))
     extracted = select_all(features) if features else named
     rest = {key: value for key, value in values.items() if key not in (FEATURE_KEY, FEATURE_TYPE_KEY)}
     if named:
         rest = _keep_extracted(resolve_settings(named, rest), named, extracted)
-    paths = tuple(path for key in PATH_KEYS for path in to_string_tuple(key, rest.pop(key, None)))
+    paths: tuple[str, ...] = ()
+    for key in PATH_KEYS:
+        paths += to_string_tuple(key, rest.pop(key, None))
     list_files = to_string_tuple(VIDEO_LIST_KEY, rest.pop(VIDEO_LIST_KEY, None))
     extracted_features = [selection.feature for selection in extracted.values()]
     known = {name for feature in extracted_features for name in get_setting_names(registry.family(feature).Settings)}
@@ -235,7 +223,44 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
     return ParsedConfig(list(named), paths, list_files, settings, tuple(warnings), is_reference)
 
 
-def list_feature_names(values: Mapping[str, Any]) -> list[str]:
+def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:
+    """Parse one path or name, or a list such as `[a.mp4, b.mp4]`. Raises SettingsError for anything else."""
+    if isinstance(value, str) and not isinstance(value, QuotedString) and value.lstrip().startswith("["):
+        with suppress(ValueError, RecursionError):  # a file name may start with a bracket
+            value = parse_list(value)
+    if value is None:
+        return ()
+    items = value if isinstance(value, list) else [value]
+    try:
+        return tuple(map(_to_path_string, items))
+    except ValueError:
+        raise SettingsError(f"{key}: expected a path or a list of paths, found {value!r}") from None
+
+
+def _last_option_value(args: Sequence[str], option: str) -> str | None:
+    value = None
+    for index, word in enumerate(args):
+        if word == "--":
+            break
+        if word == option and index + 1 < len(args):
+            value = args[index + 1]
+        elif word.startswith(f"{option}="):
+            value = word.partition("=")[2]
+    return value
+
+
+def _looks_like_features(word: str) -> bool:
+    """Return whether an argument is a list of features, possibly misspelled, rather than a path or an option."""
+    if all(name in registry.names() for name in registry.split(word)):
+        return True
+    if is_input_path(word) or word.startswith("-"):
+        return False
+    with suppress(VideoFeaturesError):
+        return bool(select_all(word))
+    return bool(re.fullmatch(r"\w[\w,-]*", word))
+
+
+def _list_feature_names(values: Mapping[str, Any]) -> list[str]:
     """Return the features and models that raw values name."""
     names = [name for key in (FEATURE_KEY, FEATURE_TYPE_KEY) for name in to_string_tuple(key, values.get(key))]
     return registry.split(",".join(names)) if names else []
@@ -257,20 +282,11 @@ def _keep_extracted(
     return kept
 
 
-def to_string_tuple(key: str, value: Any) -> tuple[str, ...]:
-    """Parse one path or name, or a list such as `[a.mp4, b.mp4]`. Raises SettingsError for anything else."""
-    if isinstance(value, str) and not isinstance(value, QuotedString) and value.lstrip().startswith("["):
-        with suppress(ValueError, RecursionError):  # a file name may start with a bracket
-            value = parse_list(value)
-    items = [] if value is None else value if isinstance(value, list) else [value]
-    try:
-        return tuple(map(_to_path_string, items))
-    except ValueError:
-        raise SettingsError(f"{key}: expected a path or a list of paths, found {value!r}") from None
-
-
 def _to_path_string(item: Any) -> str:
-    if not (text := list_item_to_str(item)).strip() or (text == "null" and not isinstance(item, QuotedString)):
+    """Return a list item as text. Raises ValueError if it is blank or an unquoted `null`."""
+    text = list_item_to_str(item)
+    is_null = text == "null" and not isinstance(item, QuotedString)
+    if is_null or not text.strip():
         raise ValueError
     return text
 

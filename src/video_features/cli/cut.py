@@ -1,5 +1,4 @@
-"""`video-features cut`."""
-# MERGED cut_report: Runs `cut` and prints its outcomes and a summary, as text or JSON lines.
+"""`video-features cut`: runs the job, and prints its outcomes and a summary as text or JSON lines."""
 
 from __future__ import annotations
 
@@ -17,13 +16,13 @@ from tqdm.contrib.logging import logging_redirect_tqdm
 
 from .._utils.hints import fit_hints
 from .._utils.signals import EXIT_INTERRUPTED
-from ..cutting.clip import Clip
+from ..cutting.clip import Clip, CutSettings
 from ..cutting.job import CutJob
 from ..errors import escape_unprintable, pluralize
 from ..runner.engines.base import Observer
 from ..runner.progress import ProgressObserver
 from . import completion
-from .error_handling import EXIT_FAILED, EXIT_OK
+from .error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from .hidden_aliases import AliasedOption
 from .report import format_duration, progress_bar_hidden
 
@@ -96,17 +95,13 @@ def cut(
     named after the id column, or else the source and the times. DIR/metadata.csv lists them with the other columns.
     Runs are resumable, and only files that `cut` wrote are ever replaced or removed.
     """
-    from ..cutting.clip import CutSettings
-    from ..cutting.job import CutJob
-    from .error_handling import handle_errors
-
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = CutSettings(**{name: value for name, value in options.items() if value is not None})
         job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root)
-        sys.exit(cut_and_report(job, as_json=log_json, quiet=quiet))
+        sys.exit(_cut_and_report(job, as_json=log_json, quiet=quiet))
 
 
-def cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
+def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     """Run a job, printing to standard error, and return the exit status. Rows that are too short are no failure."""
     began = time.monotonic()
     observer = Observer() if as_json or quiet else ProgressObserver(job.num_sources, began)
@@ -120,7 +115,7 @@ def cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
                     if as_json:
                         click.echo(json.dumps({"event": "outcome", **clip.as_json()}), err=True)
                     elif clip.status == "failed" or not quiet:
-                        click.secho(_describe(clip), fg="red" if clip.status == "failed" else None, err=True)
+                        click.secho(_describe_clip(clip), fg="red" if clip.status == "failed" else None, err=True)
     except KeyboardInterrupt:
         left = f"{len(job.rows) - len(clips)} of {len(job.rows)} left"
         text = f"interrupted: {_format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
@@ -133,35 +128,42 @@ def cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     return EXIT_FAILED if any(clip.status == "failed" for clip in clips) else EXIT_OK
 
 
-def _describe(clip: Clip) -> str:
+def _describe_clip(clip: Clip) -> str:
     if clip.file is None:
         return f"{clip.status}: {clip.reason}"
-    details = [format_duration(clip.seconds), *([] if clip.frames is None else [pluralize(clip.frames, "frame")])]
+    details = [format_duration(clip.seconds)]
+    if clip.frames is not None:
+        details.append(pluralize(clip.frames, "frame"))
     if any(clip.widened_seconds):
-        details.append("widened by {:.2f} s before and {:.2f} s after".format(*clip.widened_seconds))
+        before, after = clip.widened_seconds
+        details.append(f"widened by {before:.2f} s before and {after:.2f} s after")
     return f"{clip.status}: {escape_unprintable(str(clip.file))} ({', '.join(details)})"
 
 
-def _count(clips: Sequence[Clip]) -> Counter[str]:
+def _count_statuses(clips: Sequence[Clip]) -> Counter[str]:
     counts = Counter({"done": 0, "skipped": 0, "failed": 0})
     counts.update(clip.status for clip in clips)
     return counts
 
 
 def _format_counts(clips: Sequence[Clip]) -> str:
-    return ", ".join(f"{count} {status}" for status, count in _count(clips).items())
+    return ", ".join(f"{count} {status}" for status, count in _count_statuses(clips).items())
 
 
 def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
     text = _format_counts(clips)
     if job.removed:
         text += f", {len(job.removed)} removed"
-    if seconds := sum({clip.file: clip.seconds for clip in clips if clip.status == "done"}.values()):
+    seconds_by_file = {clip.file: clip.seconds for clip in clips if clip.status == "done"}  # rows may share a file
+    seconds = sum(seconds_by_file.values())
+    if seconds:
         text += f": {format_duration(seconds)} of clips in {format_duration(elapsed)}"
     if any(clip.file for clip in clips):
         text += f", in {escape_unprintable(str(job.folder))}"
-    if widened := [clip.widened_seconds for clip in clips if any(clip.widened_seconds)]:
-        before, after = map(max, zip(*widened, strict=True))
+    widened = [clip for clip in clips if any(clip.widened_seconds)]
+    if widened:
+        before = max(clip.widened_seconds[0] for clip in widened)
+        after = max(clip.widened_seconds[1] for clip in widened)
         text += (
             f"\n--copy widened {pluralize(len(widened), 'clip')}, by up to {before:.2f} s before and {after:.2f} s "
             "after the range; without it, clips are frame-exact"
@@ -170,7 +172,7 @@ def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
 
 
 def _to_json(event: str, job: CutJob, clips: Sequence[Clip]) -> str:
-    counts = {status.replace(" ", "_"): count for status, count in _count(clips).items()}
+    counts = {status.replace(" ", "_"): count for status, count in _count_statuses(clips).items()}
     extra = {"removed": len(job.removed), "unlisted": job.num_unlisted}
     counts |= {name: count for name, count in extra.items() if count}
     return json.dumps({"event": event, "too_short": 0, **counts, "left": len(job.rows) - len(clips)})

@@ -9,22 +9,13 @@ import click
 from ..errors import SettingsError
 from ..runner.request import Request
 from ..storage.locations import display_location
-from .completion import complete_feature, complete_model
-from .hidden_aliases import AliasedOption
+from .completion import complete_feature, model_option
 
 
 @click.command("embed-text", short_help="Embed texts for text-to-video search.")
 @click.argument("feature", shell_complete=complete_feature)
 @click.argument("texts", nargs=-1)
-@click.option(
-    "--model",
-    "model_name",
-    cls=AliasedOption,
-    aliases=("--model-name",),
-    metavar="NAME",
-    help="The model used with `extract`.",
-    shell_complete=complete_model,
-)
+@model_option("The model used with `extract`.")
 @click.option("--weights", metavar="FILE", help="The checkpoint used with `extract`, if any.")
 @click.option("--modality", metavar="NAME", help="With pe_av and embeddinggemma: the modality used with `extract`.")
 @click.option("--truncate-dim", metavar="N", help="With embeddinggemma: the dimensions kept by `extract`.")

@@ -24,23 +24,13 @@ from ..settings.parsing import get_setting_names
 from .option_groups import POSITIONS
 
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
+MAX_NAMED_FEATURES = 3  # in the message about a setting of other features
 # Options of similar tools, for which the closest spelling would be the wrong advice.
 FOREIGN_OPTIONS = {
     ("cpu", "cuda", "gpu", "gpus"): "use --device cuda or --device cpu",
     ("j", "jobs", "num_workers"): "use --devices to run several processes, as in --devices cpu,cpu",
     ("i", "input", "video", "videos", "video_paths"): "write the paths after the feature, without an option",
 }
-
-
-class _TextFormatter(logging.Formatter):
-    def format(self, record: logging.LogRecord) -> str:
-        prefix = "" if record.levelno < logging.WARNING else f"{record.levelname.capitalize()}: "
-        return sanitize_message(f"{prefix}{super().format(record)}")
-
-
-class _JsonFormatter(logging.Formatter):
-    def format(self, record: logging.LogRecord) -> str:
-        return json.dumps({"event": record.levelname.lower(), "message": fit_hints(redact_urls(record.getMessage()))})
 
 
 def sanitize_message(message: str) -> str:
@@ -73,16 +63,6 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
     except BrokenPipeError:  # standard output was closed, as by `head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(EXIT_FAILED)
-
-
-def _configure_standard_streams() -> None:
-    for stream in (sys.stdout, sys.stderr):
-        if not isinstance(stream, io.TextIOWrapper):
-            continue
-        # On Windows, Python writes to files and pipes in a legacy code page, which lacks `→` and most file names.
-        if sys.platform == "win32" and "PYTHONIOENCODING" not in os.environ:
-            stream.reconfigure(encoding="utf-8")
-        stream.reconfigure(errors="backslashreplace")  # a file name that cannot be encoded must not stop a run
 
 
 class RootGroup(click.Group):
@@ -124,8 +104,11 @@ def get_command_options(command: click.Command) -> CommandOptions | None:
     if command.name == "extract":
         return None
     commands = [command, *command.commands.values()] if isinstance(command, click.Group) else [command]
-    options = {name for one in commands for param in one.params for name in (*param.opts, *param.secondary_opts)}
-    return CommandOptions(frozenset({*options, "--help"}), frozenset({*POSITIONS, *ALIASES}))
+    options = {"--help"}
+    for subcommand in commands:
+        for param in subcommand.params:
+            options.update(param.opts, param.secondary_opts)
+    return CommandOptions(frozenset(options), frozenset({*POSITIONS, *ALIASES}))
 
 
 def check_not_a_path(word: str) -> None:
@@ -137,9 +120,31 @@ def check_not_a_path(word: str) -> None:
         )
 
 
+class _TextFormatter(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        prefix = "" if record.levelno < logging.WARNING else f"{record.levelname.capitalize()}: "
+        return sanitize_message(f"{prefix}{super().format(record)}")
+
+
+class _JsonFormatter(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return json.dumps({"event": record.levelname.lower(), "message": fit_hints(redact_urls(record.getMessage()))})
+
+
+def _configure_standard_streams() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        if not isinstance(stream, io.TextIOWrapper):
+            continue
+        # On Windows, Python writes to files and pipes in a legacy code page, which lacks `→` and most file names.
+        if sys.platform == "win32" and "PYTHONIOENCODING" not in os.environ:
+            stream.reconfigure(encoding="utf-8")
+        stream.reconfigure(errors="backslashreplace")  # a file name that cannot be encoded must not stop a run
+
+
 def _to_settings_error(error: click.UsageError) -> SettingsError:
     """Convert click's error to a one-line message that suggests similar options or points to `--help`."""
-    message, context = error.format_message(), error.ctx
+    message = error.format_message()
+    context = error.ctx
     if context is not None and message == context.get_help():  # called without arguments
         click.echo(message, err=True)
         sys.exit(error.exit_code)
@@ -151,12 +156,16 @@ def _to_settings_error(error: click.UsageError) -> SettingsError:
 
 
 def _explain_unknown_option(option: str, context: click.Context) -> str:
-    feature, see = context.command.name, f"{context.command_path} --help"
+    """Return the message for an unknown option: what to use instead, which features have it, or similar options."""
+    feature = context.command.name  # a subcommand of `extract` is named after its features
+    see = f"{context.command_path} --help"
     word = option.lstrip("-").replace("-", "_")
     setting = next((name for name, alias in ALIASES.items() if alias == word), word)
     is_extract = context.parent is not None and context.parent.command.name == "extract"
-    if is_extract and (advice := next((text for words, text in FOREIGN_OPTIONS.items() if word in words), None)):
-        return f"unknown option {option!r}: {advice}"
+    if is_extract:
+        for foreign_words, advice in FOREIGN_OPTIONS.items():
+            if word in foreign_words:
+                return f"unknown option {option!r}: {advice}"
     if is_extract and feature in registry.names():
         if setting == "model_name":
             return (
@@ -165,7 +174,9 @@ def _explain_unknown_option(option: str, context: click.Context) -> str:
             )
         owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
         if owners:
-            others = f"{', '.join(owners[:3])}{' and others' if len(owners) > 3 else ''}"
+            others = ", ".join(owners[:MAX_NAMED_FEATURES])
+            if len(owners) > MAX_NAMED_FEATURES:
+                others += " and others"
             return f"{option} is a setting of {others}, but not of {feature}; see `{see}`"
     visible = [param for param in context.command.params if not getattr(param, "hidden", True)]
     names = (name for param in visible for name in param.opts if name.startswith("--"))

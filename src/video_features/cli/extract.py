@@ -106,10 +106,11 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
     features = {name: selection.feature for name, selection in selections.items()}
 
     def run(**options: Any) -> None:
-        sys.exit(_run_extract(selections, options))
+        sys.exit(_run_extract(selections, **options))
 
     run_fields = dataclasses.fields(RunSettings)
     taken = _setting_names(features.values())
+    epilog = "--SETTING applies to all features that have it, --FEATURE.SETTING to one." if len(features) > 1 else None
     return GroupedCommand(
         ",".join(features),
         callback=run,
@@ -139,15 +140,13 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
             *(option for field in run_fields for option in _setting_options(RunSettings, field, [], taken)),
             *_reporting_flags(),
         ],
-        help="\n\n".join(_describe(*selection) for selection in selections.values()),
-        epilog="--SETTING applies to all features that have it, --FEATURE.SETTING to one."
-        if len(features) > 1
-        else None,
+        help="\n\n".join(_describe_selection(*selection) for selection in selections.values()),
+        epilog=epilog,
         context_settings=CONTEXT_SETTINGS,
     )
 
 
-def _describe(feature: str, model: str | None) -> str:
+def _describe_selection(feature: str, model: str | None) -> str:
     return registry.summary(feature) + (f" Selected model: {model}." if model else "")
 
 
@@ -170,14 +169,18 @@ def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
     taken = _setting_names(features.values())
     classes = {feature: registry.family(feature).Settings for feature in features.values()}
     fields = {feature: {field.name: field for field in get_ordered_fields(cls)} for feature, cls in classes.items()}
-    first = next(iter(fields.values()))
-    shared = {setting for setting in first if all(own.get(setting) is first[setting] for own in fields.values())}
-    for setting in dict.fromkeys(setting for own in fields.values() for setting in own):
-        owners = [feature for feature in fields if setting in fields[feature]]
-        yield from _setting_options(
-            classes[owners[0]], fields[owners[0]][setting], owners, taken, hidden=setting not in shared
-        )
-    for name, feature in (features | {feature: feature for feature in classes}).items():
+    owners_by_setting: dict[str, list[str]] = {}
+    for feature, own_fields in fields.items():
+        for setting in own_fields:
+            owners_by_setting.setdefault(setting, []).append(feature)
+    shared = set()  # the settings that all features inherit from the same class
+    for setting, owners in owners_by_setting.items():
+        field = fields[owners[0]][setting]
+        if all(own_fields.get(setting) is field for own_fields in fields.values()):
+            shared.add(setting)
+        yield from _setting_options(classes[owners[0]], field, owners, taken, hidden=setting not in shared)
+    feature_by_prefix = features | {feature: feature for feature in classes}
+    for name, feature in feature_by_prefix.items():
         for field in fields[feature].values():
             hidden = field.name in shared or name not in features
             yield from _setting_options(
@@ -195,8 +198,9 @@ def _setting_options(
     hidden: bool = False,
 ) -> Iterator[click.Option]:
     """Yield the option for a setting of `features` (none for a run setting), and a hidden one for each of its parts."""
-    setting, help, metavar = prefix + field.name, field.metadata["help"], field.metadata["metavar"]
-    default = CLI_DEFAULTS.get(setting, field.default)
+    help = field.metadata["help"]
+    metavar = field.metadata["metavar"]
+    default = CLI_DEFAULTS.get(prefix + field.name, field.default)
     if field.type in ("bool", bool):
         flag = to_option(field.name)
         if default:
@@ -250,32 +254,43 @@ def _setting_names(features: Iterable[str]) -> set[str]:
     return {name for feature in features for name in get_setting_names(registry.family(feature).Settings)}
 
 
-def _run_extract(selections: dict[str, lookup.Selection], options: dict[str, Any]) -> int:
+def _run_extract(
+    selections: dict[str, lookup.Selection],
+    /,
+    *,
+    paths: tuple[str, ...],
+    config: str | None,
+    dry_run: bool,
+    profile: bool,
+    quiet: bool,
+    log_json: bool,
+    **options: Any,
+) -> int:
+    """Combine the options with the config file, run the extraction, and return the exit status."""
     names = list(selections)
-    as_json, profile, quiet = options.pop("log_json"), options.pop("profile"), options.pop("quiet")
-    with handle_errors(as_json=as_json, quiet=quiet):
-        paths, dry_run, file = options.pop("paths"), options.pop("dry_run"), options.pop("config")
+    with handle_errors(as_json=log_json, quiet=quiet):
         settings = drop_empty_values({key: value for key, value in options.items() if value is not None})
         list_file = settings.pop("file_with_video_paths", None)
         _check_inputs(names, paths, list_file)
-        given = list(settings)
-        config = ParsedConfig() if file is None else load_config_file(file, names)
-        settings = lookup.resolve_settings(selections, settings, config.settings)
-        with _naming_options(given):
-            request = config.with_overrides(settings, paths, list_file, names).to_request(names, CLI_DEFAULTS)
+        setting_names = list(settings)
+        parsed = ParsedConfig() if config is None else load_config_file(config, names)
+        settings = lookup.resolve_settings(selections, settings, parsed.settings)
+        with _prefix_errors_with_option(setting_names):
+            request = parsed.with_overrides(settings, paths, list_file, names).to_request(names, CLI_DEFAULTS)
         if not request.videos and not request.run.retry_failed:
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
         if dry_run:
             return report_dry_run(request)
         request = dataclasses.replace(request, run=_use_all_gpus(request))
-        return run_and_report(request, as_json=as_json, profile=profile, quiet=quiet)
+        return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
 
 
 def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | None) -> None:
     """Raise SettingsError for a feature or a setting in place of a path, and for a folder in place of a list."""
     features = set(lookup.list_names())
     missing = [path for path in paths if (path in features or "=" in path) and not os.path.lexists(path)]
-    if others := [path for path in missing if path in features]:
+    others = [path for path in missing if path in features]
+    if others:
         joined = ",".join([*names, *others])
         raise SettingsError(f"{others[0]} is a feature: join features with commas, as in `extract {joined} a.mp4`")
     options: set[str] = set()
@@ -290,12 +305,13 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | Non
 
 
 @contextmanager
-def _naming_options(given: list[str]) -> Iterator[None]:
+def _prefix_errors_with_option(setting_names: list[str]) -> Iterator[None]:
     """Start an error about a setting with its option, if that has another name: `--fps: extraction_fps must …`."""
     try:
         yield
     except SettingsError as error:
-        for setting in (name.rpartition(".")[2] for name in given):
+        for name in setting_names:
+            setting = name.rpartition(".")[2]  # without the prefix of `clip.fps`
             if setting in ALIASES and setting in str(error) and preferred_option(setting) not in str(error):
                 raise SettingsError(f"{preferred_option(setting)}: {error}") from error
         raise
@@ -314,4 +330,6 @@ def _use_all_gpus(request: Request) -> RunSettings:
         gpus = gpus[: len(videos)]
     if len(gpus) > 1:
         return dataclasses.replace(run, devices=tuple(gpus))
-    return run if gpus in ([], ["cuda:0"]) else dataclasses.replace(run, device=gpus[0])
+    if not gpus or gpus == ["cuda:0"]:  # the default device
+        return run
+    return dataclasses.replace(run, device=gpus[0])

@@ -150,14 +150,11 @@ def recipes(name: str | None) -> None:
     if name is not None:
         click.echo(describe_recipe(find_recipe(name)))
         return
-    _print_listing({recipe: find_recipe(recipe).about for recipe in list_recipes()})
+    names = list_recipes()
+    width = max(map(len, names)) + 2
+    for recipe in names:
+        click.echo(f"{recipe:{width}}{find_recipe(recipe).about}")
     click.echo("\n`video-features recipes NAME` describes one, `video-features extract --recipe NAME PATH…` uses it")
-
-
-def _print_listing(descriptions: dict[str, str]) -> None:
-    width = max(map(len, descriptions)) + 2
-    for name, description in descriptions.items():
-        click.echo(f"{name:{width}}{description}")
 
 
 @cli.command(short_help="Extract features from three sample videos and plot them.")

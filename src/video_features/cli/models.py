@@ -34,7 +34,8 @@ def models(feature: str | None, containing: str) -> None:
     if feature in WELL_KNOWN and feature not in registry.names():
         containing = containing or feature
     feature = lookup.select(feature).feature
-    if not (names := registry.family(feature).list_models()):
+    names = registry.family(feature).list_models()
+    if not names:
         click.echo(f"{feature} has no models and needs no weights", err=True)
         return
     matching = [model for model in names if containing in model]
@@ -50,15 +51,21 @@ def _print_overview() -> None:
     for task, entries in TASKS.items():
         click.secho(task, bold=True)
         click.echo("\n".join(f"  {line_of[entry]}" for entry in entries))
-    if others := sorted(set(registry.names()) - {entry.feature for entry in ENTRIES}):
+    others = sorted(set(registry.names()) - {entry.feature for entry in ENTRIES})
+    if others:
+        name_width = header.index(HEADERS[1]) - 1
         click.secho("Other features", bold=True)
         for name in others:
-            click.echo(f"  {name:{header.index(HEADERS[1]) - 1}} {registry.summary(name)}")
+            click.echo(f"  {name:{name_width}} {registry.summary(name)}")
     click.echo(FOOTER)
 
 
 def _table_row(entry: Entry) -> list[str]:
-    size = entry.megabytes
-    size_text = "?" if size is None else f"{size} MB" if size < 1000 else f"{size / 1000:.1f} GB"
+    if entry.megabytes is None:
+        size_text = "?"
+    elif entry.megabytes < 1000:
+        size_text = f"{entry.megabytes} MB"
+    else:
+        size_text = f"{entry.megabytes / 1000:.1f} GB"
     license_text = f"{entry.license} (gated)" if entry.is_gated else entry.license
     return [entry.name, entry.dimension, size_text, license_text, f"{entry.feature} {entry.model}"]

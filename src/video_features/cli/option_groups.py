@@ -31,8 +31,10 @@ class GroupedCommand(click.Command):
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         groups: dict[str, list[tuple[str, str]]] = {title: [] for title in GROUPS}
         for option in sorted(self.get_params(ctx), key=_position):
-            if isinstance(option, click.Option) and (record := option.get_help_record(ctx)):
-                groups[_position(option)[0]].append(record)
+            record = option.get_help_record(ctx) if isinstance(option, click.Option) else None
+            if record:
+                title, _ = _position(option)
+                groups[title].append(record)
         for title, records in groups.items():
             if records:
                 with formatter.section(title):
@@ -40,6 +42,7 @@ class GroupedCommand(click.Command):
 
 
 def _position(option: click.Parameter) -> tuple[str, int]:
+    """Return the title of an option's group, and its rank there. Unlisted options come last."""
     if "--help" in option.opts:
         return COMMON_GROUP, len(POSITIONS)
     setting = (option.name or "").rpartition(".")[2]  # without the name of `--NAME.SETTING`

@@ -1,8 +1,8 @@
 """`python main.py key=value …`: the command line of the reference tool (v-iashin/video_features), on this package.
 
-Values are YAML, as in an OmegaConf dotlist: `extraction_fps=null`, `video_paths="[a.mp4, b.mp4]"`.
+Values are YAML, as in an OmegaConf dotlist: `extraction_fps=null`, `video_paths="[a.mp4, b.mp4]"`. Only `null` and
+quotes are interpreted here; the settings parse the rest.
 """
-# MERGED dotlist: Parses the reference tool's `key=value` arguments. Values stay strings; only `null` and quotes are interpreted.
 
 from __future__ import annotations
 
@@ -57,7 +57,6 @@ feature_type is one of: """
 REFERENCE_DEFAULTS = {**CLI_DEFAULTS, "on_extraction": "print"}
 TMP_PATH = "./tmp"  # the reference tool's default
 HELP_FLAGS = ("-h", "--help")
-
 CONFIG_KEY = "config"
 
 
@@ -76,14 +75,32 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return report_dry_run(request) if dry_run else run_and_report(request, with_logits=True)
 
 
+def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
+    """Parse the arguments, on top of the values in `config=FILE`. For `--key value`, the error shows the fix."""
+    option = next((word for word in words if word.startswith("-")), None)
+    if option is not None:
+        raise SettingsError(f"expected key=value, found {option!r}: write {shell_quote(*_to_dotlist_syntax(words))}")
+    values: dict[str, Any] = {}
+    for key, value in map(_split_pair, words):
+        if key in values:
+            log.warning("%s is given more than once; %s=%s is used", key, key, value)
+        values[key] = _parse_value(value)
+    values = drop_empty_values(values)
+    file = values.pop(CONFIG_KEY, None)
+    if file is None:
+        return values
+    return merge_settings(read_config_values(file, f"{CONFIG_KEY}={file}"), values, registry.names())
+
+
 def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     """Validate parsed `key=value` arguments and build the request."""
     # Config files written by this package use `feature` instead of `feature_type`.
     names = to_string_tuple(FEATURE_TYPE_KEY, values.get(FEATURE_TYPE_KEY))
     names = names or to_string_tuple(FEATURE_KEY, values.get(FEATURE_KEY))
-    has_feature_key = FEATURE_KEY in values or FEATURE_TYPE_KEY in values
-    if not has_feature_key and (misspelled := difflib.get_close_matches(FEATURE_TYPE_KEY, values, n=1)):
-        raise SettingsError(unknown_name_message("key", misspelled[0], [FEATURE_TYPE_KEY]))
+    if FEATURE_KEY not in values and FEATURE_TYPE_KEY not in values:
+        misspelled = difflib.get_close_matches(FEATURE_TYPE_KEY, values, n=1)
+        if misspelled:
+            raise SettingsError(unknown_name_message("key", misspelled[0], [FEATURE_TYPE_KEY]))
     if len(names) != 1 or "," in names[0]:
         raise SettingsError(f"feature_type=… is missing; available: {', '.join(registry.names())}")
     name = names[0].strip()
@@ -118,21 +135,6 @@ def _check_names(name: str, feature: str, settings: Mapping[str, Any]) -> None:
             raise SettingsError(unknown_name_message(f"key for feature_type={feature}", key, sorted(keys), see=see))
 
 
-def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
-    """Parse the arguments, on top of the values in `config=FILE`. For `--key value`, the error shows the fix."""
-    if option := next((word for word in words if word.startswith("-")), None):
-        raise SettingsError(f"expected key=value, found {option!r}: write {shell_quote(*_to_dotlist_syntax(words))}")
-    values: dict[str, Any] = {}
-    for key, value in map(_split_pair, words):
-        if key in values:
-            log.warning("%s is given more than once; %s=%s is used", key, key, value)
-        values[key] = _parse_value(value)
-    values = drop_empty_values(values)
-    if (file := values.pop(CONFIG_KEY, None)) is None:
-        return values
-    return merge_settings(read_config_values(file, f"{CONFIG_KEY}={file}"), values, registry.names())
-
-
 def _split_pair(word: str) -> tuple[str, str]:
     key, equals, value = word.partition("=")
     if not equals or not key.strip():
@@ -142,18 +144,20 @@ def _split_pair(word: str) -> tuple[str, str]:
 
 
 def _parse_value(text: str) -> str | None:
-    value = text
+    """Remove YAML quotes, and turn an unquoted `null` into None."""
     if text.lstrip().startswith(("'", '"')):
         with suppress(yaml.YAMLError, ValueError, RecursionError):
             parsed = yaml.load(text, StringLoader)
-            value = parsed if isinstance(parsed, QuotedString) else text
-    return None if value in YAML_NULLS and not isinstance(value, QuotedString) else value
+            if isinstance(parsed, QuotedString):
+                return parsed
+    return None if text in YAML_NULLS else text
 
 
 def _to_dotlist_syntax(words: Iterable[str]) -> Iterator[str]:
     """Rewrite `--key value`, `--key=value` and `--key` as `key=value`, leaving other arguments unchanged."""
-    key, values = "", list[str]()
-    for word in (*words, "--"):
+    key = ""  # of the option whose values are being collected
+    values: list[str] = []
+    for word in (*words, "--"):  # the extra word completes the last option
         if key and not word.startswith("-") and "=" not in word:
             values.append(word)
             continue

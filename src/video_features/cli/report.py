@@ -1,5 +1,4 @@
-"""Runs a job or a dry run and prints the results, as text or JSON lines."""
-# MERGED summary: The summary of a run: counts, throughput and failure reasons.
+"""Runs a job or a dry run, and prints its outcomes and a summary as text or JSON lines."""
 
 from __future__ import annotations
 
@@ -66,10 +65,12 @@ def run_and_report(
                 if len(pending) < len(job.names):
                     continue
                 with progress_bar_hidden():
-                    for item in pending if as_json else _suggest_files(_merge_failures(pending), suggester):
-                        if as_json:
+                    if as_json:
+                        for item in pending:
                             click.echo(json.dumps({"event": "outcome", **item.as_json()}), err=True)
-                        else:
+                    else:
+                        for item in _merge_failures(pending):
+                            item = replace(item, reason=suggester.annotate(item.reason, item.location))
                             print_outcome(item, quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
                 pending.clear()
     except KeyboardInterrupt:
@@ -91,45 +92,27 @@ def run_and_report(
     return EXIT_FAILED if summary.has_failures else EXIT_OK
 
 
-@contextmanager
-def progress_bar_hidden() -> Iterator[None]:
-    """Clear the progress bar while the block prints to standard error."""
-    from tqdm import tqdm
+def report_dry_run(request: Request) -> int:
+    """Print the expected outputs of each video, and return the exit status: 1 if any video would fail."""
+    from ..runner.dry_run import DryRun
 
-    # Take the lock here: if tqdm is interrupted while it takes it, it masks Ctrl-C with its own error.
-    with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
-        yield
-
-
-def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
-    """Merge a video's outcomes that failed, or were not applicable, for the same reason."""
-    merged: dict[tuple[str, ...], Outcome] = {}
-    for outcome in outcomes:
-        name = outcome.extractor_name
-        key = outcome.status, outcome.reason, "" if outcome.status in ("failed", NOT_APPLICABLE) else name
-        first = merged.get(key)
-        merged[key] = outcome if first is None else replace(first, extractor_name=f"{first.extractor_name}, {name}")
-    return list(merged.values())
-
-
-def _suggest_files(outcomes: Iterable[Outcome], suggester: FileSuggester) -> list[Outcome]:
-    return [replace(outcome, reason=suggester.annotate(outcome.reason, outcome.location)) for outcome in outcomes]
-
-
-def _print_summary(text: str, summary: RunSummary, as_json: bool, event: str) -> None:
-    click.echo(json.dumps({"event": event, **summary.as_json()}) if as_json else text, err=True)
-
-
-def _print_profile(seconds: Mapping[str, float], as_json: bool) -> None:
-    if as_json:
-        click.echo(json.dumps({"event": "profile", "seconds": seconds}), err=True)
-        return
-    if not seconds:
-        click.echo("no videos were processed, so there is no profile", err=True)
-        return
-    click.echo("time spent by all threads, which run in parallel:", err=True)
-    for activity, spent in sorted(seconds.items(), key=lambda item: -item[1]):
-        click.echo(f"{spent:10.2f} s  {ACTIVITY_NAMES.get(activity, activity)}", err=True)
+    failures: set[tuple[str, str]] = set()  # a failure of the feature itself repeats for every video; print it once
+    suggester = FileSuggester()
+    dry_run = DryRun(request)
+    changes: Counter[str] = Counter()
+    for plan in dry_run.iter_plans():
+        _print_plan(plan, request)
+        changes[plan.change] += 1
+        for name, reason in plan.reasons.items():
+            if (name, reason) not in failures:
+                failures.add((name, reason))
+                _print_problem("would fail", name, suggester.annotate(reason, plan.location))
+    removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
+    for removal in removals:
+        click.echo(f"would remove {removal}")
+    if dry_run.has_outputs:
+        click.echo(_describe_changes(changes))
+    return EXIT_FAILED if failures else EXIT_OK
 
 
 def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = True, with_logits: bool = False) -> None:
@@ -148,85 +131,32 @@ def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = T
     for key, steps in outcome.features.predictions.items():
         title = f"{escape_unprintable(outcome.location)}  {_output_name(outcome.extractor_name, outcome.feature, key)}"
         if with_logits:
-            tables = (f"{title}  {s.start_seconds:.2f}–{s.end_seconds:.2f} s\n{s.as_table()}\n" for s in steps)
+            tables = [
+                f"{title}  {step.start_seconds:.2f}–{step.end_seconds:.2f} s\n{step.as_table()}\n" for step in steps
+            ]
             click.echo("\n".join(tables))
         else:
             click.echo("\n  ".join([title, *format_predictions(steps)]))
 
 
-def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
-    assert outcome.features is not None
-    name, feature = outcome.extractor_name, outcome.feature
-    shapes = ", ".join(
-        f"{key if name == feature else _output_name(name, feature, key)} {shape}"
-        for key, shape in outcome.features.shapes.items()
-    )
-    previews = (path for path in outcome.files if str(path).endswith(".mp4"))
-    files = [*outcome.files[:1], *previews]
-    where = f" → {' and '.join(map(display_location, files))}" if files else ""
-    remark = outcome.reason
-    if outcome.status == "done" and not outcome.reason:
-        remark = _format_speed(outcome) if with_speed else f"{format_duration(outcome.video_seconds)} of video"
-    return f"{outcome.status}: {escape_unprintable(outcome.location)}: {shapes}{escape_unprintable(where)} ({remark})"
+@contextmanager
+def progress_bar_hidden() -> Iterator[None]:
+    """Clear the progress bar while the block prints to standard error."""
+    from tqdm import tqdm
+
+    # Take the lock here: if tqdm is interrupted while it takes it, it masks Ctrl-C with its own error.
+    with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
+        yield
 
 
-def _format_speed(outcome: Outcome) -> str:
-    elapsed = f"{outcome.elapsed_seconds:.1f} s"
-    if not outcome.video_seconds or not outcome.elapsed_seconds:
-        return elapsed
-    return f"{elapsed}, {format_realtime_factor(outcome.video_seconds, outcome.elapsed_seconds)}"
-
-
-def report_dry_run(request: Request) -> int:
-    """Print the expected outputs of each video, and return the exit status: 1 if any video would fail."""
-    from ..runner.dry_run import DryRun
-
-    failures: set[tuple[str, str]] = set()  # a failure of the feature itself repeats for every video; print it once
-    suggester = FileSuggester()
-    dry_run, changes = DryRun(request), Counter[str]()
-    for plan in dry_run.iter_plans():
-        _print_plan(plan, request)
-        changes[plan.change] += 1
-        for name, reason in plan.reasons.items():
-            if (name, reason) not in failures:
-                failures.add((name, reason))
-                _print_problem("would fail", name, suggester.annotate(reason, plan.location))
-    removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
-    for removal in removals:
-        click.echo(f"would remove {removal}")
-    if dry_run.has_outputs:
-        click.echo(describe_changes(changes))
-    return EXIT_FAILED if failures else EXIT_OK
-
-
-def _print_plan(plan: Plan, request: Request) -> None:
-    if plan.frames or plan.sound_seconds:
-        length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
-        rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
-        change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
-        click.echo(f"{escape_unprintable(plan.location)}: {length}{rate}{change}")
-    about = "about " if plan.is_estimate else ""
-    for name, shapes in plan.shapes.items():
-        frames = plan.frames.get(name)
-        source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
-        for key, shape in shapes.items():
-            title = _output_name(name, request.get_feature(name), key)
-            steps = pluralize(shape[0], "time step")
-            click.echo(f"  {title}: {about}{source} → {about}{steps}, {shape}")
-    for path, arrays in plan.files.items():
-        contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
-        click.echo(f"  → {escape_unprintable(path)}: {', '.join(contents)}")
-    for name, reason in plan.not_applicable.items():
-        _print_problem(NOT_APPLICABLE, name, reason)
-
-
-def _print_problem(status: str, name: str, reason: str) -> None:
-    line = escape_unprintable(f"{status}: {name}: {fit_hints(reason)}")
-    click.echo(line if status == NOT_APPLICABLE else click.style(line, fg="red"), err=True)
-
-
-def _output_name(name: str, feature: str, key: str) -> str:
-    return escape_unprintable(name if key == feature else f"{name} {key}")
+def format_duration(seconds: float) -> str:
+    """Format a duration as `4.7 s`, `12 min 30 s` or `3 h 20 min`."""
+    if seconds < 59.95:  # more would be rounded to 60.0 s
+        return f"{seconds:.1f} s"
+    minutes, whole_seconds = divmod(round(seconds), 60)
+    if minutes < 60:
+        return f"{minutes} min {whole_seconds} s"
+    return f"{minutes // 60} h {minutes % 60} min"
 
 
 class RunSummary:
@@ -241,7 +171,7 @@ class RunSummary:
 
     def __init__(self, videos: int | None, features: int, began: float, root: Location | None) -> None:
         self._total = None if videos is None else videos * features
-        self._features = features
+        self._num_features = features
         self._began = began
         self._root = root
         self._counts: Counter[str] = Counter()
@@ -249,13 +179,15 @@ class RunSummary:
         self._examples: dict[str, str] = {}
         self._changes: Counter[str] = Counter()  # videos, not outcomes
         self._latest_change = ""
-        self._rows = 0
+        self._num_steps = 0
         self._video_seconds = 0.0
         self._latest_seconds = 0.0  # already counted for the current video; its features may report different lengths
 
     def add(self, outcome: Outcome) -> None:
-        if self._counts.total() % self._features == 0:
-            self._latest_seconds, self._latest_change = 0.0, ""
+        is_next_video = self._counts.total() % self._num_features == 0
+        if is_next_video:
+            self._latest_seconds = 0.0
+            self._latest_change = ""
         if outcome.change and not self._latest_change:
             self._latest_change = outcome.change
             self._changes[outcome.change] += 1
@@ -263,7 +195,7 @@ class RunSummary:
         self._video_seconds += max(0.0, outcome.video_seconds - self._latest_seconds)
         self._latest_seconds = max(self._latest_seconds, outcome.video_seconds)
         if outcome.status == "done" and outcome.features is not None:
-            self._rows += len(outcome.features)
+            self._num_steps += len(outcome.features)
         if outcome.status == "failed":
             category = failure_category(outcome.reason, outcome.location)
             self._failures[category] += 1
@@ -303,10 +235,10 @@ class RunSummary:
             **{change: self._changes[change] for change in (*CHANGES, "pruned")},
             "missing": self._changes.get("missing"),  # None if they were not counted
             "left": None if self._total is None else max(0, self._total - ended),
-            "rows": self._rows,
+            "rows": self._num_steps,
             "video_seconds": round(self._video_seconds, 3),
             "elapsed_seconds": round(elapsed, 3),
-            "videos_per_second": round(ended / self._features / elapsed, 4),
+            "videos_per_second": round(ended / self._num_features / elapsed, 4),
             "hours_of_video_per_hour": round(self._video_seconds / elapsed, 4),
             "failures": dict(self._failures.most_common()),
         }
@@ -322,38 +254,121 @@ class RunSummary:
 
     def lines(self) -> Iterator[str]:
         """Yield the final summary: a line with the counts, speed and output folder, then the failures by cause."""
-        each = f" ({self._features} features of each video)" if self._features > 1 else ""
+        counts = self.counts()
+        if self._num_features > 1:
+            counts += f" ({self._num_features} features of each video)"
         where = f", in {escape_unprintable(display_location(self._root))}" if self._root is not None else ""
         if self._counts["done"]:
             elapsed = time.monotonic() - self._began
-            steps, video = pluralize(self._rows, "time step"), format_duration(self._video_seconds)
+            steps = pluralize(self._num_steps, "time step")
+            video = format_duration(self._video_seconds)
             speed = f" ({format_realtime_factor(self._video_seconds, elapsed)})" if self._video_seconds else ""
-            yield f"{self.counts()}{each}: {steps} from {video} of video in {format_duration(elapsed)}{speed}{where}"
+            yield f"{counts}: {steps} from {video} of video in {format_duration(elapsed)}{speed}{where}"
         elif self._counts["skipped"]:
-            yield f"{self.counts()}{each}: nothing new{where}"
+            yield f"{counts}: nothing new{where}"
         else:
-            yield f"{self.counts()}{each}"
+            yield counts
         is_first_run = self._changes.total() == self._changes["new"] and not self._counts["skipped"]
         if self._root is not None and self._changes.total() and not is_first_run:
-            yield describe_changes(self._changes)
+            yield _describe_changes(self._changes)
         for category, count in self._failures.most_common():
             cause = re.split(r"; (?![^()]*\))", category)[0]  # drop the advice, which was printed with each video
             yield escape_unprintable(f"{count:8} failed: {cause} (e.g. {self._examples[category]})")
 
 
-def describe_changes(counts: Mapping[str, int]) -> str:
+def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
+    """Merge a video's outcomes that failed, or were not applicable, for the same reason."""
+    merged: dict[tuple[str, ...], Outcome] = {}
+    for outcome in outcomes:
+        name = outcome.extractor_name
+        is_problem = outcome.status in ("failed", NOT_APPLICABLE)
+        key = (outcome.status, outcome.reason) if is_problem else (outcome.status, outcome.reason, name)
+        if key in merged:
+            merged[key] = replace(merged[key], extractor_name=f"{merged[key].extractor_name}, {name}")
+        else:
+            merged[key] = outcome
+    return list(merged.values())
+
+
+def _print_summary(text: str, summary: RunSummary, as_json: bool, event: str) -> None:
+    click.echo(json.dumps({"event": event, **summary.as_json()}) if as_json else text, err=True)
+
+
+def _print_profile(seconds: Mapping[str, float], as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps({"event": "profile", "seconds": seconds}), err=True)
+        return
+    if not seconds:
+        click.echo("no videos were processed, so there is no profile", err=True)
+        return
+    click.echo("time spent by all threads, which run in parallel:", err=True)
+    for activity, spent in sorted(seconds.items(), key=lambda item: -item[1]):
+        click.echo(f"{spent:10.2f} s  {ACTIVITY_NAMES.get(activity, activity)}", err=True)
+
+
+def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
+    """Return a line such as `done: a.mp4: clip (10, 512) → output/clip/a_clip.npy (1.2 s)`."""
+    assert outcome.features is not None
+    name, feature = outcome.extractor_name, outcome.feature
+    outputs = []
+    for key, shape in outcome.features.shapes.items():
+        title = key if name == feature else _output_name(name, feature, key)
+        outputs.append(f"{title} {shape}")
+    shapes = ", ".join(outputs)
+    previews = (path for path in outcome.files if str(path).endswith(".mp4"))
+    files = [*outcome.files[:1], *previews]
+    where = f" → {' and '.join(map(display_location, files))}" if files else ""
+    remark = outcome.reason
+    if outcome.status == "done" and not outcome.reason:
+        remark = _format_speed(outcome) if with_speed else f"{format_duration(outcome.video_seconds)} of video"
+    return f"{outcome.status}: {escape_unprintable(outcome.location)}: {shapes}{escape_unprintable(where)} ({remark})"
+
+
+def _format_speed(outcome: Outcome) -> str:
+    elapsed = f"{outcome.elapsed_seconds:.1f} s"
+    if not outcome.video_seconds or not outcome.elapsed_seconds:
+        return elapsed
+    return f"{elapsed}, {format_realtime_factor(outcome.video_seconds, outcome.elapsed_seconds)}"
+
+
+def _print_plan(plan: Plan, request: Request) -> None:
+    if plan.frames or plan.sound_seconds:
+        length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
+        rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
+        change = f" ({plan.change})" if plan.change in ("moved", "changed") else ""
+        click.echo(f"{escape_unprintable(plan.location)}: {length}{rate}{change}")
+    about = "about " if plan.is_estimate else ""
+    for name, shapes in plan.shapes.items():
+        frames = plan.frames.get(name)
+        source = f"{plan.sound_seconds[name]:.2f} s of audio" if frames is None else pluralize(frames, "frame")
+        for key, shape in shapes.items():
+            title = _output_name(name, request.get_feature(name), key)
+            steps = pluralize(shape[0], "time step")
+            click.echo(f"  {title}: {about}{source} → {about}{steps}, {shape}")
+    for path, arrays in plan.files.items():
+        contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
+        click.echo(f"  → {escape_unprintable(path)}: {', '.join(contents)}")
+    for name, reason in plan.not_applicable.items():
+        _print_problem(NOT_APPLICABLE, name, reason)
+
+
+def _print_problem(status: str, name: str, reason: str) -> None:
+    line = escape_unprintable(f"{status}: {name}: {fit_hints(reason)}")
+    click.echo(line if status == NOT_APPLICABLE else click.style(line, fg="red"), err=True)
+
+
+def _output_name(name: str, feature: str, key: str) -> str:
+    """Return the extractor's name, plus the key if the feature has several outputs: `clip`, or `i3d rgb`."""
+    return escape_unprintable(name if key == feature else f"{name} {key}")
+
+
+def _describe_changes(counts: Mapping[str, int]) -> str:
     """Return `videos: 2 new, 1 moved, 0 changed, 0 missing`."""
-    changes = [*CHANGES, *(["missing"] if "missing" in counts else []), *(["pruned"] if counts["pruned"] else [])]
+    changes = list(CHANGES)
+    if "missing" in counts:  # not every run counts them
+        changes.append("missing")
+    if counts["pruned"]:
+        changes.append("pruned")
     text = ", ".join(f"{counts[change]} {change}" for change in changes)
     note = "; the outputs of missing videos are kept until `extract --prune` is run on their folder"
     return f"videos: {text}{note if counts['missing'] else ''}"
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration as `4.7 s`, `12 min 30 s` or `3 h 20 min`."""
-    if seconds < 59.95:
-        return f"{seconds:.1f} s"
-    minutes, whole_seconds = divmod(round(seconds), 60)
-    if minutes < 60:
-        return f"{minutes} min {whole_seconds} s"
-    return f"{minutes // 60} h {minutes % 60} min"

@@ -40,6 +40,7 @@ def status(folder: str, as_json: bool, verify: bool) -> None:
 
 
 def _print_status(state: Status, latest: Status) -> None:
+    """Print the counts of one run. `latest` is the newest run of the same model, which an older one is compared to."""
     model = "" if state.model in ("", state.extractor_name) else f" ({state.model})"
     title = f"{state.extractor_name}{model}: {pluralize(state.videos, 'video')}"
     if state.began is not None:

@@ -19,10 +19,10 @@ def format_table(headers: Sequence[str], rows: Sequence[Sequence[str]], columns:
     """
     if columns is None and not sys.stdout.isatty() and "COLUMNS" not in os.environ:
         columns = UNLIMITED_WIDTH
-    natural = [max(map(len, column)) for column in zip(headers, *rows, strict=True)]
-    remaining = (columns or shutil.get_terminal_size().columns) - natural[0]
-    widths = natural[:1]
-    for width in natural[1:]:
+    full_widths = [max(map(len, column)) for column in zip(headers, *rows, strict=True)]
+    remaining = (columns or shutil.get_terminal_size().columns) - full_widths[0]
+    widths = full_widths[:1]
+    for width in full_widths[1:]:
         remaining -= len(COLUMN_GAP)
         if remaining < min(width, MIN_COLUMN_WIDTH):
             break

@@ -22,7 +22,6 @@ from ..weights.resolve import fetch_command, fetch_weights, find_local_weights, 
 from ..weights.shards import checkpoint_size
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK
-from .hidden_aliases import AliasedOption
 from .terminal_table import format_table
 
 log = logging.getLogger(__name__)
@@ -37,15 +36,7 @@ def weights() -> None:
 
 
 _optional_feature = click.argument("feature", required=False, shell_complete=completion.complete_feature)
-_model_option = click.option(
-    "--model",
-    "model_name",
-    cls=AliasedOption,
-    aliases=("--model-name",),
-    metavar="NAME",
-    help="Only the weights of this model.",
-    shell_complete=completion.complete_model,
-)
+_model_option = completion.model_option("Only the weights of this model.")
 
 
 @weights.command("list")
@@ -60,52 +51,15 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
     """
     if feature is not None:
         feature, model_name = lookup.resolve_feature(feature, model_name)
-    entries = [(*entry, find_local_weights(entry[2])) for entry in _iter_published_weights(feature, model_name)]
+    published = list(_iter_published_weights(feature, model_name))
     if as_json:
-        click.echo(json.dumps([_as_json(*entry) for entry in entries], indent=2))
+        click.echo(json.dumps([_as_json(name, model, spec) for name, model, spec in published], indent=2))
         return
-    rows = [_table_row(model if feature else f"{name} {model}", spec, path) for name, model, spec, path in entries]
+    rows = []
+    for name, model, spec in published:
+        title = model if feature else f"{name} {model}"
+        rows.append(_table_row(title, spec))
     click.echo("\n".join(format_table(["MODEL", "LOCAL", "SIZE", "LICENSE", "SOURCE"], rows)))
-
-
-def _as_json(feature: str, model: str, spec: Weights, path: Path | None) -> dict[str, Any]:
-    details = {
-        **asdict(spec, dict_factory=_with_json_keys),
-        "path": path and str(path),
-        "size_bytes": _size_bytes(spec, path),
-    }
-    return {"feature": feature, "model": model, "source": spec.source, **details}
-
-
-def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Also give the license under the key that sidecar files use."""
-    details = dict(fields)
-    details["licence"] = details["license"] = details["license"] or "unknown"
-    return details
-
-
-def _table_row(model: str, spec: Weights, path: Path | None) -> list[str]:
-    size = _size_bytes(spec, path)
-    megabytes = "" if size is None else f"{size / 1e6:.0f} MB" if size >= 1e7 else f"{size / 1e6:.1f} MB"
-    license_text = spec.license or "unknown"
-    if spec.is_gated:
-        license_text += " (gated)"
-    return [model, "yes" if path else "no", megabytes, license_text, _short_source(spec)]
-
-
-def _size_bytes(spec: Weights, path: Path | None) -> int | None:
-    return checkpoint_size(path) if path and path.is_file() else spec.size_bytes
-
-
-def _short_source(spec: Weights) -> str:
-    """Return a repository, the host of a URL, or the name of an installed file."""
-    if spec.path is not None:
-        return spec.path.name
-    if not spec.url:
-        return spec.source.removeprefix("hf-hub:")
-    url = urlsplit(spec.url)
-    repository = url.path.split("/")[1:3] if url.hostname == "github.com" else []
-    return "/".join([url.hostname or "", *repository])
 
 
 @weights.command("fetch")
@@ -121,7 +75,13 @@ def weights_fetch(feature: str, model_name: str | None) -> None:
     feature, model_name = lookup.resolve_feature(feature, model_name)
     family = registry.family(feature)
     default = get_model_name(family.Settings)
-    for name in [model_name] if model_name else family.list_models() if default is None else [default]:
+    if model_name:
+        names = [model_name]
+    elif default is not None:
+        names = [default]
+    else:
+        names = list(family.list_models())
+    for name in names:
         command = _fetch_command(feature, name)
         with lookup.suggesting_feature(feature, model_name, "weights fetch"):
             fetched = fetch_weights(family.published_weights(name), model=f"{feature} {name}", command=command)
@@ -161,6 +121,51 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
     sys.exit(EXIT_FAILED if is_damaged or (feature and not seen) else EXIT_OK)
 
 
+def _as_json(feature: str, model: str, spec: Weights) -> dict[str, Any]:
+    path = find_local_weights(spec)
+    details = {
+        **asdict(spec, dict_factory=_with_json_keys),
+        "path": path and str(path),
+        "size_bytes": _size_bytes(spec, path),
+    }
+    return {"feature": feature, "model": model, "source": spec.source, **details}
+
+
+def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Also give the license under the key that sidecar files use."""
+    details = dict(fields)
+    details["licence"] = details["license"] = details["license"] or "unknown"
+    return details
+
+
+def _table_row(model: str, spec: Weights) -> list[str]:
+    path = find_local_weights(spec)
+    size = _size_bytes(spec, path)
+    megabytes = ""
+    if size is not None:
+        decimals = 0 if size >= 10e6 else 1
+        megabytes = f"{size / 1e6:.{decimals}f} MB"
+    license_text = spec.license or "unknown"
+    if spec.is_gated:
+        license_text += " (gated)"
+    return [model, "yes" if path else "no", megabytes, license_text, _short_source(spec)]
+
+
+def _size_bytes(spec: Weights, path: Path | None) -> int | None:
+    return checkpoint_size(path) if path and path.is_file() else spec.size_bytes
+
+
+def _short_source(spec: Weights) -> str:
+    """Return a repository, the host of a URL, or the name of an installed file."""
+    if spec.path is not None:
+        return spec.path.name
+    if not spec.url:
+        return spec.source.removeprefix("hf-hub:")
+    url = urlsplit(spec.url)
+    repository = url.path.split("/")[1:3] if url.hostname == "github.com" else []
+    return "/".join([url.hostname or "", *repository])
+
+
 def _fetch_command(feature: str, model: str) -> str:
     has_choice = get_model_setting(registry.family(feature).Settings) is not None
     return fetch_command(feature, model if has_choice else None)
@@ -168,7 +173,8 @@ def _fetch_command(feature: str, model: str) -> str:
 
 def _iter_published_weights(feature: str | None, model_name: str | None) -> Iterator[tuple[str, str, Weights]]:
     """Yield (feature, model, weights). None selects all features or all models."""
-    for name in [feature] if feature else registry.installed():
+    names = [feature] if feature else registry.installed()
+    for name in names:
         try:
             family = registry.family(name)
         except Exception as error:  # a broken plug-in must not hide the other features
@@ -176,5 +182,6 @@ def _iter_published_weights(feature: str | None, model_name: str | None) -> Iter
                 raise
             log.warning("%s is skipped: %s", name, error)
             continue
-        for model in [model_name] if model_name else family.list_models():
+        models = [model_name] if model_name else family.list_models()
+        for model in models:
             yield name, model, family.published_weights(model)

@@ -2,8 +2,8 @@
 
 job.py              `cut`: groups the rows by source, skips finished ones, and reports progress
 table_input.py      the rows, and where their videos are
-naming.py           a safe and unique file name for each row
-clip_folder.py      which files are ours and up to date; atomic writes; metadata.csv (metadata_file.py)
+clip.py             the settings, and a clip before and after it is cut
+clip_folder.py      the names of the clips; which files are ours and up to date; metadata.csv
 source_cutter.py    opens one source, and hands its rows to transcoding.py or copying.py
 """
 

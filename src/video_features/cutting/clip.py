@@ -1,11 +1,9 @@
-"""A clip before it is cut, and afterward."""
-# MERGED settings: The settings that determine the content of a clip.
+"""The data classes of `cut`: its settings, and a clip before and after it is cut."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field, fields, replace
-from numbers import Integral, Real
 from pathlib import Path
 from typing import Any, Literal
 
@@ -16,7 +14,7 @@ from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
 from ..outputs.segments import SegmentRow
 from ..settings.feature_settings import check_stream_selector
-from ..settings.validation import FPS_BOUNDS
+from ..settings.validation import FPS_BOUNDS, check_number
 from ..settings.visual_settings import check_background
 from ..storage.locations import display_location, is_remote
 
@@ -137,11 +135,10 @@ class CutSettings:
     def __post_init__(self) -> None:
         for name in ("fps", "source_fps"):
             if getattr(self, name) is not None:
-                self._set_number(name, FPS_BOUNDS.minimum, FPS_BOUNDS.maximum)
-        self._set_number("crf", 0, MAX_CRF)
+                self._coerce_to_float(name, FPS_BOUNDS.minimum, FPS_BOUNDS.maximum)
+        self._coerce_to_float("crf", 0, MAX_CRF)
         if self.frames is not None:
-            if not isinstance(self.frames, Integral) or self.frames < 1:
-                raise SettingsError(f"frames must be a whole number of at least 1, got {short_repr(self.frames)}")
+            check_number("frames", self.frames, minimum=1, is_integer=True)
             object.__setattr__(self, "frames", int(self.frames))
         if self.size is not None:
             object.__setattr__(self, "size", _check_size(self.size))
@@ -156,13 +153,13 @@ class CutSettings:
         if self.background is not None:
             check_background(str(self.background))
         encoding = ("fps", "size", "frames", "crf", "preset", "deinterlace", "background")
-        if self.copy and (changed := [name for name in encoding if getattr(self, name) != getattr(CutSettings, name)]):
+        changed = [name for name in encoding if getattr(self, name) != getattr(CutSettings, name)]
+        if self.copy and changed:
             raise SettingsError(f"copy does not re-encode, so it cannot apply {' or '.join(changed)}; remove one")
 
-    def _set_number(self, name: str, minimum: float, maximum: float) -> None:
+    def _coerce_to_float(self, name: str, minimum: float, maximum: float) -> None:
         value = getattr(self, name)
-        if not isinstance(value, Real) or not minimum <= float(value) <= maximum:
-            raise SettingsError(f"{name} must be a number from {minimum:g} to {maximum:g}, got {short_repr(value)}")
+        check_number(name, value, minimum=minimum, maximum=maximum)
         object.__setattr__(self, name, float(value))
 
     @property
@@ -190,6 +187,7 @@ class CutSettings:
 
 
 def _check_size(size: object) -> str:
+    """Return a size as "480" or "832x480". Raises SettingsError if H.264 cannot have it."""
     text = str(size).lower().replace("×", "x")
     if not re.fullmatch(r"[1-9]\d{0,4}(x[1-9]\d{0,4})?", text):
         raise SettingsError(

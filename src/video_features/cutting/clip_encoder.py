@@ -59,11 +59,13 @@ class VideoClipEncoder:
 
     def finish(self) -> WrittenClip | TooShort:
         """Complete the file. Raises MediaError if the segment has no frame."""
-        for selected in () if self.sampler.is_done else self.sampler.finish():
-            self._write(selected)
+        if not self.sampler.is_done:
+            for selected in self.sampler.finish():
+                self._write(selected)
         if self._output is None:
             raise empty_range_error(self._source, "frame", self.sampler.track.end_seconds)
-        if (count := self.sampler.num_selected) < (self._settings.frames or 0):
+        count = self.sampler.num_selected
+        if self._settings.frames is not None and count < self._settings.frames:
             self.discard()
             return TooShort(count)
         self._output.finish()
@@ -87,13 +89,17 @@ class VideoClipEncoder:
             formatter = self._create_formatter(frame)
             self._output = _Output(self._path, frame, formatter, self.sampler.fps, self._settings, self._audio_reader)
         self._warn_about_losses(frame, self._output)
-        end, until = frame.end_seconds, self.sampler.segment.end
+        end = frame.end_seconds
+        until = self.sampler.segment.end
         if self._settings.fps is None and until is not None and frame.seconds < until <= end - SLIDE_SECONDS:
             end = until  # a slide stays on screen long after the range
         self._output.write(frame, end)
 
     def _create_formatter(self, first: Frame) -> FrameFormatter:
-        track, pixel_aspect, cropped_lines, is_transparent = self.sampler.track, Fraction(1), 0, _has_alpha(first)
+        track = self.sampler.track
+        pixel_aspect = Fraction(1)
+        cropped_lines = 0  # at the top; an odd number swaps the fields of an interlaced frame
+        is_transparent = _has_alpha(first)
         if isinstance(track, VideoFileTrack):
             pixel_aspect = get_pixel_aspect(track)
             margins = choose_crop(track.container, track.stream, apply=True) if is_interlaced(first) else None
@@ -136,12 +142,14 @@ class _Output:
     ) -> None:
         self.start = self.end = first.seconds
         self.frames = 0
-        self.formatter, self._fps = formatter, fps
-        like, options = formatter.convert(first), {"crf": f"{settings.crf:g}", "preset": settings.preset}
+        self.formatter = formatter
+        self._fps = fps
+        template = formatter.convert(first)
+        options = {"crf": f"{settings.crf:g}", "preset": settings.preset}
         codec = "aac" if audio is None else choose_audio_codec(audio.track, has_video=True)
         self.suffix = ".mov" if codec.startswith("pcm_") else ".mp4"  # few programs read PCM in MP4
         self.container = open_output(path, self.suffix)
-        self._video = VideoEncoder(self.container, like, fps, options, pixel_aspect=formatter.pixel_aspect)
+        self._video = VideoEncoder(self.container, template, fps, options, pixel_aspect=formatter.pixel_aspect)
         self._audio: _AudioWriter | None = None
         if audio is not None:
             encoder = AudioEncoder(self.container, audio.rate, audio.track.layout, codec)
@@ -200,13 +208,16 @@ def encode_audio_clip(path: Path, segment: Segment, source: MediaSource, reader:
 def _encode_audio(
     path: Path, segment: Segment, source: MediaSource, reader: AudioReader, codec: AudioCodec
 ) -> WrittenClip:
-    rate, suffix = reader.rate, ".flac" if codec == "flac" else ".wav"
+    rate = reader.rate
+    suffix = ".flac" if codec == "flac" else ".wav"
     first = position = math.ceil(max(segment.start, reader.track.start_seconds) * rate)
     with open_output(path, suffix) as container:
         encoder = AudioEncoder(container, rate, reader.track.layout, codec)
         while True:
             raise_if_stopped()
-            stop = position + rate if segment.end is None else min(position + rate, math.ceil(segment.end * rate))
+            stop = position + rate  # one second at a time
+            if segment.end is not None:
+                stop = min(stop, math.ceil(segment.end * rate))
             waveform = reader.read(position, max(position, stop))
             if reader.end is not None:
                 waveform = waveform[: max(0, reader.end - position)]

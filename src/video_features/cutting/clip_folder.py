@@ -1,6 +1,8 @@
-"""The output folder: which clips are ours and up to date, and how they are replaced without risk to other files."""
-# MERGED metadata_file: `metadata.csv`: a segment table of the clips in a folder, in the form of Hugging Face's `videofolder`.
-# MERGED naming: Gives each clip a file name that stays in its folder, and is valid and unique on Linux, macOS and Windows.
+"""The output folder of `cut`: what the clips are named, which are ours and up to date, and how they are replaced.
+
+A journal lists the files that `cut` wrote, so that no other file is touched. `metadata.csv` is a segment table of the
+clips, in the form of Hugging Face's `videofolder`. Names are valid and unique on Linux, macOS and Windows.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +18,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -131,28 +134,33 @@ class ClipFolder:
             addresses[Path(source.address).name, source.size_bytes].add(source.address)
         for key, entry in self.clips.items():
             old, *times = entry.origin
-            matches = addresses[Path(old).name, entry.inputs[SOURCE_VERSION][0]]
+            size_bytes, _ = entry.inputs[SOURCE_VERSION]
+            matches = addresses[Path(old).name, size_bytes]
             if len(matches) == 1 and not is_remote(old) and not os.path.lexists(old):
                 self.clips[key] = replace(entry, origin=[*matches, *times])
 
     def move_to_end(self, name: str) -> None:
-        if (entry := self.clips.pop(fold_name(name), None)) is not None:
+        """Make a clip the last one in metadata.csv, if it exists."""
+        entry = self.clips.pop(fold_name(name), None)
+        if entry is not None:
             self.clips[entry.key] = entry
 
     def save(self) -> None:
         """Update metadata.csv, and drop the outdated lines of the journal."""
-        content = render_metadata(
-            (_to_metadata(entry), columns) for entry in self.clips.values() for columns in entry.rows
-        )
+        content = _render_metadata(self.clips.values())
         is_outdated = self._metadata is None or self._metadata.sha256 != hashlib.sha256(content).hexdigest()
         if is_outdated and (self.clips or self._metadata):
             with translate_write_errors(self.path / METADATA_NAME):
-                (temporary := self.create_temporary_path()).write_bytes(content)
+                temporary = self.create_temporary_path()
+                temporary.write_bytes(content)
             self._metadata = self._commit(temporary, FileEntry(METADATA_NAME))
-        entries = filter(None, [*self.clips.values(), self._metadata])
+        entries = list(self.clips.values())
+        if self._metadata is not None:
+            entries.append(self._metadata)
         write_file_atomically(self._journal.path, lambda file: file.writelines(entry.to_line() for entry in entries))
 
     def _commit(self, temporary: Path, entry: FileEntry) -> FileEntry:
+        """Note a file in the journal, then move it into place: after a crash, no file of ours is unlisted."""
         with translate_write_errors(self.path / entry.file):
             fsync_path(temporary)
             self.check_writable(entry.file)
@@ -178,36 +186,6 @@ def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
         yield folder
 
 
-def _to_metadata(entry: FileEntry) -> dict[str, Any]:
-    source = dict(zip(SEGMENT_COLUMNS, entry.origin, strict=True))
-    clip = {f"actual_{name}": entry.content[name] for name in ("start_seconds", "end_seconds", "frames")}
-    return {"file_name": entry.file, **source, **clip}
-
-
-def render_metadata(rows: Iterable[tuple[Mapping[str, Any], Mapping[str, Any]]]) -> bytes:
-    """Return the file for pairs of (our columns, the table's further columns).
-
-    Unlike in other tables, only formulas are escaped for spreadsheets: a data loader takes the apostrophe for part of
-    a caption.
-    """
-    records = [{**{_rename(name): _format(value) for name, value in cells.items()}, **own} for own, cells in rows]
-    names = dict.fromkeys([*SEGMENT_COLUMNS, *CLIP_COLUMNS, *(name for record in records for name in record)])
-    writer = csv.DictWriter(text := io.StringIO(), names)
-    writer.writeheader()
-    writer.writerows(records)
-    return text.getvalue().encode(errors="backslashreplace")  # file names need not be UTF-8
-
-
-def _rename(column: str) -> str:
-    return escape_formula(f"{column}_in_table" if RESERVED_COLUMN.fullmatch(column) else column)
-
-
-def _format(value: Any) -> Any:
-    if isinstance(value, str) and isinstance(parse_cell(value), str):  # -1E3 is no formula
-        return escape_formula(value)
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, list | dict) else value
-
-
 def fold_name(name: str) -> str:
     """Return a key that is equal for names that macOS or Windows treat as the same."""
     return unicodedata.normalize("NFD", name).upper().casefold()
@@ -220,12 +198,13 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
     the rows does not matter. An id that the folder has for another origin is a changed row, and gets the same name.
     """
     taken: set[str] = set()
-    choices = {task: _list_choices(task) for task in tasks}
+    choices = {task: _propose_names(task) for task in tasks}
     for task in tasks:
-        own = (name for name in choices[task] if existing.get(fold_name(name)) == task.origin)
-        if name := next((name for name in own if fold_name(name) not in taken), None):
-            task.name = name
-            taken.add(fold_name(name))
+        for name in choices[task]:
+            if existing.get(fold_name(name)) == task.origin and fold_name(name) not in taken:
+                task.name = name
+                taken.add(fold_name(name))
+                break
     for task in tasks:
         if not task.name:
             plain, hashed = choices[task]
@@ -234,15 +213,53 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
             while fold_name(task.name) in taken:
                 task.name += "_"
             taken.add(fold_name(task.name))
-    if renamed := [task for task in tasks if task.id not in (None, task.name)]:
-        count, first = pluralize(len(renamed), "clip"), renamed[0]
+    renamed = [task for task in tasks if task.id not in (None, task.name)]
+    if renamed:
+        count = pluralize(len(renamed), "clip")
+        first = renamed[0]
         log.warning("%s renamed, as the id is repeated or no valid file name: %r → %s", count, first.id, first.name)
 
 
-def _list_choices(task: ClipTask) -> tuple[str, str]:
+def _propose_names(task: ClipTask) -> tuple[str, str]:
+    """Return a valid file name without a suffix, and the same with a hash for when that is taken."""
     wanted = task.id or task.video.named(task.identity.name)
-    plain = WINDOWS_DEVICE.sub(r"\1_", FORBIDDEN.sub("_", wanted)).encode()[:MAX_NAME_BYTES].decode(errors="ignore")
+    plain = FORBIDDEN.sub("_", wanted)
+    plain = WINDOWS_DEVICE.sub(r"\1_", plain)
+    plain = plain.encode()[:MAX_NAME_BYTES].decode(errors="ignore")
     if escape_formula(plain) != plain:  # metadata.csv cannot escape it, since `videofolder` opens the file by it
         plain = f"_{plain}"
     key = repr((wanted, task.source_key, task.video.start_seconds, task.video.end_seconds))
     return plain, f"{plain}-{short_hash(key, HASH_DIGITS)}"
+
+
+def _render_metadata(entries: Iterable[FileEntry]) -> bytes:
+    """Return metadata.csv, which has a line for each table row of each clip.
+
+    Unlike in other tables, only formulas are escaped for spreadsheets: a data loader takes the apostrophe for part of
+    a caption.
+    """
+    lines = []
+    for entry in entries:
+        own = {"file_name": entry.file, **dict(zip(SEGMENT_COLUMNS, entry.origin, strict=True))}
+        own |= {f"actual_{name}": entry.content[name] for name in ("start_seconds", "end_seconds", "frames")}
+        for cells in entry.rows:
+            further = {_escape_column(name): _format_cell(value) for name, value in cells.items()}
+            lines.append(further | own)
+    columns = dict.fromkeys(chain(SEGMENT_COLUMNS, CLIP_COLUMNS, *lines))
+    text = io.StringIO()
+    writer = csv.DictWriter(text, columns)
+    writer.writeheader()
+    writer.writerows(lines)
+    return text.getvalue().encode(errors="backslashreplace")  # file names need not be UTF-8
+
+
+def _escape_column(column: str) -> str:
+    if RESERVED_COLUMN.fullmatch(column):
+        column += "_in_table"
+    return escape_formula(column)
+
+
+def _format_cell(value: Any) -> Any:
+    if isinstance(value, str) and isinstance(parse_cell(value), str):  # -1E3 is no formula
+        return escape_formula(value)
+    return json.dumps(value, ensure_ascii=False) if isinstance(value, list | dict) else value

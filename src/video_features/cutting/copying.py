@@ -25,7 +25,7 @@ from .clip import ClipTask, CutResult, WrittenClip
 from .clip_encoder import empty_range_error
 
 MARGIN_SECONDS = 2  # a clip's packets may be stored this long before its start
-MIN_SEEK_SECONDS = 30
+MIN_SEEK_SECONDS = 30  # a shorter gap between clips is read through
 H264_IDR_SLICE = 5  # the NAL unit type of a keyframe after which nothing refers to earlier frames
 
 
@@ -56,7 +56,8 @@ class CopyingPass:
         """Yield each clip when it is finished. `tasks` are sorted by start."""
         for task in tasks:
             try:
-                if (span := self._planner.plan(task.segment)) is None:
+                span = self._planner.plan(task.segment)
+                if span is None:
                     raise empty_range_error(self._source, "frame", self._video.end_seconds)
                 self._waiting.append(_Copy(task, span, self._create_path()))
             except MediaError as error:
@@ -75,17 +76,22 @@ class CopyingPass:
                 _discard(copy)
 
     def _read_packets(self) -> Iterator[Packet[Any]]:
-        handle, video = self._video.container.handle, self._video
+        """Yield the packets until all clips have ended, seeking over long gaps between clips."""
+        video = self._video
+        handle = video.container.handle
         streams = [track.stream for track in (video, self._audio) if track is not None]
-        packets, target = iter_packets(handle, *streams), Fraction(0)
+        packets = iter_packets(handle, *streams)
+        last_seek = Fraction(0)
         while self._active or self._waiting:
             if not self._active and is_seekable(video):
                 start = self._waiting[0].span.start_seconds - MARGIN_SECONDS
-                if start - max(target, self._video_until) > MIN_SEEK_SECONDS:
+                if start - max(last_seek, self._video_until) > MIN_SEEK_SECONDS:
                     ticks = int(start / video.stream.time_base) + video.container.start_ticks(video.stream)
                     handle.seek(ticks, stream=video.stream)
-                    packets, target = iter_packets(handle, *streams), start
-            if (packet := next(packets, None)) is None:
+                    packets = iter_packets(handle, *streams)
+                    last_seek = start
+            packet = next(packets, None)
+            if packet is None:
                 return
             if packet.size and packet.pts is not None:
                 yield packet
@@ -138,23 +144,24 @@ class CopyingPass:
     def _has_all_audio(self, span: CopyRange) -> bool:
         if self._audio is None or self._audio_until >= span.end_seconds:
             return True
-        end = self._audio.end_seconds
-        return end is not None and self._video_until > end + MARGIN_SECONDS >= self._audio_until
+        if self._audio.end_seconds is None:
+            return False
+        # No more audio will come once the video is well past the audio's declared end, unless that was wrong.
+        limit = self._audio.end_seconds + MARGIN_SECONDS
+        return self._video_until > limit and self._audio_until <= limit
 
     def _finish(self, copy: _Copy, remuxer: Remuxer) -> WrittenClip:
         if remuxer.missing_packets:
             raise self._error("some packets of this range were not found")
         remuxer.finish()
+        span = copy.span
         audio = self._audio
-        if (
-            audio
-            and not remuxer.has_audio
-            and audio.start_seconds <= copy.span.start_seconds < (audio.end_seconds or 0)
-        ):
+        expects_audio = audio is not None and audio.start_seconds <= span.start_seconds < (audio.end_seconds or 0)
+        if expects_audio and not remuxer.has_audio:
             self._source.warnings.add(f"a copy is silent, as no audio has timestamps in its range; {REENCODE_HINT}")
-        span, suffix = copy.span, self._suffix
+        start, end = float(span.start_seconds), float(span.end_seconds)
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
-        return WrittenClip(copy.path, suffix, float(span.start_seconds), float(span.end_seconds), span.frames, widened)
+        return WrittenClip(copy.path, self._suffix, start, end, span.frames, widened)
 
     def _error(self, cause: str) -> MediaError:
         return MediaError(f"{self._source.location}: {cause}; {REENCODE_HINT}")

@@ -10,14 +10,14 @@ from contextlib import closing
 from dataclasses import asdict, replace
 from functools import cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from av.error import FFmpegError
 
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
 from ..inputs.videos import Task
-from ..media import identify
+from ..media import Identity, identify
 from ..media.container import ffmpeg_error_text
 from ..media.encoding.video_encoder import DISK_ERRNOS
 from ..media.video_spec import Video
@@ -115,8 +115,10 @@ def cut(
         background=background,
     )
     job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root)
-    clips = dict(job.run(ProgressObserver(job.num_sources) if progress else Observer()))
-    if failed := [clip for clip in clips.values() if clip.status == "failed"]:
+    observer = ProgressObserver(job.num_sources) if progress else Observer()
+    clips = dict(job.run(observer))
+    failed = [clip for clip in clips.values() if clip.status == "failed"]
+    if failed:
         log.warning("%s failed; the first: %s", pluralize(len(failed), "row"), failed[0].reason)
     return [clips[index] for index in range(len(clips))]
 
@@ -209,7 +211,9 @@ class CutJob:
             log.warning(text, escape_unprintable(str(folder.path)), pluralize(self.num_unlisted, "clip"))
 
     def _cut_source(self, tasks: Sequence[ClipTask], folder: ClipFolder, observer: Observer) -> IndexedClips:
-        pending, finished = [], {}
+        """Skip the finished clips of one source, and cut the others."""
+        pending: list[ClipTask] = []
+        finished: dict[ClipTask, FileEntry] = {}
         for task in tasks:
             try:
                 entry = self._find_finished(task, folder)
@@ -228,7 +232,8 @@ class CutJob:
         for task, entry in finished.items():
             folder.clips[entry.key] = replace(entry, inputs={**entry.inputs, **REVISION}, rows=_list_columns(task))
             yield from _report_file(task, "skipped", folder, entry)
-        source, finished_seconds = Task(Video(tasks[0].video.shown), 0, ""), 0.0
+        source = Task(Video(tasks[0].video.shown), 0, "")  # what the progress bar names
+        finished_seconds = 0.0
 
         def show_progress(seconds: float) -> None:
             observer.progress(WORKER, source, finished_seconds + seconds, cutter.total_seconds)
@@ -242,7 +247,8 @@ class CutJob:
                     yield from self._store(task, result, folder)
                     show_progress(0)
         observer.idle(WORKER)
-        observer.ended([Outcome("", WORKER, "done" if pending else "skipped", video_seconds=finished_seconds)])
+        status: Literal["done", "skipped"] = "done" if pending else "skipped"
+        observer.ended([Outcome("", WORKER, status, video_seconds=finished_seconds)])
 
     def _needs_correction(self, tasks: Sequence[ClipTask], folder: ClipFolder) -> bool:
         """Return whether legacy clips of one source have a known fault, and warn if so."""
@@ -257,7 +263,8 @@ class CutJob:
 
     def _find_finished(self, task: ClipTask, folder: ClipFolder) -> FileEntry | None:
         """Return a task's clip if it is up to date. Raises OutputError if another file is in the way."""
-        if (entry := folder.clips.get(fold_name(task.name))) is None:
+        entry = folder.clips.get(fold_name(task.name))
+        if entry is None:
             if not self._settings.copy:  # saves the encoding; other suffixes are checked afterward
                 folder.check_writable(f"{task.name}.mp4")
             return None
@@ -277,11 +284,13 @@ class CutJob:
         return None
 
     def _describe_inputs(self, task: ClipTask) -> dict[str, Any]:
+        """Return what determines a clip's content besides its range: the settings and the version of the source."""
         version = {SOURCE_VERSION: [task.identity.size_bytes, task.identity.modified_ns]}
         settings = self._settings if task.identity.is_stills else replace(self._settings, source_fps=None)
         return {**_describe_settings(settings), **version}
 
     def _store(self, task: ClipTask, result: WrittenClip | TooShort | Exception, folder: ClipFolder) -> IndexedClips:
+        """Move a written clip into the folder, or report why there is none. A disk error ends the run."""
         if isinstance(result, OSError) and result.errno in DISK_ERRNOS:
             raise WriteError(f"{folder.path}: cannot be written ({result.strerror})") from result
         if isinstance(result, FFmpegError):
@@ -324,7 +333,8 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> 
     """Return the files to write, and the outcomes of the rows that have invalid times or no source."""
 
     @cache
-    def identify_once(path: str) -> Any:
+    def identify_once(path: str) -> Identity | Exception:
+        """Return the error rather than raise it, so that it is cached too."""
         try:
             return identify(path)
         except Exception as error:  # any error fails this source only
@@ -338,14 +348,17 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> 
         raise_if_stopped()
         try:
             video = Video(row.path, row.start_seconds, row.end_seconds)
-            if isinstance(identity := identify_once(video.path), Exception):
+            identity = identify_once(video.path)
+            if isinstance(identity, Exception):
                 raise identity
         except Exception as error:
             failed[index] = Clip(row, "failed", reason=failure_reason(error, display_location(str(row.path))))
             continue
-        name = _to_cells(row).get("id")
-        task = ClipTask(video, identity, None if name in (None, "") else str(name))
-        tasks.setdefault((task.source_key, task.segment, task.id), task).rows[index] = row
+        id_cell = _to_cells(row).get("id")
+        clip_id = None if id_cell in (None, "") else str(id_cell)
+        task = ClipTask(video, identity, clip_id)
+        task = tasks.setdefault((task.source_key, task.segment, task.id), task)  # equal rows share a file
+        task.rows[index] = row
     return list(tasks.values()), failed
 
 
@@ -355,12 +368,13 @@ def _is_missing_file(path: str) -> bool:
         return False
     try:
         to_local_path(path).lstat()
-    except (OSError, ValueError, MediaError) as error:
+    except (OSError, ValueError) as error:
         return isinstance(error, FileNotFoundError)
     return False
 
 
 def _to_cells(row: SegmentRow) -> dict[str, Any]:
+    """Return a row's columns other than its path and times, spelled as in its table."""
     cells = Header(dict.fromkeys(row.columns)).to_dict(row) | row.get_spellings()
     return {name: value for name, value in cells.items() if name not in SEGMENT_COLUMNS}
 

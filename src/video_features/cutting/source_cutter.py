@@ -139,7 +139,8 @@ class SourceCutter:
             self.total_seconds = float(sum(until - since for since, until in ranges))
         audio = self._find_audio(source)
         if not self._settings.copy:
-            yield from self._transcode(source, video, None if audio is None else self._open_audio_reader(stack))
+            audio_reader = None if audio is None else self._open_audio_reader(stack)
+            yield from self._transcode(source, video, audio_reader)
         elif isinstance(video, VideoFileTrack):
             yield from CopyingPass(source, video, audio, self._create_path).run(self._tasks)
         else:
@@ -200,7 +201,8 @@ class SourceCutter:
     def _download(self, stack: ExitStack) -> None:
         """Read from a temporary copy from now on, unless the URL is a playlist, whose entries are relative to it."""
         with closing(open_remote(self._location)) as remote:
-            if b"#EXTM3U" in (head := remote.read(SNIFF_BYTES)):
+            head = remote.read(SNIFF_BYTES)
+            if b"#EXTM3U" in head:
                 return
             path = self._create_path()
             stack.callback(_remove, path)

@@ -55,20 +55,22 @@ def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None
         return (
             f"no single file under {display_location(os.fspath(video_root))} matches; correct the row or --video-root"
         )
-    if isinstance(table, str | os.PathLike) and _find_longest_tail(path, folder := str(Path(table).parent)):
-        return f"it is beside the table, so pass --video-root {escape_unprintable(folder)}"
+    if isinstance(table, str | os.PathLike):
+        folder = str(Path(table).parent)
+        if _find_longest_tail(path, folder):
+            return f"it is beside the table, so pass --video-root {escape_unprintable(folder)}"
     return "give the folder that has the videos with --video-root DIR (video_root=)"
 
 
 def _read_file(file: str, source_fps: float | None, video_root: PathLike | None) -> Sequence[SegmentRow]:
-    shown = display_location(file)
+    location = display_location(file)
     if file and os.path.isdir(file):  # noqa: PTH112  # returns False where Path.is_dir() would raise
         raise SettingsError(
-            f"{shown}: expected a table, found a folder; name the table's file. "
+            f"{location}: expected a table, found a folder; name the table's file. "
             "For saved shots, `convert FOLDER --format csv -o DIR` writes one"
         )
     if has_media_suffix(file):
-        raise SettingsError(f"{shown}: expected a table; list this file in a CSV with {','.join(SEGMENT_COLUMNS)}")
+        raise SettingsError(f"{location}: expected a table; list this file in a CSV with {','.join(SEGMENT_COLUMNS)}")
     return read_segment_table(file, source_fps, video_root)
 
 
@@ -93,12 +95,14 @@ def _find_moved_videos(paths: Collection[str], root: str) -> dict[str, str]:
     tails = {path: _find_longest_tail(path, root) for path in names if path not in present}
     if not tails:
         return {}
-    known = [*_list_videos(root), *present, *filter(None, tails.values())]  # a tail may be a folder of frames
+    known = [*_list_videos(root), *present]
+    known += [tail for tail in tails.values() if tail]  # a tail may be a folder of frames
     files = {str(absolute_path(file)): file for file in known}
     matches = VideoNames(list(map(describe_file, sorted(files)))).match_all(names.values())
     # If relative paths do start at the root, a missing one is not the file of the same name in another subfolder.
     is_prefix = any(Path(path).is_relative_to(root) for path in present)
-    moved, foreign = {}, []
+    moved = {}
+    foreign = []  # paths that share only their end with their match
     for path, tail in tails.items():
         match = matches[names[path]]
         candidates = [files[video.path] for video in match.videos]
@@ -123,7 +127,11 @@ def _find_moved_videos(paths: Collection[str], root: str) -> dict[str, str]:
 
 def _list_videos(root: str) -> list[str]:
     """Return the media files below a folder, except for the clips that `cut` has written."""
-    has_clips = cache(lambda folder: folder != Path(root) and (folder / JOURNAL_NAME).exists())
+
+    @cache
+    def has_clips(folder: Path) -> bool:
+        return folder != Path(root) and (folder / JOURNAL_NAME).exists()
+
     files = walk_files(Path(root), None) if path_exists(root) else ()
     return [str(file) for file in files if has_media_suffix(file.name) and not has_clips(file.parent)]
 
@@ -131,4 +139,8 @@ def _list_videos(root: str) -> list[str]:
 def _find_longest_tail(path: str, root: str) -> str | None:
     """Return the file under `root` that shares most of the end of a path, which may come from another system."""
     parts = [part for part in re.split(r"[/\\]|^[A-Za-z]:", path) if part not in ("", ".", "..")]
-    return next(filter(path_exists, (str(Path(root, *parts[first:])) for first in range(len(parts)))), None)
+    for first in range(len(parts)):
+        candidate = str(Path(root, *parts[first:]))
+        if path_exists(candidate):
+            return candidate
+    return None

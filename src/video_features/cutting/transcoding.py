@@ -62,6 +62,7 @@ class TranscodingPass:
                 encoder.discard()
 
     def _cut_until_gap(self) -> Iterator[CutResult]:
+        """Decode from the next clip's start, until the clip after the open ones is far enough away to seek to."""
         with closing(self._reader.read_from(self._waiting[0].segment.start)) as frames:
             first = self._waiting[0]
             for frame in frames:
@@ -86,10 +87,13 @@ class TranscodingPass:
         return self._waiting[0] is first or self._waiting[0].segment.start - seconds < MIN_SEEK_SECONDS
 
     def _start_clips(self, frame: Frame) -> None:
-        # The second test is for a frame without duration: the first of two with the same timestamp.
-        while self._waiting and (
-            (start := self._waiting[0].segment.start) < frame.end_seconds or start in (0, frame.seconds)
-        ):
+        """Open an encoder for each waiting clip that this frame reaches."""
+        while self._waiting:
+            start = self._waiting[0].segment.start
+            # The second test is for a frame without duration: the first of two with the same timestamp.
+            is_reached = start < frame.end_seconds or start in (0, frame.seconds)
+            if not is_reached:
+                return
             task = self._waiting.popleft()
             if len(self._active) < MAX_OPEN_ENCODERS:
                 self._active[task] = self._create_encoder(task)

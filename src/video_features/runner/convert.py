@@ -103,13 +103,16 @@ def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -
     for output in outputs:
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
         outcome = _convert_output(output, metadata, sink, run.overwrite).with_name(output.name)
-        if (model := metadata.provenance.model_label) not in packers:
+        model = metadata.provenance.model_label
+        if model not in packers:
             packers[model] = create_background_packer(sink, [metadata.provenance], run.claim_seconds)
-        if (packer := packers[model]) is not None:
+        packer = packers[model]
+        if packer is not None:
             packer.add(outcome)
         yield outcome
-    for packer in filter(None, packers.values()):
-        packer.finish()
+    for packer in packers.values():
+        if packer is not None:
+            packer.finish()
 
 
 def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, overwrite: bool) -> Outcome:
@@ -123,13 +126,13 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
             sink.update_source(output.name, metadata.provenance, metadata.source)
             check = check_output(sink, output.name, metadata.provenance, metadata.source)
             reason += "; updated the path and the modification time of the video"
-        if (saved := check.saved) is not None:
-            return Outcome(location, output.feature, "skipped", reason, saved.features, saved.files)
+        if check.saved is not None:
+            return Outcome(location, output.feature, "skipped", reason, check.saved.features, check.saved.files)
         features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data
         if isinstance(sink, DatasetSink):
             step_shapes = [None if is_flow(shape) else shape[1:] for shape in features.shapes.values()]
             sink.check_compatible(metadata.provenance, step_shapes, ExtraFiles(), has_texts=features.texts is not None)
-        saved = write_copy(sink, output.name, features, metadata)
-        return Outcome(location, output.feature, "done", "", saved.features, saved.files)
+        copy = write_copy(sink, output.name, features, metadata)
+        return Outcome(location, output.feature, "done", "", copy.features, copy.files)
     except VideoFeaturesError as error:
         return Outcome(location, output.feature, "failed", failure_reason(error, location), error=type(error).__name__)

@@ -1,5 +1,4 @@
-"""The viewer's Starlette application: routes, request parsing and error responses."""
-# MERGED access_guard: ASGI middleware for access control and security headers.
+"""The viewer's Starlette application: routes, error responses, access control and security headers."""
 
 from __future__ import annotations
 
@@ -29,6 +28,7 @@ from .transcoding import PreviewTranscoder, get_browser_media_type
 
 STATIC = Path(__file__).parent / "static"
 MAX_REQUEST_BYTES = 50_000_000
+MAX_SECONDS = 1e9  # later than the end of any video
 DOWNLOAD_BLOCK_BYTES = 1 << 20
 THUMBNAIL_CACHE_SIZE = 4096
 FIGURE_TYPES = {"svg": "image/svg+xml", "png": "image/png"}
@@ -54,7 +54,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         return api.region(id, (left, bottom), (right, top))
 
     def lanes(request: Request, id: int) -> object:
-        return api.lanes(id, _get_seconds(request, "start", 0), _get_seconds(request, "end", 1e9))
+        return api.lanes(id, _get_seconds(request, "start", 0.0), _get_seconds(request, "end", MAX_SECONDS))
 
     def duplicates(request: Request, id: int) -> object:
         return api.duplicates(id, refresh="anew" in request.query_params)
@@ -73,14 +73,17 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
 
     def clips(request: Request) -> Response:
         archive, failed = cut_into_archive(parse_rows(api.catalog, request.state.body))
-        blocks, headers = iter(lambda: archive.read(DOWNLOAD_BLOCK_BYTES), b""), {"X-Failed-Clips": str(failed)}
+        blocks = iter(lambda: archive.read(DOWNLOAD_BLOCK_BYTES), b"")
+        headers = {"X-Failed-Clips": str(failed)}
         return StreamingResponse(blocks, 200, headers, "application/zip", BackgroundTask(archive.close))
 
     def media(request: Request, id: int) -> Response:
         """Serve the video if browsers can play it, or else its preview. Both support range requests."""
         video = api.catalog.get_video(id)
-        if (path := video.path) and (media_type := get_browser_media_type(path)):
-            return FileResponse(path, media_type=media_type)
+        if video.path:
+            media_type = get_browser_media_type(video.path)
+            if media_type:
+                return FileResponse(video.path, media_type=media_type)
         job = previews.get_or_start(video.location)
         if not job.is_ready:
             raise MediaError(job.error or "the preview is not ready yet")
@@ -89,8 +92,8 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
     def figure(request: Request, id: int, format: str) -> Response:
         if format not in FIGURE_TYPES:
             raise SettingsError(f"{format}: expected svg or png")
-        saved = api.catalog.get_features(id)
-        return Response(render_lanes(saved, api.palettes(saved), format), media_type=FIGURE_TYPES[format])
+        feature_item = api.catalog.get_features(id)
+        return Response(render_lanes(feature_item, api.palettes(feature_item), format), media_type=FIGURE_TYPES[format])
 
     @lru_cache(THUMBNAIL_CACHE_SIZE)
     def frame(id: int, seconds: float) -> bytes:
@@ -130,50 +133,6 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
     return app
 
 
-def _route(path: str, handler: Callable[..., object], methods: list[str] | None = None) -> Route:
-    """Run `handler(request, **path_params)` in a thread. It returns a response or a JSON value; errors become 400."""
-
-    def respond(request: Request) -> Response:
-        try:
-            result = handler(request, **request.path_params)
-            return result if isinstance(result, Response) else _json(result)
-        except (VideoFeaturesError, ValueError, KeyError, TypeError) as error:
-            return _json(
-                {"error": f"{error} is missing" if isinstance(error, KeyError) else fit_hints(str(error))}, 400
-            )
-
-    async def endpoint(request: Request) -> Response:
-        request.state.body = await _read_body(request) if request.method == "POST" else b""
-        return await run_in_threadpool(respond, request)
-
-    return Route(path, endpoint, methods=methods)
-
-
-async def _read_body(request: Request) -> bytes:
-    body = b""
-    async for chunk in request.stream():
-        body += chunk
-        if len(body) > MAX_REQUEST_BYTES:
-            break
-    return body[:MAX_REQUEST_BYTES]
-
-
-def _get_seconds(request: Request, name: str = "seconds", default: float | None = None) -> float:
-    value = float(request.query_params[name] if default is None else request.query_params.get(name, default))
-    if not 0 <= value <= 1e9:  # also rejects NaN
-        raise SettingsError(f"{name}: expected a number of seconds, got {value}")
-    return value
-
-
-def _json(value: object, status_code: int = 200) -> Response:
-    # Unlike JSONResponse, this escapes to ASCII: file names may contain bytes that are not UTF-8.
-    return Response(json.dumps(value, allow_nan=False), status_code, media_type="application/json")
-
-
-def _jpeg(content: bytes) -> Response:
-    return Response(content, media_type="image/jpeg")
-
-
 class AccessGuard:
     """Admits a request if it has the token, either in the URL or in the cookie that such a URL sets.
 
@@ -211,3 +170,50 @@ class AccessGuard:
         if hmac.compare_digest(request.cookies.get(cookie, "").encode(), self._token.encode()):
             return self._app
         return PlainTextResponse("open the URL that the command printed, including its token", status_code=403)
+
+
+def _route(path: str, handler: Callable[..., object], methods: list[str] | None = None) -> Route:
+    """Run `handler(request, **path_params)` in a thread. It returns a response or a JSON value; errors become 400."""
+
+    def respond(request: Request) -> Response:
+        try:
+            result = handler(request, **request.path_params)
+            return result if isinstance(result, Response) else _json(result)
+        except KeyError as error:
+            return _json({"error": f"{error} is missing"}, 400)
+        except (VideoFeaturesError, ValueError, TypeError) as error:
+            return _json({"error": fit_hints(str(error))}, 400)
+
+    async def endpoint(request: Request) -> Response:
+        request.state.body = await _read_body(request) if request.method == "POST" else b""
+        return await run_in_threadpool(respond, request)
+
+    return Route(path, endpoint, methods=methods)
+
+
+async def _read_body(request: Request) -> bytes:
+    body = b""
+    async for chunk in request.stream():
+        body += chunk
+        if len(body) > MAX_REQUEST_BYTES:
+            break
+    return body[:MAX_REQUEST_BYTES]
+
+
+def _get_seconds(request: Request, name: str = "seconds", default: float | None = None) -> float:
+    """Return a query parameter as a time. Without a default, a missing one raises KeyError."""
+    if default is not None and name not in request.query_params:
+        return default
+    value = float(request.query_params[name])
+    if not 0 <= value <= MAX_SECONDS:  # also rejects NaN
+        raise SettingsError(f"{name}: expected a number of seconds, got {value}")
+    return value
+
+
+def _json(value: object, status_code: int = 200) -> Response:
+    # Unlike JSONResponse, this escapes to ASCII: file names may contain bytes that are not UTF-8.
+    return Response(json.dumps(value, allow_nan=False), status_code, media_type="application/json")
+
+
+def _jpeg(content: bytes) -> Response:
+    return Response(content, media_type="image/jpeg")

@@ -1,5 +1,7 @@
-"""Give stable ids to the videos and features of an output folder, and add the failed and pending ones."""
-# MERGED folder_watcher: Keep the catalog and the search indexes of an output folder up to date while the viewer is open.
+"""The videos and features of an output folder with stable ids, kept up to date while the viewer is open.
+
+Failed and pending videos are included.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +30,7 @@ from ..storage.locations import Location, canonical_location, display_location, 
 MIN_RESCAN_SECONDS = 1.0
 RESCAN_BACKOFF = 10  # wait at least this many times as long as the last scan took
 SHUTDOWN_SECONDS = 5
+MAX_PATH_DEPTH = 100  # ends the search for unique names, which equal locations never get
 
 
 class Catalog:
@@ -49,7 +52,7 @@ class Catalog:
         self._by_key = items.videos  # `file_key` is the location, except for URLs and arrays
         self._by_location = {video.location: video for video in items.videos.values()}
         self._keep_unchanged_features(previous.features if previous else {})
-        self.features: dict[int, CatalogFeatures] = {saved.id: saved for saved in items.features}
+        self.features: dict[int, CatalogFeatures] = {item.id: item for item in items.features}
         if self.is_complete and not (previous and previous.is_complete):
             self.index.warn_about_missing()
         if self.is_complete:
@@ -60,22 +63,23 @@ class Catalog:
             )
         _assign_unique_names(self._by_key.values())
         videos = sorted(self._by_key.values(), key=lambda video: video.name.lower())
-        for video, id in zip(videos, self._assign_ids("videos", (video.key for video in videos)), strict=True):
+        video_ids = self._assign_ids("videos", (video.key for video in videos))
+        for video, id in zip(videos, video_ids, strict=True):
             video.id = id
-            for saved in video.features:
-                saved.video = video  # only once it has its id: other threads use the features of `previous`
+            for item in video.features:
+                item.video = video  # only once it has its id: other threads use the features of `previous`
         self.videos = {video.id: video for video in videos}
 
     @cached_property
     def spaces(self) -> dict[str, list[CatalogFeatures]]:
         """The searchable features by embedding space, in file order. A video has one output in each."""
         unique: dict[tuple[str, SavedVideo], CatalogFeatures] = {}
-        for saved, video in self._saved_videos.items():
-            if saved.is_searchable and (saved.is_chosen or (saved.space, video) not in unique):
-                unique[saved.space, video] = saved
+        for item, video in self._saved_videos.items():
+            if item.is_searchable and (item.is_chosen or (item.space, video) not in unique):
+                unique[item.space, video] = item
         spaces: dict[str, list[CatalogFeatures]] = {}
-        for saved in unique.values():
-            spaces.setdefault(saved.space, []).append(saved)
+        for item in unique.values():
+            spaces.setdefault(item.space, []).append(item)
         return spaces
 
     @property
@@ -91,8 +95,8 @@ class Catalog:
             raise SettingsError(f"unknown video id {id}; reload the page")
         return self.videos[id]
 
-    def get_video_for(self, saved: SavedVideo) -> CatalogVideo:
-        return self._by_key[saved.file_key]
+    def get_video_for(self, video: SavedVideo) -> CatalogVideo:
+        return self._by_key[video.file_key]
 
     def get_features(self, id: int) -> CatalogFeatures:
         if id not in self.features:
@@ -101,20 +105,25 @@ class Catalog:
 
     def _keep_unchanged_features(self, previous: dict[int, CatalogFeatures]) -> None:
         """Assign ids, and put the previous objects in the place of equal ones: the search indexes refer to them."""
-        features, kept = self._items.features, {}
-        ids = self._assign_ids("features", (saved.output.identity for saved in features))
-        for saved, id in zip(features, ids, strict=True):
-            saved.id, known = id, previous.get(id)
-            if known is not None and known.version == saved.version:
-                known.output, known.metadata, known.is_chosen = saved.output, saved.metadata, saved.is_chosen
-                kept[saved] = known
+        features = self._items.features
+        kept = {}
+        ids = self._assign_ids("features", (item.output.identity for item in features))
+        for item, id in zip(features, ids, strict=True):
+            item.id = id
+            known = previous.get(id)
+            if known is not None and known.version == item.version:
+                known.output = item.output
+                known.metadata = item.metadata
+                known.is_chosen = item.is_chosen
+                kept[item] = known
         for listed in (features, *(video.features for video in self._by_key.values())):
-            listed[:] = [kept.get(saved, saved) for saved in listed]
-        self._saved_videos = {saved: self.index.get_video(saved.output) for saved in features}
+            listed[:] = [kept.get(item, item) for item in listed]
+        self._saved_videos = {item: self.index.get_video(item.output) for item in features}
 
     def _assign_ids(self, namespace: str, keys: Iterable[Hashable]) -> Iterator[int]:
         """Yield the id that each key had in the previous catalog, or a new one. Repeated keys get distinct ids."""
-        ids, seen = self._ids[namespace], Counter[Hashable]()
+        ids = self._ids[namespace]
+        seen: Counter[Hashable] = Counter()
         for key in keys:
             seen[key] += 1
             yield ids.setdefault((key, seen[key]), len(ids))
@@ -130,8 +139,8 @@ class Catalog:
         with suppress(OutputError):  # no run is logged
             groups = list_run_groups(RunLog(index.root))
         names = get_extractor_names(groups)
-        for saved in self.features.values():
-            saved.extractor_name = names.get(saved.model, "")
+        for item in self.features.values():
+            item.extractor_name = names.get(item.model, "")
         for unfinished in iter_unfinished(index, groups):
             video = self._get_or_add_video(canonical_location(unfinished.video.path))
             provenance = unfinished.provenance
@@ -142,20 +151,6 @@ class Catalog:
                 video.unfinished[format_title(label, unfinished.video.segment)] = str(unfinished.holder or "")
 
 
-def _assign_unique_names(videos: Iterable[CatalogVideo]) -> None:
-    """Name each video by the shortest suffix of its path that no other video has."""
-    ambiguous = [video for video in videos if video.location]
-    output_names = {video: video.name for video in ambiguous}
-    for depth in range(1, 100):
-        by_name: defaultdict[str, list[CatalogVideo]] = defaultdict(list)
-        for video in ambiguous:
-            video.name = "/".join(video.location.replace("\\", "/").rstrip("/").split("/")[-depth:])
-            by_name[video.name].append(video)
-        ambiguous = [video for group in by_name.values() if len(group) > 1 for video in group]
-    for video in ambiguous:  # URLs that differ only in their query, or equal arrays
-        video.name = output_names[video]
-
-
 class FolderWatcher:
     """Holds the latest catalog. Scanning and indexing happen only on request."""
 
@@ -164,7 +159,8 @@ class FolderWatcher:
         self._indexes: dict[str, SearchIndex] = {}
         self._changes = 0
         self._next_scan = 0.0
-        self._lock, self._scanning = threading.Lock(), threading.Lock()
+        self._lock = threading.Lock()
+        self._scanning = threading.Lock()  # held for the duration of a rescan
 
     @property
     def changes(self) -> int:
@@ -177,7 +173,8 @@ class FolderWatcher:
             threading.Thread(target=self._rescan, name="listing", daemon=True).start()
 
     def _rescan(self) -> None:
-        started, previous = time.monotonic(), self.catalog
+        started = time.monotonic()
+        previous = self.catalog
         try:
             with suppress(VideoFeaturesError):  # the folder is unreachable: keep the previous catalog
                 catalog = Catalog(previous.root, previous)
@@ -211,5 +208,20 @@ class FolderWatcher:
             index.wait(SHUTDOWN_SECONDS)
         if "cache" in vars(self):  # it was opened
             if self.catalog.is_complete:
-                self.cache.keep_only({saved.version for saved in self.catalog.features.values()})
+                self.cache.keep_only({item.version for item in self.catalog.features.values()})
             self.cache.close()
+
+
+def _assign_unique_names(videos: Iterable[CatalogVideo]) -> None:
+    """Name each video by the shortest suffix of its path that no other video has."""
+    ambiguous = [video for video in videos if video.location]
+    output_names = {video: video.name for video in ambiguous}
+    for depth in range(1, MAX_PATH_DEPTH):
+        by_name: defaultdict[str, list[CatalogVideo]] = defaultdict(list)
+        for video in ambiguous:
+            parts = video.location.replace("\\", "/").rstrip("/").split("/")
+            video.name = "/".join(parts[-depth:])
+            by_name[video.name].append(video)
+        ambiguous = [video for group in by_name.values() if len(group) > 1 for video in group]
+    for video in ambiguous:  # URLs that differ only in their query, or equal arrays
+        video.name = output_names[video]

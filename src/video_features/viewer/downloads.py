@@ -40,7 +40,8 @@ def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
     if not rows:
         raise SettingsError("there are no segments to cut")
     with TemporaryDirectory(prefix="video_features_clips_") as folder, ExitStack() as on_error:
-        failures = [fit_hints(clip.reason) for clip in cut(rows, output=folder, progress=False) if clip.file is None]
+        clips = cut(rows, output=folder, progress=False)
+        failures = [fit_hints(clip.reason) for clip in clips if clip.file is None]
         if len(failures) == len(rows):
             raise MediaError(failures[0])
         file = on_error.enter_context(TemporaryFile())

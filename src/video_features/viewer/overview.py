@@ -1,5 +1,4 @@
-"""Statistics for the overview page: the PCA map, class totals, and the nearest neighbors of each video."""
-# MERGED duplicate_samples: Find sample pairs of duplicates for the viewer. This runs in the background, since a large run takes minutes.
+"""The data of the overview page: the PCA map, class totals, nearest neighbors and samples of duplicates."""
 
 from __future__ import annotations
 
@@ -7,7 +6,7 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, wait
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -43,7 +42,8 @@ def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequenc
     """Yield all runs of consecutive time steps inside a rectangle of the map, including those that are not plotted."""
     for entry, sketch in snapshot.sketches.items():
         is_inside = ((sketch.coordinates[:, :2] >= low) & (sketch.coordinates[:, :2] <= high)).all(axis=1)
-        for first, stop in np.flatnonzero(np.diff(is_inside, prepend=False, append=False)).reshape(-1, 2).tolist():
+        boundaries = np.flatnonzero(np.diff(is_inside, prepend=False, append=False))  # entering and leaving alternate
+        for first, stop in boundaries.reshape(-1, 2).tolist():
             yield SearchHit.from_steps(entry, first, stop - 1, (first + stop) // 2)
 
 
@@ -88,28 +88,31 @@ def find_video_neighbors(entries: Sequence[IndexEntry]) -> Iterator[tuple[int, V
     by_video = defaultdict[int, list[IndexEntry]](list)
     for entry in entries:
         by_video[entry.video.id].append(entry)
-    if len(ids := list(by_video)) < 2:
+    ids = list(by_video)
+    if len(ids) < 2:
         return
-    means = l2_normalize(np.stack([sum(len(entry) * entry.mean for entry in group) for group in by_video.values()]))
-    names, folders = np.unique([group[0].video.folder for group in by_video.values()], return_inverse=True)
+    sums = [sum(len(entry) * entry.mean for entry in group) for group in by_video.values()]
+    means = l2_normalize(np.stack(sums))  # (videos, D)
+    folder_names, folders = np.unique([group[0].video.folder for group in by_video.values()], return_inverse=True)
     candidates = sample_evenly(len(ids), MAX_NEIGHBOR_CANDIDATES)
     k = min(NUM_NEIGHBORS, len(candidates) - 1)
     for start in range(0, len(ids), NEIGHBOR_BATCH_SIZE):
-        for index, row in enumerate(means[start : start + NEIGHBOR_BATCH_SIZE] @ means[candidates].T, start):
-            others, scores = candidates[candidates != index], row[candidates != index]
+        similarities = means[start : start + NEIGHBOR_BATCH_SIZE] @ means[candidates].T
+        for index, row in enumerate(similarities, start):
+            is_other = candidates != index
+            others, scores = candidates[is_other], row[is_other]
             top = np.argpartition(-scores, k - 1)[:k]
-            stats = ids[others[scores.argmax()]], float(scores.max()), float(1 - scores[top].mean())
-            ((folder, votes),) = Counter(folders[others[top]].tolist()).most_common(1)
+            neighbors = VideoNeighbors(ids[others[scores.argmax()]], float(scores.max()), float(1 - scores[top].mean()))
+            folder, votes = Counter(folders[others[top]].tolist()).most_common(1)[0]
             same_folder = scores[folders[others] == folders[index]]
             if folder != folders[index] and 2 * votes > k and len(same_folder):
                 margin = float(scores[top].mean() - np.sort(same_folder)[-k:].mean())
-                yield ids[index], VideoNeighbors(*stats, str(names[folder]), margin)
-            else:
-                yield ids[index], VideoNeighbors(*stats)
+                neighbors = replace(neighbors, folder=str(folder_names[folder]), misplaced=margin)
+            yield ids[index], neighbors
 
 
 class DuplicateSampler:
-    """Caches the latest samples of each embedding space."""
+    """Finds sample pairs of duplicates for each embedding space, in the background: a large run takes minutes."""
 
     def __init__(self) -> None:
         self._latest: dict[str, tuple[list[CatalogFeatures], Future[dict[str, Any]]]] = {}
@@ -121,11 +124,13 @@ class DuplicateSampler:
         if future is None or (refresh and future.done() and (previous != features or future.exception())):
             future = Future()
             self._latest[space] = features, future
-            threading.Thread(target=_run, args=(catalog, features, future), name="duplicates", daemon=True).start()
+            threading.Thread(
+                target=_find_samples_into, args=(catalog, features, future), name="duplicates", daemon=True
+            ).start()
         return future.result() if wait([future], timeout).done else {}
 
 
-def _run(catalog: Catalog, features: list[CatalogFeatures], future: Future[dict[str, Any]]) -> None:
+def _find_samples_into(catalog: Catalog, features: list[CatalogFeatures], future: Future[dict[str, Any]]) -> None:
     try:
         future.set_result(_find_samples(catalog, features))
     except Exception as error:  # re-raised in the request
@@ -133,11 +138,12 @@ def _run(catalog: Catalog, features: list[CatalogFeatures], future: Future[dict[
 
 
 def _find_samples(catalog: Catalog, features: list[CatalogFeatures]) -> dict[str, Any]:
-    result = find_duplicates_in(FeatureSet(catalog.root, [saved.output for saved in features]))
-    ids = {display_location(saved.video.key): saved.video.id for saved in features}
+    result = find_duplicates_in(FeatureSet(catalog.root, [item.output for item in features]))
+    ids = {display_location(item.video.key): item.video.id for item in features}
     samples = [asdict(sample) for sample in result.samples]
-    for pair in (pair for sample in samples for pair in sample["pairs"]):
-        pair.update(video=ids[pair["video"]], twin=ids[pair["twin"]])
+    for sample in samples:
+        for pair in sample["pairs"]:
+            pair.update(video=ids[pair["video"]], twin=ids[pair["twin"]])
     options = ["--feature", features[0].model] if len(catalog.spaces) > 1 else []
     command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(catalog.root), *options))
     counts = {"videos": len(result.keep), "shots": result.shots}

@@ -1,18 +1,16 @@
 """The JSON responses of the viewer. Their keys are a released interface, which the scripts in static/ read."""
-# MERGED segment_lanes: Shows a segment table, such as labels or predictions, as a lane of labeled time ranges.
 
 from __future__ import annotations
 
 import base64
 import logging
-import os
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
-from os import PathLike
+from os import PathLike, fspath
 from pathlib import PurePath
 from typing import Any
 
@@ -69,12 +67,13 @@ class ViewerApi:
 
     def run(self, known_version: str = "") -> JsonObject:
         """Return the videos and the searchable models, or just the version if the client is up to date."""
-        version, catalog = f"{self._server_id}-{self._watcher.changes}", self.catalog
+        version = f"{self._server_id}-{self._watcher.changes}"
+        catalog = self.catalog
         if known_version:  # a rescan would slow down the first response
             self._watcher.refresh()
         if version == known_version:
             return {"version": version}
-        searchable = sorted((group[0] for group in catalog.spaces.values()), key=lambda saved: not saved.is_visual)
+        searchable = sorted((group[0] for group in catalog.spaces.values()), key=lambda item: not item.is_visual)
         return {
             "version": version,
             "server": self._server_id,
@@ -93,8 +92,10 @@ class ViewerApi:
         """Return the indexing progress and, once there is an index, the overview."""
         index = self._watcher.get_index(self.catalog.get_features(feature_id).space)
         index.wait(INDEX_WAIT_SECONDS)
-        progress, snapshot = index.progress, index.snapshot
-        return {"indexed": progress, **(self._overview(snapshot) if snapshot else {})}
+        response: JsonObject = {"indexed": index.progress}
+        if snapshot := index.snapshot:
+            response |= self._overview(snapshot)
+        return response
 
     def duplicates(self, feature_id: int, *, refresh: bool) -> JsonObject:
         space = self.catalog.get_features(feature_id).space
@@ -112,16 +113,16 @@ class ViewerApi:
             "seconds": round(get_video_seconds(video), 3),
             "location": escape_unprintable(display_location(video.location)),
             **_playback_payload(video),
-            "features": [_feature_summary(saved) for saved in video.features],
+            "features": [_feature_summary(item) for item in video.features],
         }
 
     def lanes(self, video_id: int, start: float = 0, end: float = np.inf) -> list[JsonObject]:
         """Return the lanes of each feature within a time range. Only this video's features stay in memory."""
         features = self.catalog.get_video(video_id).features
         previous, self._loaded = self._loaded, features
-        for saved in set(previous) - set(features):
-            saved.unload()
-        lanes = [lanes_payload(saved, LANE_BINS, start, end, self.palettes(saved)) for saved in features]
+        for item in set(previous) - set(features):
+            item.unload()
+        lanes = [lanes_payload(item, LANE_BINS, start, end, self.palettes(item)) for item in features]
         return [*self.table_lanes(video_id), *lanes]
 
     def table_lanes(self, video_id: int) -> list[JsonObject]:
@@ -140,11 +141,15 @@ class ViewerApi:
         words = list(zip(_to_list(speech.start_seconds), _to_list(speech.end_seconds), pieces, strict=True))
         return {"sentences": [[words[index] for index in sentence.words] for sentence in split_sentences(speech)]}
 
-    def palettes(self, saved: CatalogFeatures) -> dict[str, Palette]:
+    def palettes(self, item: CatalogFeatures) -> dict[str, Palette]:
         """Return the palettes that an embedding space shares: the map's or, until it exists, the first video's."""
-        palettes = self._palettes[saved.space] if saved.metadata else {}
-        if saved.metadata and (snapshot := self._watcher.get_index(saved.space).snapshot):
-            palettes[next(iter(saved.metadata.shapes))] = snapshot.palette
+        if not item.metadata:
+            return {}
+        palettes = self._palettes[item.space]
+        snapshot = self._watcher.get_index(item.space).snapshot
+        if snapshot:
+            first_key = next(iter(item.metadata.shapes))
+            palettes[first_key] = snapshot.palette
         return palettes
 
     def values(self, feature_id: int, seconds: float) -> list[JsonObject]:
@@ -154,23 +159,89 @@ class ViewerApi:
 
     def similarity(self, feature_id: int) -> JsonObject:
         """Return the self-similarity matrix as bytes, with 0 for the cosine similarity `low` and 255 for 1."""
-        saved = self.catalog.get_features(feature_id)
-        if not saved.is_searchable:
-            raise SettingsError(f"{saved.title}: similarity needs one embedding per time step")
-        edges, matrix = saved.lanes.compute_similarity(next(iter(saved.features.values)), MAX_SIMILARITY_SIZE)
+        item = self.catalog.get_features(feature_id)
+        if not item.is_searchable:
+            raise SettingsError(f"{item.title}: similarity needs one embedding per time step")
+        edges, matrix = item.lanes.compute_similarity(next(iter(item.features.values)), MAX_SIMILARITY_SIZE)
         low = float(matrix.min())
         levels = np.rint(255 * ((matrix - low) / max(1 - low, 1e-6)).clip(0, 1))
         return {"edges": _to_list(edges), "low": low, "alike": _to_base64(levels.astype(np.uint8))}
 
     def flow_at(self, feature_id: int, seconds: float) -> npt.NDArray[np.floating[Any]]:
         """Return the optical flow field (2, H, W) nearest to a time."""
-        saved = self.catalog.get_features(feature_id)
-        features = saved.features
+        item = self.catalog.get_features(feature_id)
+        features = item.features
         for values in features.values.values():
             if is_flow(values.shape) and len(values):
                 midpoints = (features.start_seconds + features.end_seconds) / 2
                 return np.asarray(values[int(np.abs(midpoints - seconds).argmin())])
-        raise OutputError(f"{saved.title} has no optical flow")
+        raise OutputError(f"{item.title} has no optical flow")
+
+
+@dataclass(frozen=True)
+class LabeledRange:
+    """A row of the table. The field names are JSON keys.
+
+    Attributes:
+        details: The other columns, as text.
+        color: The number of the label, which is the same in all videos.
+        layer: Overlapping ranges are stacked.
+    """
+
+    start: float
+    end: float
+    label: str
+    details: str
+    color: int
+    layer: int
+
+
+class SegmentLane:
+    """A segment table as a lane of labeled time ranges. Raises SettingsError if the file cannot be read."""
+
+    def __init__(self, file: str | PathLike[str]) -> None:
+        table = read_segment_table(file, allow_names=True)
+        self.title = escape_unprintable(PurePath(display_location(fspath(file))).name)
+        self._label_column = next((name for name in LABEL_COLUMNS if name in table.columns), "")
+        labels = dict.fromkeys(self._get_label(row) for row in table)
+        self._colors = {label: number for number, label in enumerate(labels)}
+        self._rows = defaultdict[str, list[SegmentRow]](list)
+        for row in table:
+            self._rows[row.path].append(row)
+        self._get_rows_by_video = lru_cache(maxsize=1)(self._match_rows)
+
+    def check_videos(self, index: OutputIndex) -> None:
+        """Warn about the videos without outputs. Raises SettingsError if a path may mean several videos."""
+        unknown = [path for path, videos in index.match_paths(self._rows).items() if not videos]
+        if unknown:
+            count = pluralize(len(unknown), "video")
+            example = escape_unprintable(display_location(unknown[0]))
+            log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
+
+    def iter_ranges(self, catalog: Catalog, video: CatalogVideo, video_seconds: float) -> Iterator[LabeledRange]:
+        """Yield the rows of a video, ordered by their start."""
+        rows = self._get_rows_by_video(catalog).get(video, [])
+        layer_ends: list[float] = [0.0] * MAX_LAYERS
+        for row in sorted(rows, key=lambda row: row.start_seconds or 0):
+            start = row.start_seconds or 0
+            end = video_seconds if row.end_seconds is None else row.end_seconds
+            layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
+            layer_ends[layer] = end
+            label = self._get_label(row)
+            cells = {name: _format_cell(row, name) for name in row.columns if name != self._label_column}
+            details = ", ".join(f"{name} {text}" for name, text in cells.items() if text)
+            yield LabeledRange(start, end, label, details, self._colors[label], layer)
+
+    def _match_rows(self, catalog: Catalog) -> dict[CatalogVideo, list[SegmentRow]]:
+        by_video = defaultdict[CatalogVideo, list[SegmentRow]](list)
+        for path, match in catalog.index.match_all(self._rows).items():
+            videos = {catalog.get_video_for(video) for video in match.videos}
+            if len(videos) == 1:  # a running extraction can make a name ambiguous
+                by_video[videos.pop()] += self._rows[path]
+        return by_video
+
+    def _get_label(self, row: SegmentRow) -> str:
+        return _format_cell(row, self._label_column)
 
 
 def video_summary(video: CatalogVideo) -> JsonObject:
@@ -183,26 +254,26 @@ def video_summary(video: CatalogVideo) -> JsonObject:
         "seconds": round(video.seconds, 3),
         "has_pictures": video.path is not None or is_remote(video.location),
         "is_missing": video.is_missing,
-        "titles": sorted({escape_unprintable(saved.model_title) for saved in video.features}),
+        "titles": sorted({escape_unprintable(item.model_title) for item in video.features}),
         "failures": video.failures,
         "unfinished": video.unfinished,
     }
 
 
 def lanes_payload(
-    saved: CatalogFeatures, bins: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
+    item: CatalogFeatures, bins: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
 ) -> JsonObject:
     """Return a feature with its lanes, or with the `problem` that prevents drawing them."""
-    title = escape_unprintable(saved.title)
-    header = {"id": saved.id, "title": title, "is_searchable": saved.is_searchable, "sees_pictures": saved.is_visual}
+    title = escape_unprintable(item.title)
+    header = {"id": item.id, "title": title, "is_searchable": item.is_searchable, "sees_pictures": item.is_visual}
     try:
-        return {**header, "lanes": [_lane_payload(lane) for lane in saved.lanes.build(bins, start, end, palettes)]}
+        return {**header, "lanes": [_lane_payload(lane) for lane in item.lanes.build(bins, start, end, palettes)]}
     except (VideoFeaturesError, ValueError) as error:
         return {**header, "lanes": [], "problem": fit_hints(str(error))}
 
 
 def _table_payload(table: SegmentLane, catalog: Catalog, video: CatalogVideo) -> JsonObject:
-    ranges = [vars(item) for item in table.iter_ranges(catalog, video, get_video_seconds(video))]
+    ranges = [vars(span) for span in table.iter_ranges(catalog, video, get_video_seconds(video))]
     header = {"id": None, "title": table.title, "is_searchable": False, "sees_pictures": False}
     if not ranges:
         return {**header, "lanes": [], "problem": "The table has no rows for this video."}
@@ -212,14 +283,18 @@ def _table_payload(table: SegmentLane, catalog: Catalog, video: CatalogVideo) ->
 def _searchable_payload(features: Sequence[CatalogFeatures]) -> Iterator[JsonObject]:
     """Number repeated titles: a model can appear twice, with different weights or layers."""
     seen = Counter[str]()
-    for saved in features:
-        seen[title := escape_unprintable(saved.model_title)] += 1
-        yield {"id": saved.id, "title": title if seen[title] == 1 else f"{title} ({seen[title]})"}
+    for item in features:
+        title = escape_unprintable(item.model_title)
+        seen[title] += 1
+        if seen[title] > 1:
+            title += f" ({seen[title]})"
+        yield {"id": item.id, "title": title}
 
 
 def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
     entries = list(snapshot.sketches)
-    totals, classified = class_totals(entries), [entry for entry in entries if entry.labels]
+    totals = class_totals(entries)
+    classified = [entry for entry in entries if entry.labels]
     return {
         "rows": sum(map(len, entries)),
         "fitted": snapshot.fitted,
@@ -230,18 +305,18 @@ def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
     }
 
 
-def _feature_summary(saved: CatalogFeatures) -> JsonObject:
+def _feature_summary(item: CatalogFeatures) -> JsonObject:
     num_steps = None
     with suppress(OutputError):  # reported with the lanes
-        num_steps = saved.num_steps
-    recorded = saved.metadata.provenance.settings if saved.metadata else {}
+        num_steps = item.num_steps
+    recorded = item.metadata.provenance.settings if item.metadata else {}
     settings = {name: value for name, value in recorded.items() if value not in (None, False, "", [])}
     return {
-        "id": saved.id,
-        "title": escape_unprintable(saved.title),
+        "id": item.id,
+        "title": escape_unprintable(item.title),
         "rows": num_steps,
         "settings": settings,
-        "is_transcript": saved.output.feature == SPEECH,
+        "is_transcript": item.output.feature == SPEECH,
     }
 
 
@@ -273,67 +348,6 @@ def _to_list(array: npt.NDArray[np.floating[Any]]) -> list[float]:
 
 def _to_base64(array: npt.NDArray[np.uint8]) -> str:
     return base64.b64encode(array.tobytes()).decode()
-
-
-@dataclass(frozen=True)
-class LabeledRange:
-    """A row of the table. The field names are JSON keys.
-
-    Attributes:
-        details: The other columns, as text.
-        color: The number of the label, which is the same in all videos.
-        layer: Overlapping ranges are stacked.
-    """
-
-    start: float
-    end: float
-    label: str
-    details: str
-    color: int
-    layer: int
-
-
-class SegmentLane:
-    """The rows of a table, looked up by video. Raises SettingsError if the file cannot be read."""
-
-    def __init__(self, file: str | os.PathLike[str]) -> None:
-        table = read_segment_table(file, allow_names=True)
-        self.title = escape_unprintable(PurePath(display_location(os.fspath(file))).name)
-        self._label_column = next((name for name in LABEL_COLUMNS if name in table.columns), "")
-        self._colors = {label: number for number, label in enumerate(dict.fromkeys(map(self._get_label, table)))}
-        self._rows = defaultdict[str, list[SegmentRow]](list)
-        for row in table:
-            self._rows[row.path].append(row)
-        self._get_rows_by_video = lru_cache(maxsize=1)(self._match_rows)
-
-    def check_videos(self, index: OutputIndex) -> None:
-        """Warn about the videos without outputs. Raises SettingsError if a path may mean several videos."""
-        if unknown := [path for path, videos in index.match_paths(self._rows).items() if not videos]:
-            count, example = pluralize(len(unknown), "video"), escape_unprintable(display_location(unknown[0]))
-            log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
-
-    def iter_ranges(self, catalog: Catalog, video: CatalogVideo, video_seconds: float) -> Iterator[LabeledRange]:
-        """Yield the rows of a video, ordered by their start."""
-        rows = self._get_rows_by_video(catalog).get(video, [])
-        layer_ends: list[float] = [0.0] * MAX_LAYERS
-        for row in sorted(rows, key=lambda row: row.start_seconds or 0):
-            start, end = row.start_seconds or 0, video_seconds if row.end_seconds is None else row.end_seconds
-            layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
-            layer_ends[layer], label = end, self._get_label(row)
-            others = [name for name in row.columns if name != self._label_column]
-            details = ", ".join(f"{name} {text}" for name in others if (text := _format_cell(row, name)))
-            yield LabeledRange(start, end, label, details, self._colors[label], layer)
-
-    def _match_rows(self, catalog: Catalog) -> dict[CatalogVideo, list[SegmentRow]]:
-        by_video = defaultdict[CatalogVideo, list[SegmentRow]](list)
-        for path, match in catalog.index.match_all(self._rows).items():
-            videos = {catalog.get_video_for(saved) for saved in match.videos}
-            if len(videos) == 1:  # a running extraction can make a name ambiguous
-                by_video[videos.pop()] += self._rows[path]
-        return by_video
-
-    def _get_label(self, row: SegmentRow) -> str:
-        return _format_cell(row, self._label_column)
 
 
 def _format_cell(row: SegmentRow, column: str) -> str:

@@ -1,5 +1,4 @@
 """The viewer's JSON responses to searches. Their keys are a released interface, which static/search.js reads."""
-# MERGED class_search: Search the predicted classes by name, for models without a text encoder.
 
 from __future__ import annotations
 
@@ -53,25 +52,33 @@ class SearchApi:
             image: The content of an image file, to search by instead.
         """
         catalog = self._watcher.catalog
-        saved = catalog.get_features(feature_id)
-        index = self._watcher.get_index(saved.space)
-        is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(saved))
-        query, warnings = (None, []) if is_by_class else self._embed_query(saved, params, image)
+        item = catalog.get_features(feature_id)
+        index = self._watcher.get_index(item.space)
+        # A model without a text encoder is searched by the names of its predicted classes.
+        is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(item))
+        query = None
+        if not is_by_class:
+            query, warnings = self._embed_query(item, params, image)
         if "first" not in params or index.snapshot is None:
             index.wait(INDEX_WAIT_SECONDS)
-        progress, entries = index.progress, index.entries()
+        progress = index.progress
+        entries = index.entries()
         state: JsonObject = {"indexed": progress, "is_final": catalog.is_complete and progress == 1}
         if query is None:
-            hits = search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
+            hits = _search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
             has_classes = any(entry.labels for entry in entries)
             return {**state, "spans": list(map(hit_payload, hits)), "has_classes": has_classes}
-        queries.check_query_vector(saved, query)
+        queries.check_query_vector(item, query)
         state["warnings"] = warnings
         if "first" in params and index.snapshot is not None and sum(map(len, entries)) > SHORTLIST_ROWS:
-            entries, state["is_final"] = index.snapshot.shortlist(query, SHORTLIST_ROWS), False
-        groups = _group_near_duplicates(islice(rank_hits(entries, query[None])[0], MAX_HITS))
+            entries = index.snapshot.shortlist(query, SHORTLIST_ROWS)
+            state["is_final"] = False
+        ranked = rank_hits(entries, query[None])[0]
+        groups = _group_near_duplicates(islice(ranked, MAX_HITS))
         spans = [hit_payload(best, alike) for best, *alike in groups]
-        if "text" in params and not image and (to_probability := queries.load_probability_function(saved)):
+        is_by_text = "text" in params and not image
+        to_probability = queries.load_probability_function(item) if is_by_text else None
+        if to_probability:
             for span, (best, *_) in zip(spans, groups, strict=True):
                 span["probability"] = to_probability(best.score)
             state["nothing_matches"] = all(span["probability"] < queries.MATCH_PROBABILITY for span in spans)
@@ -81,26 +88,26 @@ class SearchApi:
 
     def find_spoken(self, text: str) -> JsonObject:
         """Find a phrase in the transcripts. `problems` lists those that cannot be read."""
-        catalog, pattern = self._watcher.catalog, compile_phrase(text)
+        catalog = self._watcher.catalog
+        pattern = compile_phrase(text)
         errors: list[OutputError] = []
         hits = list(islice(find_phrase_in_all(catalog.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1))
         problems = [fit_hints(str(error)) for error in errors]
         spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]
         return {"spans": spans, "has_more": len(hits) > MAX_HITS, "problems": problems, "is_final": catalog.is_complete}
 
-    def _embed_query(
-        self, saved: CatalogFeatures, params: Mapping[str, str], image: bytes
-    ) -> tuple[Vectors, list[str]]:
+    def _embed_query(self, item: CatalogFeatures, params: Mapping[str, str], image: bytes) -> tuple[Vectors, list[str]]:
         """Return the query's embedding, and the warnings to display with its results."""
         if image or "text" in params:
             with self._model_lock:
                 if image:
-                    return queries.embed_image_query(saved, image)
-                warning = queries.describe_truncation(saved, params["text"])
-                return queries.embed_text_queries(saved, [params["text"]])[0], [warning] if warning else []
+                    return queries.embed_image_query(item, image)
+                warning = queries.describe_truncation(item, params["text"])
+                embedding = queries.embed_text_queries(item, [params["text"]])[0]
+                return embedding, [warning] if warning else []
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")
-        return queries.embed_span_query([saved.features], float(params["start"]), float(params["end"])), []
+        return queries.embed_span_query([item.features], float(params["start"]), float(params["end"])), []
 
 
 def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> JsonObject:
@@ -120,7 +127,8 @@ def _group_near_duplicates(ranked: Iterable[SearchHit]) -> list[list[SearchHit]]
     """Return the best distinct hits, each followed by its near duplicates."""
     groups: list[list[SearchHit]] = []
     for hit in ranked:
-        if group := next((group for group in groups if _are_alike(hit, group[0])), None):
+        group = next((group for group in groups if _are_alike(hit, group[0])), None)
+        if group is not None:
             group.append(hit)
         elif len(groups) == MAX_DISTINCT_HITS:
             break
@@ -146,16 +154,19 @@ def _curve_payload(entry: IndexEntry, query: Vectors) -> JsonObject:
     }
 
 
-def search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: bool) -> list[SearchHit]:
+def _search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: bool) -> list[SearchHit]:
     """Return the best time step of each video for the matching classes, most probable first.
 
     `text` is matched against the labels exactly, or else as whole words, or else as a substring. `top1_only` keeps
     only videos in which the class is the top prediction somewhere, which is how the overview counts them.
     """
-    labels, words = {label for entry in entries for label in entry.labels}, re.escape(text.strip())
-    patterns = (f"^{words}$", rf"(?<![^\W_]){words}s?(?![^\W_])", words)
-    attempts = ({label for label in labels if re.search(pattern, label, re.IGNORECASE)} for pattern in patterns)
-    matching, hits = next(filter(None, attempts), set[str]()), []
+    labels = {label for entry in entries for label in entry.labels}
+    words = re.escape(text.strip())
+    for pattern in (f"^{words}$", rf"(?<![^\W_]){words}s?(?![^\W_])", words):
+        matching = {label for label in labels if re.search(pattern, label, re.IGNORECASE)}
+        if matching:
+            break
+    hits = []
     for entry in entries:
         candidates = [
             (probability, step, label)

@@ -73,14 +73,19 @@ def prepare_server(
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):
         app = create_app(api, previews, token)
         config = uvicorn.Config(app, log_level="warning", timeout_graceful_shutdown=1, lifespan="off")
-        hostname = f"[{host}]" if ":" in host else socket.gethostname() if host == "0.0.0.0" else host
+        hostname = host
+        if ":" in host:  # IPv6
+            hostname = f"[{host}]"
+        elif host == "0.0.0.0":
+            hostname = socket.gethostname()
         query = "" if token is None else f"?token={token}"
         yield f"http://{hostname}:{listener.getsockname()[1]}/{query}", uvicorn.Server(config), listener
 
 
 def _listen(host: str, port: int | None) -> socket.socket:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    for candidate in [port] if port is not None else range(DEFAULT_PORT, DEFAULT_PORT + PORT_ATTEMPTS):
+    ports = range(DEFAULT_PORT, DEFAULT_PORT + PORT_ATTEMPTS) if port is None else [port]
+    for candidate in ports:
         # asyncio sets TCP_NODELAY only if the protocol is explicit; without it, small responses are 40 ms late.
         listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         if sys.platform != "win32":  # there, this option would share the port with a viewer that is running

@@ -57,17 +57,17 @@ def export_viewer(
     title = escape_unprintable(video.name)
     details = {**api.video(video.id), "location": title, "folder": ""}  # do not reveal local paths
     videos = [{**video_summary(video), "folder": ""}]
-    lanes = [lanes_payload(saved, EXPORT_LANE_BINS) for saved in video.features]
+    lanes = [lanes_payload(item, EXPORT_LANE_BINS) for item in video.features]
     responses: dict[str, Any] = {
         "api/run": {"folder": title, "videos": videos, "searchable": [], "is_whole": True},
         f"api/videos/{video.id}": details,
         f"api/videos/{video.id}/lanes": [*api.table_lanes(video.id), *lanes],
     }
-    for saved in video.features:
-        if saved.output.feature == SPEECH:
-            responses[f"api/features/{saved.id}/transcript"] = api.transcript(saved.id)
+    for item in video.features:
+        if item.output.feature == SPEECH:
+            responses[f"api/features/{item.id}/transcript"] = api.transcript(item.id)
         with suppress(VideoFeaturesError):  # the viewer has no similarity button for this feature
-            responses[f"api/features/{saved.id}/similarity"] = api.similarity(saved.id)
+            responses[f"api/features/{item.id}/similarity"] = api.similarity(item.id)
 
     for asset in assets:
         target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
@@ -79,7 +79,8 @@ def export_viewer(
             target.write_bytes(STRIP_FILE, strip)
             responses[f"strips/{video.id}.jpg"] = STRIP_FILE
     if details["playing"] and _write_video(video, target, video_file, can_copy=media_type is not None):
-        responses[f"media/{video.id}"], details["playing"] = video_file, "original"
+        responses[f"media/{video.id}"] = video_file
+        details["playing"] = "original"
     else:
         details.update(playing="", problem="The video is not included in this export.")
     for file in MEDIA_FILES:  # those of an earlier export may show another video

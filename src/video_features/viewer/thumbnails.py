@@ -25,6 +25,7 @@ from ..media.source import PLAYBACK_READ_OPTIONS
 from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
+from .transcoding import IMAGE_FOLDER_FPS
 
 JPEG_QUALITY = 80
 FRAME_HEIGHT, FLOW_HEIGHT, STRIP_HEIGHT = 180, 270, 72
@@ -48,15 +49,16 @@ def render_flow(flow: npt.NDArray[np.floating]) -> bytes:
     return _to_jpeg(_resize(flow_to_image(flow), FLOW_HEIGHT))
 
 
-def render_lanes(saved: CatalogFeatures, palettes: dict[str, Palette], format: str) -> bytes:
+def render_lanes(item: CatalogFeatures, palettes: dict[str, Palette], format: str) -> bytes:
     """Plot the lanes of a feature as `svg` or `png`. Raises ValueError if there is nothing to draw."""
     try:
         from matplotlib.figure import Figure
     except ImportError:
         raise SettingsError(missing_extra_message("a figure", "view")) from None
-    title = escape_unprintable(f"{saved.output.name} · {saved.title}")
-    figure = draw_lanes(Figure(), saved.lanes.build(MAX_PLOT_BINS, palettes=palettes), title)
-    figure.savefig(file := io.BytesIO(), format=format, dpi=150)
+    title = escape_unprintable(f"{item.output.name} · {item.title}")
+    figure = draw_lanes(Figure(), item.lanes.build(MAX_PLOT_BINS, palettes=palettes), title)
+    file = io.BytesIO()
+    figure.savefig(file, format=format, dpi=150)
     return file.getvalue()
 
 
@@ -64,19 +66,19 @@ def get_video_seconds(video: CatalogVideo) -> float:
     """Return the duration from the metadata, or else from the file, or else from the features; 0 if unknown."""
     if video.seconds:
         return video.seconds
-    with suppress(MediaError), open_source(video.location, fps=25) as source:
+    with suppress(MediaError), open_source(video.location, fps=IMAGE_FOLDER_FPS) as source:
         if end := source.frame_track(PLAYBACK_READ_OPTIONS).end_seconds:
             return float(end)
     ends = [0.0]
-    for saved in video.features:
+    for item in video.features:
         with suppress(OutputError, ValueError):  # damaged, empty or without timestamps
-            ends.append(saved.lanes.end_seconds)
+            ends.append(item.lanes.end_seconds)
     return max(ends)
 
 
 def video_has_audio(video: CatalogVideo) -> bool | None:
     """Check the metadata, or else the local file. Returns None if neither is conclusive."""
-    if any(saved.metadata and not saved.is_visual for saved in video.features):
+    if any(item.metadata and not item.is_visual for item in video.features):
         return True
     return None if video.path is None else _probe_audio(video.location)
 
@@ -84,7 +86,7 @@ def video_has_audio(video: CatalogVideo) -> bool | None:
 @cache
 def _probe_audio(location: str) -> bool | None:
     try:
-        with open_source(location, fps=25) as source:
+        with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
             return source.audio is not None
     except MediaError as error:
         return False if isinstance(error, NotApplicableError) else None
@@ -96,5 +98,6 @@ def _resize(rgb: RGB, height: int) -> RGB:
 
 
 def _to_jpeg(rgb: RGB) -> bytes:
-    Image.fromarray(rgb).save(file := io.BytesIO(), "JPEG", quality=JPEG_QUALITY)
+    file = io.BytesIO()
+    Image.fromarray(rgb).save(file, "JPEG", quality=JPEG_QUALITY)
     return file.getvalue()

@@ -27,6 +27,7 @@ BROWSER_VIDEO_CODECS = {"mp4": {"h264", "av1"}, "webm": {"vp8", "vp9", "av1"}}
 BROWSER_AUDIO_CODECS = {"aac", "mp3", "opus", "vorbis", "flac"}
 BROWSER_PIXEL_FORMATS = {"yuv420p", "yuvj420p"}
 PREVIEW_HEIGHT = 480
+IMAGE_FOLDER_FPS = 25  # images have no frame rate of their own; a video file ignores it
 ENCODER_OPTIONS = {"crf": "28", "preset": "veryfast"}
 SHUTDOWN_SECONDS = 5  # how long to wait for each thread on exit
 
@@ -62,39 +63,6 @@ def write_preview(location: str, path: Path, progress: Callable[[float], object]
     except Exception as error:  # PyAV raises errors of many types
         message = f"cannot encode a preview ({one_line_message(error)}); open the video in a media player"
         raise MediaError(f"{display_location(location)}: {message}") from error
-
-
-def _transcode(location: str, path: Path, progress: Callable[[float], object]) -> None:
-    options = PLAYBACK_READ_OPTIONS
-    with open_source(location, fps=25) as source:
-        height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
-    if min(height, width) > PREVIEW_HEIGHT:  # downscaling while decoding saves most of the time of tone mapping
-        options = replace(options, shorter_side=PREVIEW_HEIGHT)
-    with open_source(location, fps=25) as source:
-        video = source.frame_track(options)
-        tracks: list[Any] = [video]
-        sample_rate = None
-        with suppress(MediaError):  # no audio
-            tracks.append(source.audio)
-            sample_rate = source.audio.describe().sample_rate or FALLBACK_SAMPLE_RATE
-        end = float(video.end_seconds or 0)
-        half = min(1.0, PREVIEW_HEIGHT / height) / 2
-        like = av.VideoFrame(max(1, round(width * half)) * 2, max(1, round(height * half)) * 2, "yuv420p")
-        with open_output(path) as container:
-            video_encoder = VideoEncoder(container, like, video.fps, ENCODER_OPTIONS)
-            audio_encoder = None if sample_rate is None else AudioEncoder(container, sample_rate, "mono")
-            for _, sample in source.samples(tracks, in_step=True):
-                raise_if_stopped()
-                if isinstance(sample, AudioChunk) and audio_encoder is not None:
-                    mono = sample.waveform.mean(axis=1, keepdims=True)
-                    audio_encoder.write(mono, round(sample.seconds * sample.rate), sample.rate)
-                elif isinstance(sample, Frame):  # a track that ends in an error is previewed up to there
-                    scaled = av.VideoFrame.from_ndarray(sample.rgb).reformat(like.width, like.height, "yuv420p")
-                    video_encoder.write(scaled, sample.seconds, sample.end_seconds)
-                    progress(min(1.0, float(sample.end_seconds) / end) if end else 0.0)
-            video_encoder.finish()
-            if audio_encoder is not None:
-                audio_encoder.finish()
 
 
 @dataclass
@@ -144,3 +112,37 @@ class PreviewTranscoder:
             preview.error = fit_hints(str(error))
         except KeyboardInterrupt:  # raised by the stop condition on exit
             pass
+
+
+def _transcode(location: str, path: Path, progress: Callable[[float], object]) -> None:
+    options = PLAYBACK_READ_OPTIONS
+    with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
+        height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
+    if min(height, width) > PREVIEW_HEIGHT:  # downscaling while decoding saves most of the time of tone mapping
+        options = replace(options, shorter_side=PREVIEW_HEIGHT)
+    with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
+        video = source.frame_track(options)
+        tracks: list[Any] = [video]
+        sample_rate = None
+        with suppress(MediaError):  # no audio
+            tracks.append(source.audio)
+            sample_rate = source.audio.describe().sample_rate or FALLBACK_SAMPLE_RATE
+        end = float(video.end_seconds or 0)
+        scale = min(1.0, PREVIEW_HEIGHT / height)
+        even_width, even_height = (2 * max(1, round(side * scale / 2)) for side in (width, height))  # as H.264 needs
+        template = av.VideoFrame(even_width, even_height, "yuv420p")
+        with open_output(path) as container:
+            video_encoder = VideoEncoder(container, template, video.fps, ENCODER_OPTIONS)
+            audio_encoder = None if sample_rate is None else AudioEncoder(container, sample_rate, "mono")
+            for _, sample in source.samples(tracks, in_step=True):
+                raise_if_stopped()
+                if isinstance(sample, AudioChunk) and audio_encoder is not None:
+                    mono = sample.waveform.mean(axis=1, keepdims=True)
+                    audio_encoder.write(mono, round(sample.seconds * sample.rate), sample.rate)
+                elif isinstance(sample, Frame):  # a track that ends in an error is previewed up to there
+                    scaled = av.VideoFrame.from_ndarray(sample.rgb).reformat(even_width, even_height, "yuv420p")
+                    video_encoder.write(scaled, sample.seconds, sample.end_seconds)
+                    progress(min(1.0, float(sample.end_seconds) / end) if end else 0.0)
+            video_encoder.finish()
+            if audio_encoder is not None:
+                audio_encoder.finish()

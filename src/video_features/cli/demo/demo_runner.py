@@ -56,22 +56,29 @@ def run_demo(output: Path) -> int:
             return EXIT_FAILED
         extracted[outcome.location, outcome.feature] = outcome.features
     for path in paths:
-        timelines.append(VideoTimeline(path, *(extracted[str(path), feature] for feature in features)))
-        click.echo("\n".join(["", *describe_timeline(timelines[-1])]))
+        results = [extracted[str(path), feature] for feature in features]
+        timeline = VideoTimeline(path, *results)
+        timelines.append(timeline)
+        click.echo("\n".join(["", *describe_timeline(timeline)]))
     if has_figure:
         with folder.write(FIGURE_NAME) as temporary:
             draw_figure(timelines, temporary)
-    click.echo((WITH_FIGURE if has_figure else WITHOUT_FIGURE).format(figure=output / FIGURE_NAME))
-    click.echo(CLOSING.format(features=next(file for file in outcomes[0].files if str(file).endswith("_timm.npy"))))
+        click.echo(WITH_FIGURE.format(figure=output / FIGURE_NAME))
+    else:
+        click.echo(WITHOUT_FIGURE)
+    embeddings_file = next(file for file in outcomes[0].files if str(file).endswith("_timm.npy"))
+    click.echo(CLOSING.format(features=embeddings_file))
     return EXIT_OK
 
 
 def describe_timeline(timeline: VideoTimeline) -> Iterator[str]:
     """Yield the lines that summarize a video: shots, labels, motion, loudness and similar frames."""
-    starts, cuts = timeline.frames.start_seconds, timeline.cut_seconds
+    starts = timeline.frames.start_seconds
+    cuts = timeline.cut_seconds
     yield f"{timeline.path.name}: {timeline.end_seconds:.1f} s, {timeline.size}, {timeline.frames.fps:.4g} fps"
     if timeline.shots is not None:
-        where = f": cuts at {', '.join(f'{s:.2f}' for s in cuts)} s" if cuts else ", no cut"
+        times = ", ".join(f"{seconds:.2f}" for seconds in cuts)
+        where = f": cuts at {times} s" if cuts else ", no cut"
         yield f"  shots    {len(cuts) + 1}{where}"
     frequent = ", ".join(f"{name} {share:.0%}" for name, share in timeline.top_labels.items())
     yield f"  top-1    {frequent} of the frames"

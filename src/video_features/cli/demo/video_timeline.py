@@ -1,5 +1,4 @@
-"""Collects the demo's results for one video."""
-# MERGED findings: Finds the predicted labels and the most similar pair of frames in a video.
+"""The demo's results for one video: its shots, its predicted labels and its most similar pair of frames."""
 
 from __future__ import annotations
 
@@ -17,7 +16,6 @@ from ...results import Features, Prediction
 from ...results.vectors import cosine_similarity_matrix
 
 TILE_SECONDS = 1.5  # longer shots are split into tiles of about this length
-
 CONFIDENCE_THRESHOLD = 0.7
 NUM_FREQUENT_LABELS = 3
 MIN_DISTANCE_SECONDS = 1.0  # neighboring frames are always similar
@@ -32,6 +30,16 @@ class Tile:
     start_seconds: float
     end_seconds: float
     frame: int
+
+
+@dataclass(frozen=True)
+class Label:
+    """A run of frames with the same confident top-1 class. `probability` is the maximum over the run."""
+
+    name: str
+    probability: float
+    start_seconds: float
+    end_seconds: float
 
 
 @dataclass(frozen=True)
@@ -59,7 +67,9 @@ class VideoTimeline:
     @cached_property
     def first_frames(self) -> list[int]:
         """The index of each shot's first frame."""
-        return [0] if self.shots is None else self.frames.timestamps_ms.searchsorted(self.shots.timestamps_ms).tolist()
+        if self.shots is None:
+            return [0]
+        return self.frames.timestamps_ms.searchsorted(self.shots.timestamps_ms).tolist()
 
     @property
     def cut_seconds(self) -> list[float]:
@@ -77,7 +87,7 @@ class VideoTimeline:
     @cached_property
     def probabilities(self) -> npt.NDArray[np.float64]:
         """The top-1 probability of each frame, (T,)."""
-        return np.array([top_probability(prediction) for prediction in self._predictions])
+        return np.array([_top_probability(prediction) for prediction in self._predictions])
 
     @cached_property
     def labels(self) -> list[Label]:
@@ -104,16 +114,6 @@ class VideoTimeline:
                 yield Tile(edges[indices[0]], edges[indices[-1] + 1], most_confident)
 
 
-@dataclass(frozen=True)
-class Label:
-    """A run of frames with the same confident top-1 class. `probability` is the maximum over the run."""
-
-    name: str
-    probability: float
-    start_seconds: float
-    end_seconds: float
-
-
 def most_frequent_labels(predictions: Sequence[Prediction]) -> dict[str, float]:
     """Return the most frequent top-1 classes, however low their probability, with their shares of the frames."""
     counts = Counter(map(_top_label, predictions)).most_common(NUM_FREQUENT_LABELS)
@@ -122,11 +122,15 @@ def most_frequent_labels(predictions: Sequence[Prediction]) -> dict[str, float]:
 
 def confident_labels(predictions: Sequence[Prediction], threshold: float = CONFIDENCE_THRESHOLD) -> list[Label]:
     """Group consecutive predictions with the same top-1 class, keeping those that reach the threshold."""
+
+    def get_confident_label(prediction: Prediction) -> str | None:
+        return _top_label(prediction) if _top_probability(prediction) >= threshold else None
+
     labels = []
-    for name, group in groupby(predictions, key=lambda p: _top_label(p) if top_probability(p) >= threshold else None):
+    for name, group in groupby(predictions, key=get_confident_label):
         run = list(group)
         if name is not None:
-            labels.append(Label(name, max(map(top_probability, run)), run[0].start_seconds, run[-1].end_seconds))
+            labels.append(Label(name, max(map(_top_probability, run)), run[0].start_seconds, run[-1].end_seconds))
     return labels
 
 
@@ -134,14 +138,6 @@ def best_label_per_class(labels: Sequence[Label]) -> list[Label]:
     """Return the most probable label of each class, in temporal order."""
     best = {label.name: label for label in sorted(labels, key=lambda label: label.probability)}
     return sorted(best.values(), key=lambda label: label.start_seconds)
-
-
-def top_probability(prediction: Prediction) -> float:
-    return prediction.classes[0].probability
-
-
-def _top_label(prediction: Prediction) -> str:
-    return prediction.classes[0].label.split(",")[0]  # ImageNet's labels list synonyms
 
 
 def most_similar_pair(
@@ -165,3 +161,11 @@ def most_similar_pair(
         return None
     row, column = np.unravel_index(np.where(allowed, similarities, -np.inf).argmax(), similarities.shape)
     return int(row), int(column), float(similarities[row, column])
+
+
+def _top_probability(prediction: Prediction) -> float:
+    return prediction.classes[0].probability
+
+
+def _top_label(prediction: Prediction) -> str:
+    return prediction.classes[0].label.split(",")[0]  # ImageNet's labels list synonyms

@@ -11,20 +11,11 @@ from ...errors import SettingsError, VideoFeaturesError, format_exception
 from ...models import lookup, registry
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
-from ..hidden_aliases import AliasedOption
 
 
 @click.command(short_help="Report versions and devices, and check that models run.")
 @click.argument("features", metavar="[FEATURE]...", nargs=-1, shell_complete=completion.complete_feature)
-@click.option(
-    "--model",
-    "model_name",
-    cls=AliasedOption,
-    aliases=("--model-name",),
-    metavar="NAME",
-    help="The model to check.  [default: the feature's default, or else its first example]",
-    shell_complete=completion.complete_model,
-)
+@completion.model_option("The model to check.  [default: the feature's default, or else its first example]")
 @click.option("--weights", metavar="FILE", help="Check your own checkpoint instead of the published one.")
 @click.option("--device", metavar="DEVICE", help="cpu, cuda:0 or mps.  [default: as for `extract`]")
 def doctor(features: tuple[str, ...], **options: str | None) -> None:

@@ -27,12 +27,12 @@ def describe_environment() -> Iterator[tuple[str, str]]:
         "version": lambda: [f"video_features {__version__}"],
         "python": lambda: [f"{platform.python_version()} ({platform.python_implementation()})"],
         "system": lambda: [f"{platform.platform()}, {format_gigabytes(machine_memory())} of memory"],
-        "packages": lambda: [_versions(_requirements()[None])],
-        "pytorch": _pytorch,
-        "devices": _devices,
-        "decoders": _decoders,
-        "extras": _extras,
-        "caches": _caches,
+        "packages": lambda: [_describe_versions(_read_requirements()[None])],
+        "pytorch": _describe_pytorch,
+        "devices": _describe_devices,
+        "decoders": _describe_decoders,
+        "extras": _describe_extras,
+        "caches": _describe_caches,
     }
     for topic, describe in sections.items():
         try:
@@ -43,49 +43,55 @@ def describe_environment() -> Iterator[tuple[str, str]]:
             yield "" if number else topic, line
 
 
-def _requirements() -> dict[str | None, list[str]]:
+def _read_requirements() -> dict[str | None, list[str]]:
     """Return the packages that each extra needs. The key None holds the core dependencies."""
     packages: dict[str | None, list[str]] = defaultdict(list)
     for requirement in importlib.metadata.requires("video_features") or []:
         extra = re.search(r"""extra == ['"](.+?)['"]""", requirement)
-        packages[extra[1] if extra else None].append(re.split(r"[^\w.-]", requirement)[0])
+        extra_name = extra[1] if extra else None
+        package = re.split(r"[^\w.-]", requirement)[0]  # without the version and the markers
+        packages[extra_name].append(package)
     return packages
 
 
-def _version(package: str) -> str | None:
+def _find_version(package: str) -> str | None:
     try:
         return importlib.metadata.version(package)
     except importlib.metadata.PackageNotFoundError:
         return None
 
 
-def _versions(packages: list[str]) -> str:
-    return ", ".join(f"{package} {_version(package) or 'missing'}" for package in dict.fromkeys(packages))
+def _describe_versions(packages: list[str]) -> str:
+    return ", ".join(f"{package} {_find_version(package) or 'missing'}" for package in dict.fromkeys(packages))
 
 
-def _extras() -> list[str]:
-    extras = {name: packages for name, packages in _requirements().items() if name and name not in DEVELOPMENT_EXTRAS}
-    missing = [name for name, packages in extras.items() if not all(map(_version, packages))]
-    installed = [f"{name}: {_versions(packages)}" for name, packages in extras.items() if name not in missing]
+def _describe_extras() -> list[str]:
+    extras = {
+        name: packages for name, packages in _read_requirements().items() if name and name not in DEVELOPMENT_EXTRAS
+    }
+    missing = [name for name, packages in extras.items() if not all(map(_find_version, packages))]
+    installed = [f"{name}: {_describe_versions(packages)}" for name, packages in extras.items() if name not in missing]
     return [*installed, f"not installed: {', '.join(missing)}"] if missing else installed
 
 
-def _pytorch() -> list[str]:
+def _describe_pytorch() -> list[str]:
     import_torch()
     import torch
 
     if torch.version.hip:
         return [f"{torch.__version__}, built for ROCm {torch.version.hip}"]
-    return [f"{torch.__version__}, built {f'for CUDA {torch.version.cuda}' if torch.version.cuda else 'without CUDA'}"]
+    if torch.version.cuda:
+        return [f"{torch.__version__}, built for CUDA {torch.version.cuda}"]
+    return [f"{torch.__version__}, built without CUDA"]
 
 
-def _devices() -> list[str]:
+def _describe_devices() -> list[str]:
     default, *others = map(describe_device, available_devices())
     unusable = [f"{name} is not usable: {reason}" for name, reason in unusable_gpus().items()]
     return [f"{default}, the default", *others, *unusable]
 
 
-def _decoders() -> list[str]:
+def _describe_decoders() -> list[str]:
     import av
 
     available = [codec for codec in CODECS if codec in av.codecs_available]
@@ -94,7 +100,7 @@ def _decoders() -> list[str]:
     return [line, f"missing: {', '.join(missing)}"] if missing else [line]
 
 
-def _caches() -> list[str]:
+def _describe_caches() -> list[str]:
     return [
         f"weights by URL: {torch_hub_folder() / 'checkpoints'}",
         f"Hugging Face weights: {hub_cache_root()}",

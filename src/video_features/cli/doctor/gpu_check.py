@@ -60,10 +60,6 @@ def capture_graphs(extractor: Extractor, clip: Path) -> None:
         graphs.num_replays = 0
 
 
-def _get_graphs(runner: StreamRunner) -> CudaGraphRunner | None:
-    return getattr(runner.model.runtime, "graphs", None)
-
-
 def compare_runs(streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: ObservedRun) -> list[Difference]:
     """Return the difference in each stream."""
     differences = []
@@ -80,6 +76,20 @@ def compare_runs(streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: Observe
     return differences
 
 
+def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
+    """Return one line for each part of the fast path on an NVIDIA GPU, which says whether the run used it."""
+    runners = [extractor.get_runner(stream) for stream in extractor.all_streams()]
+    return [
+        f"GPU decoding: {_describe_decoding(extractor, run)}",
+        *(f"GPU preprocessing for {runner.stream.model}: {_describe_preprocessing(runner)}" for runner in runners),
+        *(f"CUDA graphs for {runner.stream.model}: {_describe_graphs(runner)}" for runner in runners),
+    ]
+
+
+def _get_graphs(runner: StreamRunner) -> CudaGraphRunner | None:
+    return getattr(runner.model.runtime, "graphs", None)
+
+
 def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall]) -> float:
     """Compare calls until the texts diverge: rounding may break a near tie between two tokens either way."""
     values = []
@@ -91,21 +101,12 @@ def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall])
 
 
 def _compare_arrays(actual: Array, expected: Array) -> float:
+    """Return the largest difference, as a fraction of the largest expected value."""
     if actual.shape != expected.shape:
         return math.inf
     largest = float(np.abs(expected).max())
     difference = float(np.abs(actual.astype(np.float64) - expected).max())
     return difference / largest if largest else difference
-
-
-def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
-    """Return one line for each part of the fast path on an NVIDIA GPU, which says whether the run used it."""
-    runners = [extractor.get_runner(stream) for stream in extractor.all_streams()]
-    return [
-        f"GPU decoding: {_describe_decoding(extractor, run)}",
-        *(f"GPU preprocessing for {runner.stream.model}: {_describe_preprocessing(runner)}" for runner in runners),
-        *(f"CUDA graphs for {runner.stream.model}: {_describe_graphs(runner)}" for runner in runners),
-    ]
 
 
 def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:

@@ -1,5 +1,4 @@
-"""Checks that a model downloads, loads and runs, and that a GPU computes the same values as the CPU."""
-# MERGED generated_clip: Generates the clip that models are checked on.
+"""Checks on a generated clip that a model downloads, loads and runs, and that a GPU agrees with the CPU."""
 
 from __future__ import annotations
 
@@ -48,7 +47,7 @@ class ModelReport:
 
 def check_model(feature: str, options: dict[str, str]) -> ModelReport:
     """Run a feature's models and its text encoder. Raises if extraction fails, or leaves a loaded model unused."""
-    settings: dict[str, Any] = _settings(feature, options)
+    settings: dict[str, Any] = _resolve_model_option(feature, options)
     device = choose_device(settings.pop("device", None))
     fast_settings = dict(settings)
     if device.type == "cuda" and issubclass(registry.family(feature).Settings, VisualSettings):
@@ -56,7 +55,7 @@ def check_model(feature: str, options: dict[str, str]) -> ModelReport:
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
         extractor = load(feature, device=str(device), **fast_settings)
         clip = Path(folder, "clip.mp4")
-        write_clip(clip, choose_clip_seconds(extractor))
+        _write_clip(clip, _choose_clip_seconds(extractor))
         if device == CPU:
             report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))
         else:
@@ -72,7 +71,7 @@ def _check_gpu(extractor: Extractor, reference: Extractor, device: Device, clip:
     if device.type == "cuda":
         # Other content of the same shape, so that a graph that repeats an old result is noticed.
         warm_up_clip = clip.with_name("warm_up.mp4")
-        write_clip(warm_up_clip, choose_clip_seconds(extractor), speed=3)
+        _write_clip(warm_up_clip, _choose_clip_seconds(extractor), speed=3)
         capture_graphs(extractor, warm_up_clip)
     run = observe_run(extractor, clip)
     differences = compare_runs(extractor.streams, run, observe_run(reference, clip))
@@ -89,7 +88,7 @@ def _check_gpu(extractor: Extractor, reference: Extractor, device: Device, clip:
 
 
 def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
-    if not any(stream.load_text_encoder for stream in extractor.streams[:1]):
+    if not extractor.streams or not extractor.streams[0].load_text_encoder:
         return
     try:
         encode = TextEmbedder(extractor)
@@ -114,31 +113,34 @@ def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
     return f"{description}; ran {' and '.join(methods)}" if methods else description
 
 
-def _settings(feature: str, options: dict[str, str]) -> dict[str, str]:
+def _resolve_model_option(feature: str, options: dict[str, str]) -> dict[str, str]:
     """Map `--model` to the family's model setting. A family without a default model gets its first example."""
-    family, settings = registry.family(feature), dict(options)
-    setting, model = get_model_setting(family.Settings), settings.pop("model_name", None)
+    family = registry.family(feature)
+    settings = dict(options)
+    model = settings.pop("model_name", None)
+    setting = get_model_setting(family.Settings)
     if setting is None:
         if model is not None:
             raise SettingsError(f"{feature} has no choice of models: leave --model out")
         return settings
     if model is None and get_model_name(family.Settings) == "":
         card = registry.card(feature)
-        model = (card.shown if card and card.shown else family.list_models())[0]
+        examples = card.shown if card and card.shown else family.list_models()
+        model = examples[0]
     return settings if model is None else {**settings, setting: model}
 
 
-def choose_clip_seconds(extractor: Extractor) -> float:
+def _choose_clip_seconds(extractor: Extractor) -> float:
     """Return a duration that gives every stream at least one window."""
     if extractor.splitting is not None:
         return SPLIT_AUDIO_SECONDS
     if extractor.audio is not None:
-        return extractor.audio.size / extractor.audio.rate + 0.1
+        return extractor.audio.size / extractor.audio.rate + 0.1  # a margin for the encoder's delay
     frames = max(stream.frames_per_embedding for stream in extractor.streams)
     return (frames + 1) / (getattr(extractor.settings, "extraction_fps", None) or FPS)
 
 
-def write_clip(path: Path, seconds: float, *, speed: int = 1) -> None:
+def _write_clip(path: Path, seconds: float, *, speed: int = 1) -> None:
     """Write a moving color pattern with a tone. `speed` scales the motion and the pitch."""
     y, x = np.mgrid[:HEIGHT, :WIDTH]
     pattern = np.stack([x, y, x ^ y], axis=-1).astype(np.uint8)

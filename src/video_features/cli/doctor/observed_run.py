@@ -70,7 +70,8 @@ def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
         warnings = source.warnings.texts()
     if isinstance(result, Exception):
         raise result
-    if idle := [stream.model for stream, runtime in runtimes if not runtime.has_run]:
+    idle = [stream.model for stream, runtime in runtimes if not runtime.has_run]
+    if idle:
         raise VideoFeaturesError(
             f"{', '.join(idle)} loaded, but got no input from the generated clip; try `video-features extract` on a "
             "video of your own"
@@ -131,7 +132,8 @@ class _RecordingRuntime:
 
 class _RecordingSession:
     def __init__(self, wrapped: Session, calls: list[SessionCall]) -> None:
-        self._wrapped, self._calls = wrapped, calls
+        self._wrapped = wrapped
+        self._calls = calls
 
     def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
         outputs = self._wrapped.call(method, inputs)
@@ -148,6 +150,7 @@ class _RecordingSession:
 
 
 def _record_windows(stream: Stream, windows: list[Array]) -> Stream:
+    """Return a stream that appends its model's outputs to `windows` before it joins them."""
     if stream.join is None:
         return stream
     return stream.changed(join=partial(_RecordingJoiner, stream.join, windows))
@@ -155,7 +158,8 @@ def _record_windows(stream: Stream, windows: list[Array]) -> Stream:
 
 class _RecordingJoiner:
     def __init__(self, create_joiner: Callable[[], StepJoiner], windows: list[Array]) -> None:
-        self._wrapped, self._windows = create_joiner(), windows
+        self._wrapped = create_joiner()
+        self._windows = windows
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
         self._windows.append(output.value)

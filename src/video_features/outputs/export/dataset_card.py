@@ -1,13 +1,13 @@
-"""Renders the dataset card: what the features are, how they were extracted, and how to load them."""
-# MERGED card_merge: Updates an existing dataset card without losing manual edits.
-#
-# ---                                          front matter: our tag and configs are merged in
-# tags: [video_features]
-# ---
-# # Title, manual text                         kept
-# <!-- video-features push: begin HASH … -->
-# The generated description                    replaced; kept below the new one if it no longer matches HASH
-# <!-- video-features push: end -->
+"""Renders the dataset card, and merges it into an existing one without losing manual edits.
+
+---                                          front matter: our tag and configs are merged in
+tags: [video_features]
+---
+# Title, manual text                         kept
+<!-- video-features push: begin HASH … -->
+The generated description                    replaced; kept below the new one if it no longer matches HASH
+<!-- video-features push: end -->
+"""
 
 from __future__ import annotations
 
@@ -38,6 +38,27 @@ PUSHED_FILE_PATTERN = re.compile(r".*-\d+-[0-9a-f]{8}\.parquet")
 INVALID_CONFIG_CHARS = re.compile(r"[<>:/\\|?*]")  # the `datasets` library rejects these in config names
 
 
+DESCRIPTION_TEMPLATE = """Features of videos, with the time span of each row.
+
+| feature | model | videos | rows | a row |
+|---|---|---|---|---|
+{table}
+
+## How they were made
+
+{made_by}
+## How to load them
+
+```python
+{loading}
+```
+"""
+LOADING_EXAMPLE = """from video_features import iter_features
+
+for features in iter_features("FOLDER"):  # to which you have downloaded this dataset
+    print(features.source, features.shapes)"""
+
+
 @dataclass
 class FeatureGroup:
     """The outputs of one feature with the same settings and weights.
@@ -53,7 +74,7 @@ class FeatureGroup:
 
     @property
     def title(self) -> str:
-        return " ".join(filter(None, (self.provenance.feature, self.provenance.model_name)))
+        return " ".join(name for name in (self.provenance.feature, self.provenance.model_name) if name)
 
 
 def list_lance_datasets(groups: Iterable[FeatureGroup]) -> list[str]:
@@ -61,12 +82,55 @@ def list_lance_datasets(groups: Iterable[FeatureGroup]) -> list[str]:
     return list(dict.fromkeys(str(file.parent.parent) for file in files))
 
 
+def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> str:
+    loading = LOADING_EXAMPLE
+    metadata: dict[str, Any] = {"tags": ["video_features"]}
+    tables = _group_parquet_files(groups, folder, f"hf://datasets/{repo_id}")
+    if tables:
+        first = json.dumps(next(iter(tables)), ensure_ascii=False)
+        loading = (
+            f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {first})\n```\n\n```python\n{loading}'
+        )
+        metadata["configs"] = [  # `data_files` are glob patterns
+            {"config_name": title, "data_files": [glob.escape(file) for file in files]}
+            for title, files in tables.items()
+        ]
+    for dataset in list_lance_datasets(groups):
+        url = f"hf://{PurePosixPath('datasets', repo_id, dataset)}"
+        loading = f'import lance\n\nlance.dataset("{url}")\n```\n\n```python\n{loading}'
+    description = DESCRIPTION_TEMPLATE.format(
+        table="\n".join(_render_table_row(group) for group in groups),
+        made_by="\n".join(_render_provenance(group) for group in groups),
+        loading=loading,
+    )
+    return f"---\n{_dump_front_matter(metadata)}---\n# {repo_id.partition('/')[2]}\n\n{_wrap_in_markers(description)}"
+
+
+def merge_cards(card: str, new: str) -> str:
+    """Merge the generated card `new` into `card`. Raises yaml.YAMLError if the front matter of `card` is invalid."""
+    metadata, text = _split_front_matter(card)
+    new_metadata, new_text = _split_front_matter(new)
+    tags = _ensure_list(metadata.get("tags"))
+    metadata["tags"] = tags + [tag for tag in new_metadata["tags"] if tag not in tags]
+    titles = re.findall("^### (.*)", INVALID_CONFIG_CHARS.sub("_", new_text), re.M)
+    configs = _ensure_list(metadata.get("configs"))
+    metadata["configs"] = _merge_configs(configs, new_metadata.get("configs", []), titles)
+    if not metadata["configs"]:
+        del metadata["configs"]
+    front_matter = f"---\n{_dump_front_matter(metadata)}---\n"
+    if "\r\n" in card:
+        front_matter, new_text = front_matter.replace("\n", "\r\n"), new_text.replace("\n", "\r\n")
+    if not text.strip():
+        return front_matter + new_text
+    return front_matter + _replace_description(text, new_text)
+
+
 def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: str) -> dict[str, list[str]]:
     """Return `{config name: files}`, with one config per set of Parquet files that `datasets` reads as one table.
 
     Warns about legacy files with tensor columns, which `datasets` cannot read.
     """
-    tables: dict[tuple[str, str], tuple[str, list[str]]] = {}
+    tables: dict[tuple[str, str], tuple[str, list[str]]] = {}  # {(folder, schema): (title, files)}
     unreadable: dict[str, None] = {}
     for group in groups:
         for name in group.files:
@@ -78,8 +142,9 @@ def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: s
                 if any(isinstance(column, pa.BaseExtensionType) for column in schema.types):
                     unreadable[name] = None
                     continue
-                table = tables.setdefault((name.rpartition("/")[0], str(schema)), (group.title, []))
-                table[1].append(name)
+                key = name.rpartition("/")[0], str(schema)
+                _, table_files = tables.setdefault(key, (group.title, []))
+                table_files.append(name)
     if unreadable:
         cause = "the `datasets` library cannot load these legacy files"
         log.warning(
@@ -104,50 +169,6 @@ def _make_config_names(titles: list[str]) -> list[str]:
     return names
 
 
-DESCRIPTION_TEMPLATE = """Features of videos, with the time span of each row.
-
-| feature | model | videos | rows | a row |
-|---|---|---|---|---|
-{table}
-
-## How they were made
-
-{made_by}
-## How to load them
-
-```python
-{loading}
-```
-"""
-LOADING_EXAMPLE = """from video_features import iter_features
-
-for features in iter_features("FOLDER"):  # to which you have downloaded this dataset
-    print(features.source, features.shapes)"""
-
-
-def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> str:
-    loading = LOADING_EXAMPLE
-    metadata: dict[str, Any] = {"tags": ["video_features"]}
-    if tables := _group_parquet_files(groups, folder, f"hf://datasets/{repo_id}"):
-        first = json.dumps(next(iter(tables)), ensure_ascii=False)
-        loading = (
-            f'from datasets import load_dataset\n\nload_dataset("{repo_id}", {first})\n```\n\n```python\n{loading}'
-        )
-        metadata["configs"] = [  # `data_files` are glob patterns
-            {"config_name": title, "data_files": [glob.escape(file) for file in files]}
-            for title, files in tables.items()
-        ]
-    for dataset in list_lance_datasets(groups):
-        url = f"hf://{PurePosixPath('datasets', repo_id, dataset)}"
-        loading = f'import lance\n\nlance.dataset("{url}")\n```\n\n```python\n{loading}'
-    description = DESCRIPTION_TEMPLATE.format(
-        table="\n".join(_render_table_row(group) for group in groups),
-        made_by="\n".join(_render_provenance(group) for group in groups),
-        loading=loading,
-    )
-    return f"---\n{dump_front_matter(metadata)}---\n# {repo_id.partition('/')[2]}\n\n{wrap_in_markers(description)}"
-
-
 def _render_table_row(group: FeatureGroup) -> str:
     shapes = ", ".join(f"{key} {' × '.join(map(str, shape)) or '1'}" for key, shape in group.shapes.items())
     provenance = group.provenance
@@ -160,29 +181,13 @@ def _render_provenance(group: FeatureGroup) -> str:
         if value is not None:
             lines.append(f"- {name}: {value if isinstance(value, str) else json.dumps(value)}")
     for key, weights in group.provenance.weights.items():
-        licence = weights.licence and f"licence {weights.licence}"
-        facts = filter(None, (f"SHA-256 `{weights.sha256}`", weights.source, licence, weights.paper))
-        lines.append(f"- weights of {key}: {', '.join(facts)}")
+        license = f"licence {weights.licence}" if weights.licence else ""
+        facts = [f"SHA-256 `{weights.sha256}`", weights.source, license, weights.paper]
+        lines.append(f"- weights of {key}: {', '.join(fact for fact in facts if fact)}")
     return "\n".join([*lines, ""])
 
 
-def merge_cards(card: str, new: str) -> str:
-    """Merge the generated card `new` into `card`. Raises yaml.YAMLError if the front matter of `card` is invalid."""
-    (metadata, text), (new_metadata, new_text) = _split_front_matter(card), _split_front_matter(new)
-    tags = _ensure_list(metadata.get("tags"))
-    metadata["tags"] = tags + [tag for tag in new_metadata["tags"] if tag not in tags]
-    titles = re.findall("^### (.*)", INVALID_CONFIG_CHARS.sub("_", new_text), re.M)
-    configs = _ensure_list(metadata.get("configs"))
-    metadata["configs"] = _merge_configs(configs, new_metadata.get("configs", []), titles)
-    if not metadata["configs"]:
-        del metadata["configs"]
-    front_matter = f"---\n{dump_front_matter(metadata)}---\n"
-    if "\r\n" in card:
-        front_matter, new_text = front_matter.replace("\n", "\r\n"), new_text.replace("\n", "\r\n")
-    return front_matter + (_replace_description(text, new_text) if text.strip() else new_text)
-
-
-def wrap_in_markers(description: str) -> str:
+def _wrap_in_markers(description: str) -> str:
     """Add the comments by which `merge_cards` finds a description and detects edits to it."""
     begin = f"begin {_hash_words(description)}. A push renews this part: write your own text above or below it."
     return f"<!-- video-features push: {begin} -->\n{description}<!-- video-features push: end -->\n"
@@ -193,6 +198,7 @@ def _hash_words(text: str) -> str:
 
 
 def _replace_description(text: str, new: str) -> str:
+    """Put the description of the card `new` into `text`. The old one is removed only if it still has its hash."""
     begin = MARKER_PATTERN.search(text)
     if begin is None:
         return text + new.removeprefix(new.splitlines()[0])  # without the title
@@ -225,7 +231,9 @@ def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles:
 
 def _ensure_list(value: Any) -> list[Any]:
     """Handwritten YAML may have a single value, or none, in place of a list."""
-    return value if isinstance(value, list) else [value] if value not in (None, "", "~", "null") else []
+    if isinstance(value, list):
+        return value
+    return [] if value in (None, "", "~", "null") else [value]
 
 
 def _split_front_matter(card: str) -> tuple[dict[str, Any], str]:
@@ -236,7 +244,7 @@ def _split_front_matter(card: str) -> tuple[dict[str, Any], str]:
     return {}, card
 
 
-def dump_front_matter(value: Any) -> str:
+def _dump_front_matter(value: Any) -> str:
     return yaml.safe_dump(value, sort_keys=False, allow_unicode=True, width=math.inf)
 
 

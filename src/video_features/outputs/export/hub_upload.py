@@ -1,5 +1,4 @@
-"""Uploads files to a dataset on the Hugging Face Hub, and reads its card."""
-# MERGED storage_limits: The storage limits of the Hugging Face Hub: https://huggingface.co/docs/hub/storage-limits.
+"""Uploads files to a dataset on the Hugging Face Hub within its storage limits, and reads its card."""
 
 from __future__ import annotations
 
@@ -24,10 +23,11 @@ UPLOAD_RETRY_DELAYS_SECONDS = (5, 15, 60, 300, 600, 1200, 1800)  # outlasts the 
 FILES_MESSAGE = "Upload features of videos"
 CARD_MESSAGE = "Describe the features of videos"
 
-_with_retries = partial(call_hub_with_retries, pauses=UPLOAD_RETRY_DELAYS_SECONDS)
-
+# https://huggingface.co/docs/hub/storage-limits
 MAX_FOLDER_ENTRIES = 10_000  # files and subfolders; a hard limit
 RECOMMENDED_MAX_FILES, RECOMMENDED_MAX_FILE_BYTES = 100_000, 200 * 10**9
+
+_with_retries = partial(call_hub_with_retries, pauses=UPLOAD_RETRY_DELAYS_SECONDS)
 
 
 class HubDataset:
@@ -72,18 +72,14 @@ class HubDataset:
         _with_retries(commit)
 
 
-def _is_relevant_log(record: logging.LogRecord) -> bool:
-    """Drop the warning about an empty commit, which is expected when an upload resumes."""
-    return not record.getMessage().startswith("No files have been modified")
-
-
 def check_hub_limits(folder: Path, names: list[str], *, pack_as: str, target: str) -> None:
     """Raise OutputError if the files `names` exceed a hard limit, and warn if they exceed a recommended one.
 
     The messages suggest converting to the dataset format `pack_as`, and pushing that to `target`.
     """
     how_to_pack = suggest_conversion(folder, pack_as, target)
-    ((fullest, count),) = Counter(map(dirname, _add_parent_folders(names))).most_common(1)
+    entries_per_folder = Counter(dirname(path) for path in _add_parent_folders(names))
+    fullest, count = entries_per_folder.most_common(1)[0]
     if count > MAX_FOLDER_ENTRIES:
         raise OutputError(
             f"{folder / fullest}: has {count:,} files to upload, and the Hugging Face Hub takes up to "
@@ -93,7 +89,8 @@ def check_hub_limits(folder: Path, names: list[str], *, pack_as: str, target: st
         advice = f"the Hugging Face Hub advises against more than {RECOMMENDED_MAX_FILES:,}"
         log.warning("%s: has %s files to upload, and %s; %s", folder, f"{len(names):,}", advice, how_to_pack)
     for name in names:
-        if (size := (folder / name).stat().st_size) > RECOMMENDED_MAX_FILE_BYTES:
+        size = (folder / name).stat().st_size
+        if size > RECOMMENDED_MAX_FILE_BYTES:
             message = "%s: has %.0f GB, and the Hugging Face Hub advises against files of more than %.0f GB"
             log.warning(message, folder / name, size / 1e9, RECOMMENDED_MAX_FILE_BYTES / 1e9)
 
@@ -110,4 +107,11 @@ def suggest_conversion(folder: Path, format: str, target: str) -> str:
 def _add_parent_folders(names: Iterable[str]) -> set[str]:
     paths = set(names)
     folders = {dirname(name) for name in paths} - {""}
-    return paths | _add_parent_folders(folders) if folders else paths
+    if folders:
+        paths |= _add_parent_folders(folders)
+    return paths
+
+
+def _is_relevant_log(record: logging.LogRecord) -> bool:
+    """Drop the warning about an empty commit, which is expected when an upload resumes."""
+    return not record.getMessage().startswith("No files have been modified")

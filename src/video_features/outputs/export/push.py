@@ -71,7 +71,9 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     has_flow = any(is_flow([0, *shape]) for group in groups for shape in group.shapes.values())
     check_hub_limits(root, names, pack_as="webdataset" if has_flow else "parquet", target=target)
     card = render_dataset_card(repo_id, groups, root)
-    return card if dry_run else _upload(root, repo_id, card, names), names
+    if not dry_run:
+        card = _upload(root, repo_id, card, names)
+    return card, names
 
 
 def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
@@ -90,7 +92,8 @@ def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
     except Exception as error:  # from huggingface_hub or its HTTP client
         cause = one_line_message(error)
         raise OutputError(f"{url}: cannot be written ({cause}); rerun the command to resume the upload") from error
-    if card.count(DESCRIPTION_TEMPLATE.partition("\n")[0]) > 1:
+    opening_line = DESCRIPTION_TEMPLATE.splitlines()[0]
+    if card.count(opening_line) > 1:
         log.warning(
             "%s: README.md keeps a previous description that may have been edited; delete what is outdated", url
         )
@@ -99,7 +102,8 @@ def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
 
 def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]:
     groups: dict[tuple[str, str], FeatureGroup] = {}
-    former, counted = set(index.former_outputs), set[tuple[tuple[str, str], SavedVideo]]()
+    former = set(index.former_outputs)
+    counted: set[tuple[tuple[str, str], SavedVideo]] = set()  # (key of the group, video)
     for output in [*index.outputs, *index.former_outputs]:
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
         provenance = metadata.provenance

@@ -90,7 +90,8 @@ def export_segments(
     """
     units = _choose_units(format, per)
     features = list(dict.fromkeys(unit.feature for unit in units))
-    if not (outputs := [output for output in outputs if output.feature in features]):
+    outputs = [output for output in outputs if output.feature in features]
+    if not outputs:
         what = format if per is None else f"{format} per {per}"
         hint = "; for spoken sentences, add --per sentence" if format in TIMELINE_FORMATS and per is None else ""
         raise SettingsError(
@@ -138,7 +139,9 @@ def _choose_units(format: str, per: str | None) -> list[_Unit]:
 
 def _check_single_transcripts(outputs: Iterable[SavedOutput]) -> None:
     first: dict[object, SavedOutput] = {}
-    for output in (output for output in outputs if output.feature == SPEECH):
+    for output in outputs:
+        if output.feature != SPEECH:
+            continue
         other = first.setdefault((output.source, output.metadata.source.segment), output)
         if other.metadata.provenance.get_compared_settings() != output.metadata.provenance.get_compared_settings():
             files = " and ".join(display_location(item.files[0]) for item in (other, output))
@@ -152,7 +155,7 @@ def _write_tables(
     files: dict[str, list[Location]] = {}  # by feature
     for unit in units:
         name = f"{unit.name}.{format}"
-        groups = _group((output for output in outputs if output.feature == unit.feature), get_file_key).values()
+        groups = _group_by((output for output in outputs if output.feature == unit.feature), get_file_key).values()
         rows = (row for group in groups for row in _load_rows(group, unit, errors))
         with folder.write(name) as temporary:
             write_segments(rows, temporary, unit.columns, format=format)
@@ -163,11 +166,13 @@ def _write_tables(
 def _write_video_files(
     outputs: Sequence[SavedOutput], unit: _Unit, format: str, storage: Storage, write: Callable[[str, bytes], None]
 ) -> Iterator[Outcome]:
-    for name, group in _group(outputs, lambda output: output.name).items():
+    for name, group in _group_by(outputs, lambda output: output.name).items():
         errors: dict[SavedOutput, VideoFeaturesError] = {}
-        rows, files = _load_rows(group, unit, errors), {}
+        rows = _load_rows(group, unit, errors)
+        files: dict[str, bytes] = {}
         try:
-            files = {} if len(errors) == len(group) else _render_files(name, rows, format)
+            if len(errors) < len(group):
+                files = _render_files(name, rows, format)
             for file, content in files.items():
                 write(file, content)
         except VideoFeaturesError as error:
@@ -175,7 +180,7 @@ def _write_video_files(
         yield from (_make_outcome(output, map(storage.location, files), errors.get(output)) for output in group)
 
 
-def _group(outputs: Iterable[SavedOutput], get_key: Callable[[SavedOutput], Key]) -> dict[Key, list[SavedOutput]]:
+def _group_by(outputs: Iterable[SavedOutput], get_key: Callable[[SavedOutput], Key]) -> dict[Key, list[SavedOutput]]:
     groups: dict[Key, list[SavedOutput]] = {}
     for output in outputs:
         groups.setdefault(get_key(output), []).append(output)
@@ -201,7 +206,7 @@ def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, b
         return {f"{stem}.{format}": render_segments(rows, format)}
     texts = render_edls(rows)
     names = [f"{stem}.edl", *(f"{stem}.continued-{number}.edl" for number in range(2, len(texts) + 1))]
-    if names[1:]:
+    if len(names) > 1:
         first, rest = escape_unprintable(names[0]), escape_unprintable(", ".join(names[1:]))
         log.warning("%s: an EDL holds %d events; the list continues in %s", first, MAX_EDL_EVENTS, rest)
     return dict(zip(names, texts, strict=True))
