@@ -40,7 +40,7 @@ def test_help_shows_first_steps_and_every_feature() -> None:
     assert all(name in listing for name in registry.names())
     settings = invoke("extract", "clip", "--help").output
     assert "parquet" in settings
-    assert "--fps, --extraction-fps FPS" in settings and "default: ViT-B/32" in " ".join(settings.split())
+    assert "--fps FPS" in settings and "default: ViT-B/32" in " ".join(settings.split())
 
 
 def test_settings_may_be_written_with_dashes_or_underscores(video: Path, tmp_path: Path) -> None:
@@ -124,7 +124,7 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         # An unset shell variable: --output-path "$OUT".
         (["extract", "resnet", "a.mp4", "--output-path", ""], "output_path is empty; was a shell variable unset?"),
         (["status", ""], "output_path: an empty path"),
-        (["demo", "--output-path", ""], "output_path is empty"),
+        (["demo", "--output", ""], "--output is empty"),
         (
             ["extract", "resnet", "nowhere.mp4", "--extraction-fps", "1e-9"],
             "extraction_fps must be at least 0.00001, got 1e-09 (from one frame a day to",
@@ -154,28 +154,31 @@ def test_dry_run_prints_shapes_and_writes_nothing(video: Path, tmp_path: Path, b
     assert result.exit_code == 1 and not output.exists()
     assert result.stdout.splitlines() == [
         f"{bikes}: 10.00 s at 25 fps",
-        "  r21d: 50 frames → 3 rows, (3, 512)",
-        "  clip: 50 frames → 50 rows, (50, 512)",
+        "  r21d: 50 frames → 3 time steps, (3, 512)",
+        "  clip: 50 frames → 50 time steps, (50, 512)",
         f"{video}: 0.40 s at 25 fps",
-        "  clip: 2 frames → 2 rows, (2, 512)",
+        "  clip: 2 frames → 2 time steps, (2, 512)",
     ]
     assert f"would fail: r21d: {video}: too short for r21d: 2 frames at 5 fps, and one embedding needs" in result.stderr
     assert f"would fail: r21d: {missing}: no such file" in result.stderr
     matroska = write_video(tmp_path / "a.mkv", gray_frames(16))
-    assert "  r21d: about 16 frames → about 1 row, (1, 512)" in invoke("extract", "r21d", matroska, "--dry-run").stdout
+    assert (
+        "  r21d: about 16 frames → about 1 time step, (1, 512)"
+        in invoke("extract", "r21d", matroska, "--dry-run").stdout
+    )
     nowhere = invoke("extract", "r21d", bikes, "--weights", tmp_path / "no.pth", "--dry-run")
     assert nowhere.exit_code == 1 and "no such weights file" in nowhere.stderr
 
 
 def test_feature_prefix_is_accepted_for_a_single_feature(bikes: Path) -> None:
     result = invoke("extract", "r21d", bikes, "--r21d.stack-size", 10, "--dry-run")
-    assert "  r21d: 250 frames → 16 rows, (16, 512)" in result.stdout  # the step_size of r21d stays 16
+    assert "  r21d: 250 frames → 16 time steps, (16, 512)" in result.stdout  # the step_size of r21d stays 16
 
 
 def test_the_reference_command_line_has_a_dry_run_too(bikes: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["feature_type=s3d", f"video_paths={bikes}", "stack_size=24", "step_size=8", "dry_run=true"]
     assert reference_cli.main(words) == 0
-    assert "  s3d: 250 frames → 29 rows, (29, 1024)" in capsys.readouterr().out
+    assert "  s3d: 250 frames → 29 time steps, (29, 1024)" in capsys.readouterr().out
 
 
 def test_multi_file_settings_use_dotted_options(video: Path, tmp_path: Path) -> None:
@@ -319,7 +322,7 @@ def test_feature_name_is_shorthand_for_extract(tmp_path: Path, monkeypatch: pyte
         without = invoke(*words)
         assert without.exit_code == 2 and f"as in `video-features extract clip {words[-1]}`" in without.stderr
     assert "unknown command or feature 'extrct': did you mean extract" in invoke("extrct", "timm", "a.mp4").stderr
-    assert "'--format' / '--to': choose from parquet, lance, " in invoke("convert", "out").stderr
+    assert "'--format': choose from parquet, lance, " in invoke("convert", "out").stderr
 
 
 def test_misplaced_settings_and_features_get_a_hint() -> None:

@@ -66,7 +66,7 @@ def test_completes_setting_choices() -> None:
     assert {"print", "numpy", "parquet"} <= set(completed("extract", "clip", "--format", ""))
     assert completed("extract", "clip", "--on-extraction", "save_n") == ["save_numpy"]
     assert completed("extract", "clip", "--batch-size", "1") == completed("extract", "clip", "--video-stream", "") == []
-    assert "--extraction-fps" in completed("extract", "clip", "--extraction")
+    assert completed("extract", "clip", "--extraction") == ["--extraction-total"]
 
 
 def test_completes_devices(monkeypatch: pytest.MonkeyPatch) -> None:

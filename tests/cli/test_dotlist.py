@@ -172,8 +172,8 @@ def test_values_that_are_missing_are_explained(words: list[str], message: str) -
         dotlist_to_request(parse_dotlist([*RESNET, *words]))
 
 
-def test_last_value_of_a_repeated_key_wins(capsys: pytest.CaptureFixture[str]) -> None:
+def test_last_value_of_a_repeated_key_wins(caplog: pytest.LogCaptureFixture) -> None:
     assert (
         dotlist_to_request(parse_dotlist([*RESNET, "batch_size=2", "batch_size=3"])).features["resnet"].batch_size == 3
     )
-    assert "Warning: batch_size is given more than once; batch_size=3 is used" in capsys.readouterr().err
+    assert caplog.messages == ["batch_size is given more than once; batch_size=3 is used"]

@@ -75,7 +75,7 @@ HELP = {
     "--help": "First steps",
     "extract --help": "torchvision_video",
     "models": "torchvision_video",
-    "status --help": "OUTPUT_PATH",
+    "status --help": "FOLDER",
     "weights --help": "fetch",
     "main.py --help": "feature_type=FEATURE",
     **{f"extract {name} --help": "--batch-size" for name in registry.names()},

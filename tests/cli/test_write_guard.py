@@ -40,30 +40,30 @@ FILES = {
 }
 # {(command, parameter): (command line, the files that it writes into the folder `out`)}
 FOLDERS = {
-    ("view", "export"): ("view run --video a --export out", "index.html video.mp4 strip.jpg saved.js static/main.js"),
-    ("cut", "into"): ("cut parts.csv --into out", "part.mp4 metadata.csv"),
+    ("view", "output"): ("view run --video a -o out", "index.html video.mp4 strip.jpg saved.js static/main.js"),
+    ("cut", "output"): ("cut parts.csv -o out", "part.mp4 metadata.csv"),
     ("duplicates", "save_to"): ("duplicates run --threshold 0.99 --with-flat --save-to out", "pairs.csv keep.csv"),
-    ("convert", "into"): ("convert run --to csv --into out", "words.csv sentences.csv"),
+    ("convert", "output"): ("convert run --format csv -o out", "words.csv sentences.csv"),
 }
 # Destinations with tests of their own, below or in test_demo.py.
-OTHER_DESTINATIONS = {("config", "output"), ("demo", "output_path"), ("extract", "output_path")}
+OTHER_DESTINATIONS = {("config", "output"), ("demo", "output"), ("extract", "output_path")}
 # The text parameters that name nothing to write to. `target` of `push` is a repository, which keeps its history.
 NOT_DESTINATIONS = {
     "models": "feature containing",
-    "search": "output_path text image like said queries feature",
+    "search": "folder text image like said queries feature",
     "embed-text": "feature texts model_name weights modality truncate_dim queries",
-    "table": "output_path segments where text feature duplicates video_root",
-    "classify": "output_path labels background group feature classifier key label_column video_root",
+    "table": "folder segments where text feature duplicates video_root",
+    "classify": "folder labels background group feature classifier key label_column video_root",
     "cut": "table size preset video_root audio_stream video_stream background",
     "compare": "reference generated scores texts feature key",
-    "duplicates": "output_path against prefer feature key format",
-    "convert": "output_path",
-    "push": "output_path target",
-    "status": "output_path",
+    "duplicates": "folder against prefer feature key format",
+    "convert": "folder",
+    "push": "folder target",
+    "status": "folder",
     "weights": "feature model_name",
     "doctor": "features model_name weights device",
     "config": "features",
-    "view": "output_path host segments video",
+    "view": "folder host segments video",
     "recipes": "name",
 }
 
@@ -166,10 +166,10 @@ def test_in_a_folder_only_own_files_are_replaced(line: str, names: str) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        "view run --video a --export out",
+        "view run --video a -o out",
         "duplicates run --threshold 0.9 --with-flat --save-to out",
         "duplicates run --threshold 0.9 --with-flat --save-to out --format parquet",
-        *(f"convert run --to {format} --per word --into out" for format in ("csv", "json", "parquet", "edl", "otio")),
+        *(f"convert run --format {format} --per word -o out" for format in ("csv", "json", "parquet", "edl", "otio")),
     ],
 )
 def test_folders_without_a_journal_are_recognized_by_their_content(line: str) -> None:
@@ -200,11 +200,11 @@ def test_a_failed_write_leaves_the_old_files_whole(line: str, monkeypatch: pytes
 
 @pytest.mark.slow
 def test_an_own_file_that_became_an_input_is_kept() -> None:
-    assert run("view run --video a --export out").exit_code == run("cut parts.csv --into out").exit_code == 0
+    assert run("view run --video a -o out").exit_code == run("cut parts.csv -o out").exit_code == 0
     write_features(Path("again"), Path("out/video.mp4").absolute(), "clip", np.eye(4, dtype=np.float32))
     before = read_files()
-    assert "video.mp4 is an input" in run("view again --export out").output
-    assert "metadata.csv is an input" in run("cut out/metadata.csv --into out --overwrite --fps 5").output
+    assert "video.mp4 is an input" in run("view again -o out").output
+    assert "metadata.csv is an input" in run("cut out/metadata.csv -o out --overwrite --fps 5").output
     assert read_files() == before
 
 

@@ -41,7 +41,7 @@ def test_a_click_stays_with_its_flash(name: str, tmp_path: Path) -> None:
     rows = [SegmentRow(str(source), 44.31, 45.7), SegmentRow(str(source), 4.23, 5.5)]
     variants: list[dict[str, Any]] = [{}, {"fps": 50}, {"copy": True}]
     for number, options in enumerate(variants):
-        for clip in cut(rows, into=tmp_path / str(number), **options):
+        for clip in cut(rows, output=tmp_path / str(number), **options):
             assert clip.file is not None, clip.reason
             tolerance = 0.002 + 0.5 / options.get("fps", np.inf)  # a new rate moves the flash to its nearest tick
             assert find_clicks(clip.file) == pytest.approx([find_flashes(clip.file)[0] + lags[0]], abs=tolerance)
@@ -64,7 +64,7 @@ def find_clicks(path: Path) -> list[float]:
 @pytest.mark.parametrize("copy", [False, True])
 def test_ranges_after_the_end_of_the_audio(copy: bool, tmp_path: Path) -> None:
     ffmpeg(f"{FLASHES} {clicks(end=6)} {H264} -g 50", source := tmp_path / "a.mp4")
-    clips = cut([SegmentRow(str(source), 4, 8), SegmentRow(str(source), 44, 46)], into=tmp_path / "clips", copy=copy)
+    clips = cut([SegmentRow(str(source), 4, 8), SegmentRow(str(source), 44, 46)], output=tmp_path / "clips", copy=copy)
     assert clips[0].file and clips[1].file
     assert find_clicks(clips[0].file) == pytest.approx([1], abs=0.005) and find_flashes(clips[1].file) == [1]
 
@@ -149,9 +149,9 @@ def test_streams_can_be_selected(copy: bool, tmp_path: Path) -> None:
         clip = cut_one(source, tmp_path / str(selector), copy=copy, audio_stream=selector, video_stream=3)
         assert np.abs(np.fft.rfft(read_audio(clip)[:, 0], 48_000)).argmax() == hertz
         assert probe(clip)["streams"][0]["width"] == 32
-    (changed,) = cut([SegmentRow(str(source))], into=tmp_path / "2", copy=copy, audio_stream=1, video_stream=3)
+    (changed,) = cut([SegmentRow(str(source))], output=tmp_path / "2", copy=copy, audio_stream=1, video_stream=3)
     assert changed.status == "failed" and "audio_stream" in changed.reason
-    (missing,) = cut([SegmentRow(str(source))], into=tmp_path / "missing", copy=copy, audio_stream="fra")
+    (missing,) = cut([SegmentRow(str(source))], output=tmp_path / "missing", copy=copy, audio_stream="fra")
     assert missing.status == "failed" and "deu" in missing.reason
 
 
@@ -159,15 +159,15 @@ def test_legacy_clips_are_cut_again_only_if_they_lost_something(tmp_path: Path) 
     write_microphones(tmp_path / "six.mkv", 6, "-c:a pcm_s16le")
     write_microphones(tmp_path / "two.mkv", 2, "-c:a pcm_s16le")
     rows = [SegmentRow(str(tmp_path / name), 0, 1) for name in ("six.mkv", "two.mkv")]
-    cut(rows, into=tmp_path / "clips")
+    cut(rows, output=tmp_path / "clips")
     journal = tmp_path / "clips" / ".cut.jsonl"
     entries = [json.loads(line) for line in journal.read_text().splitlines()]
     newer = ("revision", "audio_stream", "video_stream", "deinterlace", "background")
     for entry in entries:
         entry["inputs"] = {name: value for name, value in entry["inputs"].items() if not name.startswith(newer)}
     journal.write_text("\n".join(map(json.dumps, entries)))
-    assert [clip.status for clip in cut(rows, into=tmp_path / "clips")] == ["done", "skipped"]
-    assert [clip.status for clip in cut(rows, into=tmp_path / "clips")] == ["skipped", "skipped"]
+    assert [clip.status for clip in cut(rows, output=tmp_path / "clips")] == ["done", "skipped"]
+    assert [clip.status for clip in cut(rows, output=tmp_path / "clips")] == ["skipped", "skipped"]
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ def test_audio_files_give_exactly_their_samples(name: str, tmp_path: Path) -> No
     ffmpeg("-f lavfi -i aevalsrc=0.5*sin(400*t+40*t*t):s=8000:d=30", source := tmp_path / name)
     whole = read_audio(source, rate=8000)
     ranges = [(25.5, 26.25), (0, 9), (1, 2), (29, 40), (31, 32)]
-    *clips, beyond = cut([SegmentRow(str(source), *times) for times in ranges], into=tmp_path / "clips")
+    *clips, beyond = cut([SegmentRow(str(source), *times) for times in ranges], output=tmp_path / "clips")
     for clip, (start, end) in zip(clips, ranges, strict=False):
         assert clip.file is not None and clip.file.suffix == ".flac" and clip.frames is None
         expected, found = whole[int(start * 8000) : int(end * 8000)], read_audio(clip.file, rate=8000)
@@ -213,5 +213,5 @@ def test_audio_files_give_exactly_their_samples(name: str, tmp_path: Path) -> No
             expected, found = expected[:8000], found[:8000]
         np.testing.assert_allclose(found, expected, atol=0.01 if name == "a.m4a" else 1e-4)
     assert beyond.status == "failed" and "ends at 30" in beyond.reason
-    (clip,) = cut([SegmentRow(str(source))], into=tmp_path / "clips", fps=16)
+    (clip,) = cut([SegmentRow(str(source))], output=tmp_path / "clips", fps=16)
     assert clip.status == "failed" and "no video" in clip.reason

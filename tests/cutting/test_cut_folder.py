@@ -57,7 +57,7 @@ def run(*words: str) -> Any:
 
 
 def test_files_are_named_after_id_or_source_and_times() -> None:
-    clips = cut([row(), row(None, None), row(3.5, None), row(id="dog"), row(id=0)], into="clips")
+    clips = cut([row(), row(None, None), row(3.5, None), row(id="dog"), row(id=0)], output="clips")
     names = ["a_1_1.2.mp4", "a.mp4", "a_3.5_.mp4", "dog.mp4", "0.mp4"]
     assert [clip.file for clip in clips] == [Path("clips", name) for name in names]
     assert read_numbers(clips[1].file) == list(range(100))
@@ -65,7 +65,7 @@ def test_files_are_named_after_id_or_source_and_times() -> None:
 
 def test_ids_stay_in_the_folder_and_are_valid_everywhere(tmp_path: Path) -> None:
     ids = ["../up", str(tmp_path / "absolute"), "..\\up", "C:up", "..", "NUL", "com1.x", "a?b\n", "é" * 300, "\udcff"]
-    clips = cut([row(id=name) for name in ids], into="clips")
+    clips = cut([row(id=name) for name in ids], output="clips")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.mp4", "clips"]
     names = list_files()
     assert len(names) == len(ids) and {clip.status for clip in clips} == {"done"}
@@ -79,10 +79,10 @@ def test_colliding_names_get_their_own_files_in_any_order() -> None:
     shutil.copy("a.mp4", "other/A.mp4")
     ids = ["dog", "dog", "Dog", "caf\u00e9", "cafe\u0301"]
     rows = [*(row(k / 25, 1, id=name) for k, name in enumerate(ids)), row(), row(path="other/A.mp4")]
-    clips = cut(rows, into="clips")
+    clips = cut(rows, output="clips")
     assert len({name.lower().replace("e\u0301", "\u00e9") for name in list_files()}) == len(rows)
     assert [read_numbers(clip.file)[0] for clip in clips[:5]] == [0, 1, 2, 3, 4]
-    again = cut(rows[::-1], into="clips")[::-1]
+    again = cut(rows[::-1], output="clips")[::-1]
     assert [(clip.status, clip.file) for clip in again] == [("skipped", clip.file) for clip in clips]
 
 
@@ -106,7 +106,7 @@ def test_videofolder_loads_the_folder(name: str, where: dict[str, str], tmp_path
     datasets = pytest.importorskip("datasets")
     captions = ['- "Run," she said,\nand ran', "über", "007", "- Hello"]
     rows = [row(k, k + 0.2, id=f"{name}{k}", caption=text, video="x", file_name="y") for k, text in enumerate(captions)]
-    clips = cut(rows, into="clips")
+    clips = cut(rows, output="clips")
     dataset = datasets.load_dataset("videofolder", **where, split="train", cache_dir=str(tmp_path / "cache"))
     records = list(dataset.cast_column("video", datasets.Video(decode=False)))
     assert [record["caption"] for record in records] == captions and records[0]["video_in_table"] == "x"
@@ -133,8 +133,8 @@ def test_the_suggested_video_root_finds_the_videos(path: str) -> None:
     Path("a.mp4").rename("new/a.mp4")
     for table, root in [("table.csv", "DIR"), ("new/table.csv", "new")]:
         SegmentTable([row(path=path)]).save(table)
-        assert f"--video-root {root}" in run(table, "--into", "clips").stderr
-    assert run("table.csv", "--into", "clips", "--video-root", "new").exit_code == 0
+        assert f"--video-root {root}" in run(table, "-o", "clips").stderr
+    assert run("table.csv", "-o", "clips", "--video-root", "new").exit_code == 0
     assert read_numbers(Path("clips/a_1_1.2.mp4")) == list(range(25, 30))
     assert statuses(row(path=path), video_root="new") == ["skipped"]
 
@@ -143,7 +143,7 @@ def test_video_root_never_substitutes_another_video() -> None:
     Path("new/cam1").mkdir(parents=True)
     for copy in ("new/a.mp4", "new/cam1/a.mp4"):
         shutil.copy("a.mp4", copy)
-    clips = cut([row(path=f"/old/cam{k}/a.mp4") for k in (1, 2, 3)], into="clips", video_root="new")
+    clips = cut([row(path=f"/old/cam{k}/a.mp4") for k in (1, 2, 3)], output="clips", video_root="new")
     assert [clip.status for clip in clips] == ["done", "failed", "failed"]
     assert Path(clips[0].row.path) == Path("new/cam1/a.mp4")
     assert statuses(row(path="cam1/a.mp4"), row(path="cam2/a.mp4"), video_root="new") == ["skipped", "failed"]
@@ -157,9 +157,9 @@ def test_resuming_survives_moved_sources() -> None:
     assert [line["path"] for line in read_metadata()] == [str(moved.resolve())] * 2
 
 
-@pytest.mark.parametrize(("table", "advice"), [(".", "--to csv"), ("a.mp4", "start_seconds")])
+@pytest.mark.parametrize(("table", "advice"), [(".", "--format csv"), ("a.mp4", "start_seconds")])
 def test_a_folder_or_video_is_not_a_table(table: str, advice: str) -> None:
-    result = run(table, "--into", "clips")
+    result = run(table, "-o", "clips")
     assert result.exit_code == 2 and advice in result.stderr
 
 
@@ -169,7 +169,7 @@ def test_a_folder_or_video_is_not_a_table(table: str, advice: str) -> None:
 def test_a_changed_setting_is_not_done(change: dict[str, Any]) -> None:
     assert statuses(row()) + statuses(row()) == ["done", "skipped"]
     before = Path("clips/a_1_1.2.mp4").read_bytes()
-    (clip,) = cut([row()], into="clips", **change)
+    (clip,) = cut([row()], output="clips", **change)
     assert clip.status == "failed" and next(iter(change)) in clip.reason
     assert Path("clips/a_1_1.2.mp4").read_bytes() == before
     assert statuses(row(), overwrite=True, **change) + statuses(row(), overwrite=True, **change) == ["done", "skipped"]
@@ -192,7 +192,7 @@ def test_resuming_survives_deleted_clips_a_copied_folder_and_a_crash() -> None:
     Path("moved/a_2_2.2.mp4").unlink()
     with Path("moved/.cut.jsonl").open("a") as journal:
         journal.write('{"file": "a_2')
-    assert statuses(row(), row(2, 2.2), into="moved") == ["skipped", "done"]
+    assert statuses(row(), row(2, 2.2), output="moved") == ["skipped", "done"]
 
 
 def test_foreign_and_edited_files_are_never_overwritten() -> None:
@@ -209,7 +209,7 @@ def test_foreign_and_edited_files_are_never_overwritten() -> None:
 
 
 def test_a_source_is_never_overwritten(original: Path) -> None:
-    clips = cut([row(None, None), row(id="a")], into=".", overwrite=True)
+    clips = cut([row(None, None), row(id="a")], output=".", overwrite=True)
     assert clips[0].status == "failed" and "a.mp4: the output a.mp4" in clips[0].reason
     assert Path("a.mp4").read_bytes() == original.read_bytes()
     before = cut_one("a.mp4", Path("clips")).read_bytes()
@@ -221,7 +221,7 @@ def test_a_source_is_never_overwritten(original: Path) -> None:
 def test_bad_sources_and_rows_do_not_stop_the_rest(copy: bool) -> None:
     Path("text.mp4").write_text("no video")
     rows = [row(path="missing.mp4"), row(path="text.mp4"), row(2, 1), row(50, 51), row()]
-    clips = cut(rows, into="clips", copy=copy)
+    clips = cut(rows, output="clips", copy=copy)
     assert [clip.status for clip in clips] == ["failed"] * 4 + ["done"] and len(list_files()) == 1
     assert all(clip.reason.startswith(clip.row.path) for clip in clips[:4])
 
@@ -240,7 +240,7 @@ def test_a_url_is_fetched_once_and_its_query_is_not_stored(copy: bool, monkeypat
     content = Path("a.mp4").read_bytes()
     with serving(lambda request: request.send_part(content)) as (address, log):
         rows = [row(0.8 * k, 0.8 * k + 0.8, f"{address}/a.mp4?token=secret") for k in range(5)]
-        clips = cut(rows, into="clips", copy=copy)
+        clips = cut(rows, output="clips", copy=copy)
     assert [number for clip in clips for number in read_numbers(clip.file)] == list(range(100))
     assert [method for method, _ in log].count("GET") <= 2  # one tests for range support
     assert len(list_files()) == 5 and not any(b"secret" in path.read_bytes() for path in Path("clips").iterdir())
@@ -251,7 +251,7 @@ def test_a_large_url_is_read_in_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("video_features.cutting.source_cutter.MAX_COPY_BYTES", 0)
     content = write_numbered(Path("b.mp4"), 100, 2, f"-f lavfi -i sine=d=50:r=8000 {H264} -g 5").read_bytes()
     with serving(lambda request: request.send_part(content)) as (address, _):
-        clips = cut([row(start, start + 1, f"{address}/b.mp4") for start in (45, 0, 20)], into="clips")
+        clips = cut([row(start, start + 1, f"{address}/b.mp4") for start in (45, 0, 20)], output="clips")
     assert [read_numbers(clip.file) for clip in clips] == [[90, 91], [0, 1], [40, 41]]
 
 
@@ -266,22 +266,22 @@ def test_a_stopped_run_leaves_only_whole_files(error: Exception, status: int, mo
     write = VideoEncoder.write
     with monkeypatch.context() as patch:
         patch.setattr(VideoEncoder, "write", fail_in_second_clip)
-        assert run("table.csv", "--into", "clips").exit_code == status
+        assert run("table.csv", "-o", "clips").exit_code == status
     assert list_files() == [line["file_name"] for line in read_metadata()] == ["a_0_0.2.mp4"]
-    result = run("table.csv", "--into", "clips")
+    result = run("table.csv", "-o", "clips")
     assert result.exit_code == 0 and "2 done, 1 skipped" in result.stderr
 
 
 def test_the_command_reports_each_row() -> None:
     SegmentTable([row(1, 1.6), row(path="missing.mp4")]).save("table.csv")
-    result = run("table.csv", "--into", "copies", "--copy")
+    result = run("table.csv", "-o", "copies", "--copy")
     assert result.exit_code == 1 and "0.20 s before" in result.stderr and "missing.mp4" in result.stderr
     SegmentTable([row(1, 1.6), row()]).save("table.csv")
-    result = run("table.csv", "--into", "clips", "--frames", "10", "--size", "16x16", "--log-json")
+    result = run("table.csv", "-o", "clips", "--frames", "10", "--size", "16x16", "--log-json")
     *outcomes, summary = map(json.loads, result.stderr.splitlines())
     assert result.exit_code == 0 and {outcome["frames"] for outcome in outcomes} == {10, None}
     assert summary == {"event": "summary", "done": 1, "skipped": 0, "failed": 0, "too_short": 1, "left": 0}
-    assert run("table.csv", "--into", "clips", "--copy", "--fps", "16").exit_code == 2
+    assert run("table.csv", "-o", "clips", "--copy", "--fps", "16").exit_code == 2
 
 
 @pytest.mark.parametrize(
@@ -333,5 +333,5 @@ def test_prune_keeps_the_clips_of_a_missing_source_and_refuses_an_empty_table() 
 def test_prune_in_the_shell() -> None:
     statuses(row(id="kept"), row(id="rejected"))
     SegmentTable([row(id="kept")]).save("rows.csv")
-    result = CliRunner().invoke(cli, ["cut", "rows.csv", "--into", "clips", "--prune"])
+    result = CliRunner().invoke(cli, ["cut", "rows.csv", "-o", "clips", "--prune"])
     assert result.exit_code == 0 and "1 removed" in result.output and list_clips() == ["kept.mp4"]

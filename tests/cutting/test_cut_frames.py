@@ -87,7 +87,7 @@ def test_clips_have_exactly_the_frames_of_their_range(
         assert len(times) == COUNT
         bounds = [0, *(NOTATIONS[notation](*pair) for pair in pairwise(times)), None]
         rows = [SegmentRow(str(source), bounds[first], bounds[stop]) for first, stop in ranges]
-        for clip, (first, stop) in zip(cut(rows, into=Path(folder, "clips"), copy=copy), ranges, strict=True):
+        for clip, (first, stop) in zip(cut(rows, output=Path(folder, "clips"), copy=copy), ranges, strict=True):
             if copy and "open-gop" in options and first >= gop:
                 assert clip.status == "failed" and "--copy" in clip.reason
                 continue
@@ -109,7 +109,7 @@ def test_fps_selects_the_frames_of_extract(fps: float, tmp_path: Path, monkeypat
     source = write_numbered(tmp_path / "a.mp4", 250, "30000/1001")
     rows = [SegmentRow(str(source), *times) for times in [(7.007, None), (0.334, 1.168), (0.5, 0.6)]]
     outcomes = extract([row.to_video() for row in rows], "colour", extraction_fps=fps)
-    for clip, outcome in zip(cut(rows, into=tmp_path / "clips", fps=fps), outcomes, strict=True):
+    for clip, outcome in zip(cut(rows, output=tmp_path / "clips", fps=fps), outcomes, strict=True):
         assert outcome.features is not None
         assert read_numbers(clip.file) == outcome.features.values["colour"][:, 0].tolist()
         assert np.diff(read_times(clip.file)) == pytest.approx(1 / fps, abs=1e-6)
@@ -129,7 +129,7 @@ def test_shots_have_no_frame_of_their_neighbors(
     cut_before(monkeypatch, cuts[1:-1])
     list(extract(write_numbered(tmp_path / name, 100, "30000/1001"), "shots", output_path=tmp_path / "out"))
     table = next(convert(tmp_path / "out", "csv", tmp_path / "lists")).files[0]
-    for clip, shot in zip(cut(table, into=tmp_path / "clips", fps=fps), pairwise(cuts), strict=True):
+    for clip, shot in zip(cut(table, output=tmp_path / "clips", fps=fps), pairwise(cuts), strict=True):
         numbers = read_numbers(clip.file)
         assert numbers == list(range(*shot)) if fps is None else set() < set(numbers) <= set(range(*shot))
 
@@ -142,7 +142,7 @@ def test_matroska_keeps_its_constant_rate(tmp_path: Path) -> None:
 def test_frames_trims_long_rows_and_never_pads_short_ones(tmp_path: Path) -> None:
     source = str(write_numbered(tmp_path / "a.mp4"))
     rows = [SegmentRow(source, *times) for times in [(1, 3), (2, 2.4), (2, 2.36), (3.8, 9)]]
-    clips = cut(rows, into=tmp_path / "clips", frames=10)
+    clips = cut(rows, output=tmp_path / "clips", frames=10)
     assert [clip.status for clip in clips] == ["done", "done", "too short", "too short"]
     assert [read_numbers(clip.file) for clip in clips[:2]] == [list(range(25, 35)), list(range(50, 60))]
     assert "9 frames" in clips[2].reason and len(list((tmp_path / "clips").glob("*.mp4"))) == 2
@@ -150,7 +150,7 @@ def test_frames_trims_long_rows_and_never_pads_short_ones(tmp_path: Path) -> Non
 
 def test_more_overlapping_rows_than_encoders(tmp_path: Path) -> None:
     source = str(write_numbered(tmp_path / "a.mp4", 40))
-    clips = cut([SegmentRow(source, k / 25, 1) for k in range(11, 0, -1)], into=tmp_path / "clips")
+    clips = cut([SegmentRow(source, k / 25, 1) for k in range(11, 0, -1)], output=tmp_path / "clips")
     assert [read_numbers(clip.file) for clip in clips] == [list(range(k, 25)) for k in range(11, 0, -1)]
 
 
@@ -172,7 +172,7 @@ def test_a_source_is_decoded_once_and_long_gaps_are_skipped(
     monkeypatch.setattr(VideoFileTrack, "build_frame", counted)
     source = str(write_numbered(tmp_path / name, 250, 2, f"{H264} -g 10 -sc_threshold 0 -b_strategy 0"))
     ranges = [(230, 240), (2, 12), (121, 126), (4, 14), (120, 130)]
-    clips = cut([SegmentRow(source, first / 2, stop / 2) for first, stop in ranges], into=tmp_path / "clips")
+    clips = cut([SegmentRow(source, first / 2, stop / 2) for first, stop in ranges], output=tmp_path / "clips")
     assert [read_numbers(clip.file) for clip in clips] == [list(range(*frames)) for frames in ranges]
     assert len(decoded) <= most_decoded
 
@@ -183,7 +183,7 @@ def test_copy_keeps_every_pixel(tmp_path: Path, bikes: Path) -> None:
         lines = ffmpeg("-i", path, "-an -vsync passthrough -f framemd5 -").splitlines()
         return [line.split()[-1] for line in lines if not line.startswith(b"#")]
 
-    (clip,) = cut([SegmentRow(str(bikes), 4, 5)], into=tmp_path, copy=True)
+    (clip,) = cut([SegmentRow(str(bikes), 4, 5)], output=tmp_path, copy=True)
     first, stop = round((4 - clip.widened_seconds[0]) * 25), round((5 + clip.widened_seconds[1]) * 25)
     assert checksums(clip.file) == checksums(bikes)[first:stop]
 
@@ -197,7 +197,7 @@ def test_frames_that_an_edit_list_hides_stay_hidden(copy: bool, tmp_path: Path) 
 
 def test_copy_refuses_timestamps_that_go_back(tmp_path: Path) -> None:
     source = retimed(tmp_path / "a.mkv", [400, 440, 480, 0, 40, 80])
-    (clip,) = cut([SegmentRow(str(source))], into=tmp_path / "clips", copy=True)
+    (clip,) = cut([SegmentRow(str(source))], output=tmp_path / "clips", copy=True)
     assert clip.status == "failed" and "--copy" in clip.reason
 
 
@@ -205,5 +205,5 @@ def test_image_folders_need_a_rate(tmp_path: Path) -> None:
     (tmp_path / "frames").mkdir()
     write_numbered(tmp_path / "frames" / "%03d.png", 20, options="")
     assert read_numbers(cut_one(tmp_path / "frames", tmp_path / "clips", 0.5, 1, source_fps=10)) == [5, 6, 7, 8, 9]
-    (clip,) = cut([SegmentRow(str(tmp_path / "frames"))], into=tmp_path / "clips")
+    (clip,) = cut([SegmentRow(str(tmp_path / "frames"))], output=tmp_path / "clips")
     assert clip.status == "failed" and "source_fps" in clip.reason
