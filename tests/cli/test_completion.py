@@ -48,10 +48,10 @@ def test_several_features_are_joined_by_commas() -> None:
 
 
 def test_completes_models_of_the_selected_feature() -> None:
-    assert completed("extract", "resnet", "--model-name", "") == resnet.NAMES
-    assert completed("extract", "resnet", "a.mp4", "--model-name", "resnet1") == ["resnet18", "resnet101", "resnet152"]
+    assert completed("extract", "resnet", "--model", "") == resnet.NAMES
+    assert completed("extract", "resnet", "a.mp4", "--model", "resnet1") == ["resnet18", "resnet101", "resnet152"]
     assert completed("extract", "raft", "--finetuned-on", "s") == ["sintel", "sintel_v2"]
-    assert completed("weights", "fetch", "r21d", "--model-name", "r2plus1d_18") == ["r2plus1d_18_16_kinetics"]
+    assert completed("weights", "fetch", "r21d", "--model", "r2plus1d_18") == ["r2plus1d_18_16_kinetics"]
     both = ["extract", "resnet,clip"]
     assert completed(*both, "--resnet.model-name", "resnet3") == ["resnet34"]
     assert completed(*both, "--clip.model-name", "resnet3") == []
@@ -64,7 +64,7 @@ def test_completes_setting_choices() -> None:
     assert completed("extract", "i3d", "--streams", "") == ["rgb", "flow"]
     assert completed("extract", "clip", "--engine", "") == ["local", "ray"]
     assert {"print", "numpy", "parquet"} <= set(completed("extract", "clip", "--format", ""))
-    assert completed("extract", "clip", "--on-extraction", "save_n") == ["save_numpy"]
+    assert completed("extract", "clip", "--format", "save_n") == ["save_numpy"]
     assert completed("extract", "clip", "--batch-size", "1") == completed("extract", "clip", "--video-stream", "") == []
     assert completed("extract", "clip", "--extraction") == ["--extraction-total"]
 
@@ -82,17 +82,17 @@ def test_the_shell_completes_files_and_folders() -> None:
         (["extract", "clip", "vid"], "file"),
         (["extract", "clip", "--weights", "vid"], "file"),
         (["extract", "i3d", "--weights.rgb", "vid"], "file"),
-        (["extract", "clip", "--file-with-video-paths", "vid"], "file"),
-        (["extract", "clip", "--output-path", "vid"], "dir"),
+        (["extract", "clip", "--from-list", "vid"], "file"),
+        (["extract", "clip", "--output", "vid"], "dir"),
         (["status", "vid"], "dir"),
-        (["demo", "--output-path", "vid"], "dir"),
+        (["demo", "--output", "vid"], "dir"),
     ):
         assert [(item.type, item.value) for item in items(*words)] == [(kind, "vid")], words
 
 
 def test_an_unknown_feature_is_no_error() -> None:
     assert "resnet" in completed("extract", "resnett", "--runtime", "")
-    assert completed("weights", "fetch", "resnett", "--model-name", "") == []
+    assert completed("weights", "fetch", "resnett", "--model", "") == []
 
 
 def test_library_models_complete_once_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,10 +100,10 @@ def test_library_models_complete_once_cached(tmp_path: Path, monkeypatch: pytest
     with monkeypatch.context() as patch:
         patch.delitem(sys.modules, "timm")
         patch.setattr(timm_family, "_list_names", lambda: timm.list_models("resnet*"))
-        assert completed("extract", "timm", "--model-name", "resnet5") == []
+        assert completed("extract", "timm", "--model", "resnet5") == []
         assert timm_family.Timm.list_models() == timm.list_models("resnet*")
         patch.setattr(timm_family, "_list_names", None)
-        assert "resnet50" in completed("extract", "timm", "--model-name", "resnet5")
+        assert "resnet50" in completed("extract", "timm", "--model", "resnet5")
     timm_family._list_names.cache_clear()
     assert "resnet50.a1_in1k" in timm_family.Timm.list_models()
 
@@ -116,7 +116,7 @@ def test_model_lists_match_the_catalogs() -> None:
 COMPLETE = """
 eval "$(_VIDEO_FEATURES_COMPLETE=bash_source video-features)"
 complete -p video-features
-COMP_WORDS=(video-features extract resnet --model-name resnet1) COMP_CWORD=4
+COMP_WORDS=(video-features extract resnet --model resnet1) COMP_CWORD=4
 _video_features_completion video-features
 echo "${COMPREPLY[@]}"
 """

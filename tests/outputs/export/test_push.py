@@ -147,7 +147,7 @@ def test_too_many_files_in_a_folder_are_refused_until_packed(
         assert result.exit_code == 1 and hub.uploaded == []
         assert f"{folder / 'colour'}: has 10 files to upload, and the Hugging Face Hub takes up to 9" in result.stderr
     commands = re.findall("`video-features (.*?)`", result.stderr)
-    expected = [["convert", str(folder), "--to", format], ["push", f"{folder}-{format}", TARGET]]
+    expected = [["convert", str(folder), "--format", format], ["push", f"{folder}-{format}", TARGET]]
     assert [shlex.split(command) for command in commands] == expected
     for command in commands:
         assert CliRunner().invoke(cli, shlex.split(command)).exit_code == 0
