@@ -277,13 +277,6 @@ def load(
         SettingsError: The feature, model or a setting is invalid.
         WeightsError: The weights cannot be obtained or do not match the model.
     """
-    settings = _rename_to_settings(settings | _drop_defaults(colors=colors), feature)
-    misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe"})
-    if misplaced:
-        raise SettingsError(
-            f"load does not take {' or '.join(sorted(misplaced))}: give source_fps to the method of the extractor, "
-            "load(…).extract(video, source_fps=…), and other settings of a run to the function video_features.extract"
-        )
     settings |= _drop_defaults(
         model=model,
         weights=weights,
@@ -295,12 +288,20 @@ def load(
         per=per,
         pool=pool,
         normalize=normalize,
+        colors=colors,
         batch_size=batch_size,
         fast=fast,
         precision=precision,
         runtime=runtime,
         dtype=dtype,
     )
+    settings = _rename_to_settings(settings, feature)
+    misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe"})
+    if misplaced:
+        raise SettingsError(
+            f"load does not take {' or '.join(sorted(misplaced))}: give source_fps to the method of the extractor, "
+            "load(…).extract(video, source_fps=…), and other settings of a run to the function video_features.extract"
+        )
     request = Request.from_settings([feature], {**settings, "device": device, "show_pred": show_pred})
     # Worker processes load the files again, perhaps after the working directory has changed.
     features = {

@@ -343,7 +343,7 @@ def test_missing_videos_and_empty_folders_are_reported(run: Path, tmp_path: Path
 
 
 def test_static_export_is_self_contained(run: Path, tmp_path: Path) -> None:
-    with pytest.raises(SettingsError, match=r"--export writes one video: pass --video NAME, such as .*a\.mp4"):
+    with pytest.raises(SettingsError, match=r"--output writes one video: pass --video NAME, such as .*a\.mp4"):
         export_viewer(run, tmp_path / "page")
     index = export_viewer(run, tmp_path / "page", "a")
     assert "saved.js" in index.read_text()
