@@ -49,7 +49,7 @@ def main() -> None:
         table, folders = Path(temporary, "shots.csv"), [Path(temporary, str(number)) for number in range(4)]
         lines = (f"{film},{start},{end}\n" for start, end in pairwise(BOUNDARIES))
         table.write_text("path,start_seconds,end_seconds\n" + "".join(lines))
-        cut = [*harness.VIDEO_FEATURES, "cut", table, "--into"]
+        cut = [*harness.VIDEO_FEATURES, "cut", table, "-o"]
         commands = {
             "`cut`": [*cut, folders[0]],
             "ffmpeg loop": ffmpeg_loop(film, folders[1], ENCODING),

@@ -81,7 +81,7 @@ def measure(run: Path) -> list[str]:
     key = saved.resolve_key(None)
     vectors, videos = store_embeddings(saved, key, compute_blank_embeddings(saved.provenance, key), progress=False)
     matcher = DuplicateMatcher(vectors, videos, DEFAULT_SHARE, 1)
-    clips, kinds = np.array([video.saved.name.split("-") for video in videos]).T
+    clips, kinds = np.array([video.output.name.split("-") for video in videos]).T
     copies, originals = np.flatnonzero(kinds != "original"), np.flatnonzero(kinds == "original")
     matches = [[matcher.match(copy, original) for original in originals] for copy in copies]
     similarities = np.array([[match.similarity for match in row] for row in matches])

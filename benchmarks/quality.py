@@ -70,7 +70,7 @@ def time_table(folder: str) -> None:
     rows = []
     for videos in (25, 250):
         run = harness.cached(f"quality_of_{videos}_videos", partial(write_measures, videos))
-        options = ["--per", "step", "--where", "sharpness > 0.5", "--save", Path(folder, "rows.csv")]
+        options = ["--per", "step", "--where", "sharpness > 0.5", "-o", Path(folder, "rows.csv")]
         timing = harness.run([*harness.VIDEO_FEATURES, "table", run, *options])
         figures = (f"{timing.seconds:.1f}", f"{timing.cpu_seconds:.1f}", f"{timing.peak_mb:.0f}")
         rows.append([f"{videos * STEPS_PER_VIDEO:,}", *figures])

@@ -135,7 +135,7 @@ FAULTS = [
     Fault(
         "the device rounds down",
         "extraction/preprocessing/resizing.py",
-        "(images + (1 << (WEIGHT_BITS - 1)) >> WEIGHT_BITS)",
+        "((images + half) >> WEIGHT_BITS)",
         "(images >> WEIGHT_BITS)",
         "extraction/preprocessing/test_device_transform.py",
     ),
@@ -350,8 +350,8 @@ FAULTS = [
     Fault(
         "a wrong checksum passes",
         "outputs/readers/array_files.py",
-        "(actual := checksum_file(file)) != expected:",
-        "(actual := checksum_file(file)) is None:",
+        "if actual != expected:",
+        "if actual is None:",
         "outputs/test_integrity.py",
     ),
     Fault(

@@ -16,6 +16,7 @@ import torch
 from PIL import Image
 
 from video_features import MediaError, SettingsError, Video, api, embed_text, extract, load, plan
+from video_features._utils.option_names import ALIASES
 from video_features.models import registry
 from video_features.outputs import formats
 from video_features.runner.request import Request
@@ -23,6 +24,7 @@ from video_features.settings import RunSettings
 from video_features.settings.parsing import get_setting_names
 from video_features.settings.validation import get_choices, literal_values
 
+SETTING_BY_KEYWORD = {keyword: setting for setting, keyword in ALIASES.items()}
 FRAMES = np.zeros((20, 4, 6, 3), np.uint8)
 CALLS: dict[Callable[..., Any], tuple[Any, ...]] = {
     extract: ("a.mp4", "clip"),
@@ -56,7 +58,8 @@ print(next(extract("a.mp4", "clip")).status == "error")  # wrong
 
 def list_keywords(function: Callable[..., Any]) -> list[str]:
     parameters = inspect.signature(function).parameters.values()
-    return [item.name for item in parameters if item.kind is item.KEYWORD_ONLY and item.name != "progress"]
+    not_settings = ("progress", "output") if function is embed_text else ("progress",)
+    return [item.name for item in parameters if item.kind is item.KEYWORD_ONLY and item.name not in not_settings]
 
 
 @pytest.mark.parametrize("function", CALLS)
@@ -65,8 +68,9 @@ def test_keywords_have_the_names_and_choices_of_the_settings(function: Callable[
     classes = [RunSettings, *(item.Settings for item in families if item.Settings.__module__.startswith("video_f"))]
     hints = get_type_hints(function)
     for name in list_keywords(function):
-        assert name in ("model", "fps") or any(name in get_setting_names(cls) for cls in classes), name
-        choices = {value for cls in classes for value in get_choices(cls).get(name, ())}
+        setting = SETTING_BY_KEYWORD.get(name, name)
+        assert any(setting in get_setting_names(cls) for cls in classes), name
+        choices = {value for cls in classes for value in get_choices(cls).get(setting, ())}
         assert set(literal_values(hints[name])) == choices, name
 
 
@@ -115,7 +119,8 @@ def test_only_given_keywords_are_passed_on(function: Callable[..., Any], monkeyp
     for given in ({}, {name: f"{name}!" for name in list_keywords(function)}, {"pool": None, "other": 1}):
         with pytest.raises(LookupError) as error:
             function(*CALLS[function], **given)
-        assert error.value.args[0] == always | given
+        passed = {ALIASES.get(name, name): value for name, value in error.value.args[0].items()}
+        assert passed == always | given
 
 
 def test_only_a_given_keyword_overrides_a_recipe(tmp_path: Path, installed_families: None) -> None:

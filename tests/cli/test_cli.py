@@ -123,7 +123,7 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnet", "--file-with-video-paths", "nowhere.txt"], "nowhere.txt: cannot be read"),
         # An unset shell variable: --output-path "$OUT".
         (["extract", "resnet", "a.mp4", "--output-path", ""], "output_path is empty; was a shell variable unset?"),
-        (["status", ""], "output_path: an empty path"),
+        (["status", ""], "folder: an empty path"),
         (["demo", "--output", ""], "--output is empty"),
         (
             ["extract", "resnet", "nowhere.mp4", "--extraction-fps", "1e-9"],

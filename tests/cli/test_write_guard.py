@@ -29,20 +29,20 @@ from video_features.cli.main import cli
 CLASSIFY = "classify run --labels labels.csv --folds 2 --predict all"
 # {(command, parameter): (command line, a file name for {})}
 FILES = {
-    ("search", "save_to"): ("search run --like a.mp4@1 --save {}", "x.csv"),
+    ("search", "output"): ("search run --like a.mp4@1 --save {}", "x.csv"),
     ("search", "contact_sheet"): ("search run --like a.mp4@1 --top 1 --contact-sheet {}", "x.png"),
-    ("table", "save"): ("table run --segments labels.csv --save {}", "x.csv"),
-    ("classify", "save"): (f"{CLASSIFY} --save {{}}", "x.csv"),
+    ("table", "output"): ("table run --segments labels.csv --save {}", "x.csv"),
+    ("classify", "output"): (f"{CLASSIFY} --save {{}}", "x.csv"),
     ("classify", "figure"): (f"{CLASSIFY} --figure {{}}", "x.svg"),
     ("classify", "save_classifier"): (f"{CLASSIFY} --save-classifier {{}}", "x.safetensors"),
-    ("compare", "save_summary"): ("compare run --save-summary {}", "x.npz"),
+    ("compare", "output"): ("compare run --save-summary {}", "x.npz"),
     ("embed-text", "output"): ("embed-text colour rain -o {}", "x.npy"),
 }
 # {(command, parameter): (command line, the files that it writes into the folder `out`)}
 FOLDERS = {
     ("view", "output"): ("view run --video a -o out", "index.html video.mp4 strip.jpg saved.js static/main.js"),
     ("cut", "output"): ("cut parts.csv -o out", "part.mp4 metadata.csv"),
-    ("duplicates", "save_to"): ("duplicates run --threshold 0.99 --with-flat --save-to out", "pairs.csv keep.csv"),
+    ("duplicates", "output"): ("duplicates run --threshold 0.99 --with-flat --save-to out", "pairs.csv keep.csv"),
     ("convert", "output"): ("convert run --format csv -o out", "words.csv sentences.csv"),
 }
 # Destinations with tests of their own, below or in test_demo.py.
@@ -55,7 +55,7 @@ NOT_DESTINATIONS = {
     "table": "folder segments where text feature duplicates video_root",
     "classify": "folder labels background group feature classifier key label_column video_root",
     "cut": "table size preset video_root audio_stream video_stream background",
-    "compare": "reference generated scores texts feature key",
+    "compare": "reference generated metrics texts feature key",
     "duplicates": "folder against prefer feature key format",
     "convert": "folder",
     "push": "folder target",

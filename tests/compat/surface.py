@@ -118,7 +118,8 @@ def commands() -> dict[str, list[str]]:
             with click.Context(command) as context:
                 subcommands = {one: command.resolve_command(context, [one])[1] for one in ("clip,r21d", "vggish")}
         for words, one in {name: command, **{f"{name} {sub}": one for sub, one in subcommands.items()}}.items():
-            found[words] = sorted(option for parameter in one.params for option in parameter.opts if option[0] == "-")
+            spellings = [option for param in one.params for option in (*param.opts, *getattr(param, "aliases", ()))]
+            found[words] = sorted(option for option in spellings if option[0] == "-")
     return found
 
 

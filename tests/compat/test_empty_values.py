@@ -25,7 +25,7 @@ def video(tmp_path: Path) -> Path:
 def test_on_the_command_line(video: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     given = "--extraction-fps", "", "--colour.weights", " ", "--device", "", "--file-with-video-paths", ""
     found = CliRunner().invoke(cli, ["extract", "colour", str(video), *given, "--dry-run"])
-    assert found.exit_code == 0 and "10 frames → 10 rows" in found.stdout
+    assert found.exit_code == 0 and "10 frames → 10 time steps" in found.stdout
     for name in ("extraction_fps", "colour.weights", "device", "file_with_video_paths"):
         assert caplog.messages.count(f"{name} is empty and counts as not set; is a shell variable unset?") == 1
     caplog.clear()
@@ -35,7 +35,7 @@ def test_on_the_command_line(video: Path, tmp_path: Path, caplog: pytest.LogCapt
     found = CliRunner().invoke(
         cli, ["extract", "colour", str(video), "--config", str(config), "--extraction-fps", "", "--dry-run"]
     )
-    assert found.exit_code == 0 and "2 frames → 2 rows" in found.stdout, "the value of the file remains"
+    assert found.exit_code == 0 and "2 frames → 2 time steps" in found.stdout, "the value of the file remains"
     assert "device is empty and counts as not set" in caplog.text
 
 
@@ -44,7 +44,7 @@ def test_in_words_of_the_reference_tool(
 ) -> None:
     words = [f"video_paths={video}", "feature_type=colour", "extraction_fps=", "weights=''", "device=", "dry_run=true"]
     assert reference.main(words) == 0
-    assert "10 frames → 10 rows" in capsys.readouterr().out
+    assert "10 frames → 10 time steps" in capsys.readouterr().out
     assert "extraction_fps is empty and counts as not set" in caplog.text
 
 

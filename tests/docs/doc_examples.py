@@ -87,6 +87,7 @@ class FakeRuntime:
     """A runtime that returns zeros of the right shape."""
 
     name, pads, max_rows = "fake", False, None
+    precision = "fp32"
 
     def __init__(self, stream: Stream) -> None:
         self._stream = stream

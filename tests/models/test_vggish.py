@@ -282,7 +282,7 @@ def test_extract_command(tmp_path: Path, vggish_weights: Path, pca: Path, bigbuc
 
     dry = CliRunner().invoke(cli, [*words, "--dry-run"])
     assert dry.exit_code == 0
-    assert dry.stdout == f"{bigbuckbunny}: 5.31 s\n  vggish: 5.31 s of audio → 14 rows, (14, 128)\n"
+    assert dry.stdout == f"{bigbuckbunny}: 5.31 s\n  vggish: 5.31 s of audio → 14 time steps, (14, 128)\n"
 
 
 @pytest.mark.slow

@@ -62,7 +62,7 @@ def find_finished(sink: FileSink, name: str, *, overwrite: bool = False, **chang
     check = check_output(sink, name, metadata.provenance, source, ExtraFiles(predictions=True), overwrite=overwrite)
     if check.error is not None:
         raise check.error
-    return check.saved
+    return check.finished
 
 
 def names(folder: Path) -> set[str]:
@@ -207,9 +207,9 @@ def test_output_without_the_requested_preview_counts_as_missing(tmp_path: Path) 
     write(FileSink(tmp_path, NUMPY), features())
     metadata, sink = OutputMetadata.from_json(record()), FileSink(tmp_path, NUMPY)
     source = dataclasses.replace(metadata.source, fps=None)
-    assert check_output(sink, "a", metadata.provenance, source).saved is not None
+    assert check_output(sink, "a", metadata.provenance, source).finished is not None
     check = check_output(sink, "a", metadata.provenance, source, ExtraFiles(preview=True))
-    assert check.saved is None and check.error is None
+    assert check.finished is None and check.error is None
 
 
 def test_overwrite_removes_arrays_of_stale_keys(tmp_path: Path) -> None:

@@ -100,6 +100,6 @@ def test_missing_weights_are_reported_once_and_other_features_are_planned(tmp_pa
     run = CliRunner().invoke(cli, args)
     assert run.exit_code == 1
     assert run.stderr == f"would fail: resnet: resnet50: no such weights file: {tmp_path / 'no.pth'}\n"
-    assert run.stdout.count("  r21d: 16 frames → 1 row, (1, 512)") == 2
+    assert run.stdout.count("  r21d: 16 frames → 1 time step, (1, 512)") == 2
     with pytest.raises(WeightsError, match="no such weights file"):
         plan(videos, "resnet", weights=tmp_path / "no.pth")

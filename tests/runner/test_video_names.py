@@ -105,5 +105,5 @@ def test_status_rejects_an_empty_output_path() -> None:
     result = CliRunner().invoke(cli, ["status", ""])
     assert (result.exit_code, result.stderr) == (
         2,
-        "Error: output_path: an empty path; is a shell variable unset?\n",
+        "Error: folder: an empty path; is a shell variable unset?\n",
     )

@@ -139,7 +139,6 @@ MOVED_MODULES = {
     "analysis.duplicates.temporal_alignment": "analysis.duplicates.matching",
     "analysis.metrics.bootstrap": "analysis.metrics.base",
     "analysis.metrics.caveats": "analysis.metrics.compare",
-    "analysis.metrics.methods_text": "analysis.metrics.comparison",
     "analysis.metrics.metric_registry": "analysis.metrics.compare",
     "analysis.search.class_search": "viewer.search_api",
     "analysis.search.feature_choice": "analysis.search.queries",

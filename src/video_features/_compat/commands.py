@@ -12,6 +12,7 @@ RENAMED = {
     "convert": {"output_path": "folder", "to": "format", "into": "output"},
     "cut": {"into": "output"},
     "push": {"output_path": "folder"},
+    "status": {"output_path": "folder"},
 }
 
 

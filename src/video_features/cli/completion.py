@@ -121,4 +121,3 @@ def model_option(help: str) -> Callable[[Callable[..., Any]], Any]:
 complete_recipe = _complete_from(list_recipes)
 
 folder_argument = click.argument("folder", shell_complete=complete_folder)
-output_path_argument = click.argument("output_path", metavar="OUTPUT_PATH", shell_complete=complete_folder)

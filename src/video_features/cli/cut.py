@@ -9,22 +9,21 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
-from tqdm.contrib.logging import logging_redirect_tqdm
 
 from .._utils.hints import fit_hints
 from .._utils.signals import EXIT_INTERRUPTED
-from ..cutting.clip import Clip, CutSettings
-from ..cutting.job import CutJob
 from ..errors import escape_unprintable, pluralize
-from ..runner.engines.base import Observer
-from ..runner.progress import ProgressObserver
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from .hidden_aliases import AliasedOption
 from .report import format_duration, progress_bar_hidden
+
+if TYPE_CHECKING:
+    from ..cutting.clip import Clip
+    from ..cutting.job import CutJob
 
 
 @click.command(short_help="Cut the rows of a segment table into video files.")
@@ -95,6 +94,9 @@ def cut(
     named after the id column, or else the source and the times. DIR/metadata.csv lists them with the other columns.
     Runs are resumable, and only files that `cut` wrote are ever replaced or removed.
     """
+    from ..cutting.clip import CutSettings
+    from ..cutting.job import CutJob
+
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = CutSettings(**{name: value for name, value in options.items() if value is not None})
         job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root)
@@ -103,6 +105,11 @@ def cut(
 
 def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     """Run a job, printing to standard error, and return the exit status. Rows that are too short are no failure."""
+    from tqdm.contrib.logging import logging_redirect_tqdm
+
+    from ..runner.engines.base import Observer
+    from ..runner.progress import ProgressObserver
+
     began = time.monotonic()
     observer = Observer() if as_json or quiet else ProgressObserver(job.num_sources, began)
     clips: list[Clip] = []

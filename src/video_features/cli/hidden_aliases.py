@@ -8,6 +8,17 @@ from typing import Any
 import click
 
 
+class _ListedSpellings(list[str]):
+    """A list for which `in` also finds the aliases: click uses it to decide whose value the shell is completing."""
+
+    def __init__(self, listed: Sequence[str], aliases: Sequence[str]) -> None:
+        super().__init__(listed)
+        self._aliases = aliases
+
+    def __contains__(self, spelling: object) -> bool:
+        return spelling in self._aliases or super().__contains__(spelling)
+
+
 class AliasedOption(click.Option):
     """An option whose `aliases` are accepted by the parser but left out of `--help` and of shell completion.
 
@@ -26,4 +37,4 @@ class AliasedOption(click.Option):
         try:
             super().add_to_parser(parser, ctx)
         finally:
-            self.opts = listed
+            self.opts = _ListedSpellings(listed, self.aliases)

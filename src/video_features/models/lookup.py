@@ -96,14 +96,15 @@ def address_settings(selections: Mapping[str, Selection], settings: Mapping[str,
 
 
 def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> dict[str, Any]:
-    """Rename `model` and `fps` to the settings that `--model` and `--fps` set, unless a feature has such a setting."""
+    """Rename `model`, `fps` and `colors` to the settings that their options set, unless a feature has such a one."""
     classes = [registry.family(feature).Settings for feature in features]
     taken = {name for cls in classes for name in get_setting_names(cls)}
     model_settings = [get_model_setting(cls) for cls in classes]  # such as RAFT's `finetuned_on`
     model_setting = "model_name"
     if "model_name" not in taken:
         model_setting = next((name for name in model_settings if name), "model_name")
-    targets = {ALIASES["model_name"]: model_setting, ALIASES["extraction_fps"]: "extraction_fps"}
+    targets = {ALIASES["model_name"]: model_setting}
+    targets |= {ALIASES[setting]: setting for setting in ("extraction_fps", "colours")}
     resolved = {}
     for key, value in settings.items():
         name = key if key in taken else targets.get(key, key)

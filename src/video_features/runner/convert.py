@@ -126,8 +126,8 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
             sink.update_source(output.name, metadata.provenance, metadata.source)
             check = check_output(sink, output.name, metadata.provenance, metadata.source)
             reason += "; updated the path and the modification time of the video"
-        if check.saved is not None:
-            return Outcome(location, output.feature, "skipped", reason, check.saved.features, check.saved.files)
+        if check.finished is not None:
+            return Outcome(location, output.feature, "skipped", reason, check.finished.features, check.finished.files)
         features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data
         if isinstance(sink, DatasetSink):
             step_shapes = [None if is_flow(shape) else shape[1:] for shape in features.shapes.values()]

@@ -87,23 +87,23 @@ class Status:
         return {**vars(self), "began": began, "otherwise": self.conflicting}
 
 
-def status(output_path: str | PathLike[str], *, verify: bool = False) -> list[Status]:
+def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]:
     """Return the progress of the runs in an output folder, latest run first.
 
     There is one entry for the latest settings of each feature and model, and one for any older settings that still have
     outputs. Outputs and weights are checked as a rerun would check them: a run that was refused is not listed.
 
     Args:
-        output_path: The output folder of the runs, or its URL.
+        folder: The output folder of the runs, or its URL.
         verify: Read all outputs in full, and report those that fail their checksum or contain NaN or infinity.
 
     Raises:
         SettingsError: The path is empty.
         OutputError: No run has written to the folder.
     """
-    if not str(output_path).strip():
-        raise SettingsError(f"output_path: {EMPTY_PATH_MESSAGE}")
-    root = parse_location(output_path)
+    if not str(folder).strip():
+        raise SettingsError(f"folder: {EMPTY_PATH_MESSAGE}")
+    root = parse_location(folder)
     groups = list_run_groups(RunLog(root))
     index = open_run_index(RunSettings(output_path=root), {group.provenance.feature for group in groups})
     counted = [_count_videos(group, index, verify=verify) for group in groups]
@@ -162,7 +162,7 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     for expected, done in zip(videos, map_concurrently(is_done, videos, concurrency), strict=True):
         if not done:
             others.append(expected)
-        elif expected.saved is not None and expected.saved.is_missing:
+        elif expected.saved_video is not None and expected.saved_video.is_missing:
             num_missing += 1
         else:
             report.videos += 1
@@ -191,7 +191,7 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
 
 def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run: RunSettings) -> bool:
     """Return whether the index has an intact output of a local video, with the run's settings and format."""
-    video = expected.saved
+    video = expected.saved_video
     if video is None or not expected.outputs or not video.sources[0].metadata.is_local or video.is_changed:
         return False
     wanted = provenance.get_compared_settings()

@@ -62,7 +62,7 @@ def by_constant_rate(path: Path, fps: float) -> list[tuple[int, int]]:
         return [
             (tick, k)
             for k, frame in enumerate(iter_frames(source))
-            for tick in rate.ticks(frame.seconds, frame.end_seconds)
+            for tick in rate.take_ticks(frame.seconds, frame.end_seconds)
         ]
 
 

@@ -18,7 +18,9 @@ def selected(starts: list[Fraction], end: Fraction, fps: Fraction) -> list[tuple
     rate = ConstantRate(fps)
     ends = [*starts[1:], end]
     return [
-        (tick, k) for k, (start, stop) in enumerate(zip(starts, ends, strict=True)) for tick in rate.ticks(start, stop)
+        (tick, k)
+        for k, (start, stop) in enumerate(zip(starts, ends, strict=True))
+        for tick in rate.take_ticks(start, stop)
     ]
 
 

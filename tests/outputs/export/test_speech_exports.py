@@ -117,7 +117,7 @@ def test_impossible_exports_are_refused(tmp_path: Path) -> None:
 
 def test_extract_points_to_convert_for_subtitles(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, ["extract", "speech", "talk.mp4", "-o", str(tmp_path), "--format", "srt"])
-    assert result.exit_code == 2 and "convert OUTPUT_PATH --to srt" in result.output
+    assert result.exit_code == 2 and "convert FOLDER --format srt" in result.output
 
 
 def test_labeled_rows_of_one_video_can_be_saved_as_subtitles(tmp_path: Path) -> None:

@@ -50,7 +50,7 @@ RUN_SPECIFIC_SETTINGS = ("extraction_total", "video_stream", "audio_stream", "pr
 class StoredVideo:
     """The non-blank embeddings of one video or shot, as rows of the shared matrix."""
 
-    saved: SavedOutput
+    output: SavedOutput
     rows: slice
     times: npt.NDArray[np.float64]  # (n, 2): start and end in seconds
     key_rows: Indices  # the rows used in the neighbor search; a static video has one
@@ -68,7 +68,7 @@ class StoredVideo:
         """The fraction of the video that is neither blank nor outside its extracted segments."""
         if self.is_shot:
             return 1.0
-        segments = self.saved.metadata.source.segments
+        segments = self.output.metadata.source.segments
         covered = min(1.0, sum(end - start for start, end in segments) / self.seconds) if segments else 1.0
         return covered * self.content_share
 
@@ -108,14 +108,14 @@ def store_embeddings(
         file.flush()
         shape = count, blanks.shape[1]
         mapped = np.memmap(file, np.float32, "r", shape=shape) if count else np.empty(shape, np.float32)
-    return np.asarray(mapped), sorted(videos, key=lambda video: _keep_priority(video, ranks.get(video.saved, 0)))
+    return np.asarray(mapped), sorted(videos, key=lambda video: _keep_priority(video, ranks.get(video.output, 0)))
 
 
 def split_into_shots(video: StoredVideo) -> Iterator[StoredVideo]:
     """Yield each embedding of a `--per shot` output as a video of its own."""
     for index, row in enumerate(range(video.rows.start, video.rows.stop)):
         times = video.times[index : index + 1]
-        yield StoredVideo(video.saved, slice(row, row + 1), times, np.array([row]), float(np.ptp(times)), is_shot=True)
+        yield StoredVideo(video.output, slice(row, row + 1), times, np.array([row]), float(np.ptp(times)), is_shot=True)
 
 
 def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
@@ -133,7 +133,7 @@ def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
 
 def _keep_priority(video: StoredVideo, folder_rank: int) -> tuple[bool, int, int, int, int, str, str]:
     """Prefer files that still exist, then preferred folders, more content, more pixels, and the larger file."""
-    output = video.saved
+    output = video.output
     source = output.metadata.source
     is_missing = not is_remote(output.source) and not os.path.exists(output.source)  # noqa: PTH110
     pixels = (source.width or 0) * (source.height or 0)

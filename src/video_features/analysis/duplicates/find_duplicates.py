@@ -198,7 +198,7 @@ def _open_sets(
 
 def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos: list[StoredVideo]) -> Iterator[str]:
     """Yield warnings about the videos that were not compared, or not reliably."""
-    empty = [video.saved.name for video in videos if len(video.times) == 0]
+    empty = [video.output.name for video in videos if len(video.times) == 0]
     if empty:
         yield f"entirely blank or silent, and so kept: {pluralize(len(empty), 'video')}, such as {empty[0]}"
     if missing := checked.count_missing():
@@ -209,14 +209,14 @@ def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos:
         yield f"failed or unfinished in {root}, and so not checked against: {pluralize(missing, 'video')}"
     if checked.provenance.settings.get("keyframes") is True:
         yield "re-encoded copies have other keyframes, and may be missed; use `extract --fps` without keyframes"
-    if any(video.saved.source == video.saved.name for video in videos):
+    if any(video.output.source == video.output.name for video in videos):
         yield "some outputs have no metadata, so they are listed by output name instead of video path"
 
 
 def _to_pairs(matches: Sequence[Match], videos: Sequence[StoredVideo]) -> tuple[Pair, ...]:
     def locate(video: int, span: tuple[float, float]) -> tuple[str, float | None, float | None]:
         start, end = (None if math.isnan(seconds) else round(seconds, 3) for seconds in span)
-        return videos[video].saved.source or videos[video].saved.name, start, end
+        return videos[video].output.source or videos[video].output.name, start, end
 
     pairs = []
     groups: dict[int, int] = {}  # by original
@@ -249,7 +249,7 @@ def _list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo])
     """Yield the videos that are not duplicates. A video with duplicate shots is replaced by its other shots."""
     dropped: dict[SavedOutput, set[tuple[float, ...]]] = defaultdict(set)
     for duplicate in duplicates:
-        dropped[duplicate.saved].add(tuple(duplicate.times[0]))
+        dropped[duplicate.output].add(tuple(duplicate.times[0]))
     by_shot = any(duplicate.is_shot for duplicate in duplicates)
     for output in videos:
         if output not in dropped:

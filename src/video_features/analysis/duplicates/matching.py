@@ -57,7 +57,7 @@ class DuplicateMatcher:
     ) -> None:
         self.neighbors = NeighborSearch(vectors)
         self._vectors, self._videos, self._share, self._progress = vectors, videos, share, progress
-        self._files = [get_file_key(video.saved) for video in videos]
+        self._files = [get_file_key(video.output) for video in videos]
         self._sides = self._assign_sides()
         self._candidates = [set[int]() for _ in videos]
         self._matches: dict[tuple[int, int], Match] = {}
@@ -91,7 +91,7 @@ class DuplicateMatcher:
     def _assign_sides(self) -> list[int]:
         """Number the outputs in keep priority. Only videos of different sides are compared."""
         files: dict[SavedOutput, int] = {}
-        return [files.setdefault(video.saved, len(files)) for video in self._videos]
+        return [files.setdefault(video.output, len(files)) for video in self._videos]
 
     def _select_matches(self, threshold: float) -> dict[int, Match]:
         selected: dict[int, Match] = {}
@@ -143,7 +143,7 @@ class CrossSetMatcher(DuplicateMatcher):
         super().__init__(vectors, videos, share, lowest, progress=progress)
 
     def _assign_sides(self) -> list[int]:
-        return [int(video.saved in self._against) for video in self._videos]
+        return [int(video.output in self._against) for video in self._videos]
 
     def _select_matches(self, threshold: float) -> dict[int, Match]:
         selected: dict[int, Match] = {}

@@ -21,11 +21,12 @@ from ...storage.write_guard import WriteGuard
 from .base import MIN_GROUPS, Metric, MetricContext, MetricValues, PerVideoMetric, bootstrap_margins
 from .baseline import BaselineEstimator
 from .comparability import check_comparable, find_confounders, match_common_standard
-from .comparison import Comparison, Score, describe_method, describe_protocol
+from .comparison import Comparison, Score
 from .consistency import TemporalConsistency
 from .frechet import FadInfinity, FrechetDistance, PerVideoFrechet
 from .inception import InceptionScore
 from .kernel_distances import CubicKernelDistance, Jedi, KernelAudioDistance
+from .methods_text import describe_method, describe_protocol
 from .metric_inputs import SUMMARY_SUFFIX, ComparedSet, open_compared_sets
 from .moments import TooFewSamplesError
 from .precision_recall import Prdc

@@ -108,15 +108,15 @@ class Block:
 class IndexedOutput:
     """One output in the index cache, which it is added to if need be. Reading raises OutputError if that fails."""
 
-    def __init__(self, saved: CatalogFeatures, cache: IndexCache) -> None:
-        self.saved, self.cache = saved, cache
+    def __init__(self, item: CatalogFeatures, cache: IndexCache) -> None:
+        self.item, self.cache = item, cache
 
     def load_class_stats(self) -> dict[str, list[float]]:
         """Return, for each predicted class: its seconds as the top prediction, its highest probability, and where."""
         return json.loads(self.get_content(CLASSES_CHUNK))
 
     def iter_chunks(self) -> Iterator[Chunk]:
-        return map(self._get_chunk, range(math.ceil(self.saved.num_steps / CHUNK_ROWS)))
+        return map(self._get_chunk, range(math.ceil(self.item.num_steps / CHUNK_ROWS)))
 
     def vector(self, step: int) -> Vectors:
         chunk = self._get_chunk(step // CHUNK_ROWS)
@@ -128,17 +128,17 @@ class IndexedOutput:
         return np.concatenate([chunk.dot(matrix) for chunk in self.iter_chunks()])
 
     def _get_chunk(self, number: int) -> Chunk:
-        return Chunk.from_bytes(self.get_content(number), self.saved.dim)
+        return Chunk.from_bytes(self.get_content(number), self.item.dim)
 
     def get_content(self, number: int) -> bytes:
-        return self.cache.get(self.saved.version, number) or add_to_index(self.saved, self.cache, number)
+        return self.cache.get(self.item.version, number) or add_to_index(self.item, self.cache, number)
 
 
-def add_to_index(saved: CatalogFeatures, cache: IndexCache, wanted: int = CLASSES_CHUNK) -> bytes:
+def add_to_index(item: CatalogFeatures, cache: IndexCache, wanted: int = CLASSES_CHUNK) -> bytes:
     """Cache all chunks of an output, and return the wanted one. Raises OutputError, or ValueError without times."""
     found = None
-    for number, content in _encode(saved.output.load()):
-        cache.put(saved.version, number, content)
+    for number, content in _encode(item.output.load()):
+        cache.put(item.version, number, content)
         if number == wanted:
             found = content
     assert found is not None, "loaded features have the shapes in their metadata"
@@ -150,7 +150,7 @@ def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
     chunks: list[tuple[int, int]] = []  # the position of the output, and the number of the chunk
     num_rows = 0
     for position, output in enumerate(outputs):
-        num_steps = output.saved.num_steps
+        num_steps = output.item.num_steps
         for number, start in enumerate(range(0, num_steps, CHUNK_ROWS)):
             chunks.append((position, number))
             num_rows += min(CHUNK_ROWS, num_steps - start)
@@ -163,12 +163,12 @@ def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
 
 def _read_block(outputs: Sequence[IndexedOutput], chunks: Sequence[tuple[int, int]]) -> Block:
     """Read chunks, given as (position in `outputs`, chunk number). Those that the cache lacks are recomputed."""
-    contents = outputs[0].cache.get_many([(outputs[position].saved.version, number) for position, number in chunks])
+    contents = outputs[0].cache.get_many([(outputs[position].item.version, number) for position, number in chunks])
     complete = [
         content or outputs[position].get_content(number)
         for content, (position, number) in zip(contents, chunks, strict=True)
     ]
-    return Block.from_chunks([position for position, _ in chunks], complete, outputs[0].saved.dim)
+    return Block.from_chunks([position for position, _ in chunks], complete, outputs[0].item.dim)
 
 
 def iter_unit_vectors(features: Features) -> Iterator[tuple[slice, Vectors]]:

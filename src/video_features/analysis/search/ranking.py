@@ -110,7 +110,7 @@ def _iter_best_first(
     while queue:
         _, index, hit, further = heapq.heappop(queue)
         if hit is not None:
-            yield outputs[index].saved, hit
+            yield outputs[index].item, hit
         further = further or _iter_output_hits(outputs[index], direction, mean)
         hit = next(further, None)
         if hit is not None:
@@ -130,15 +130,15 @@ def _iter_output_hits(output: IndexedOutput, direction: Vectors, mean: float | N
     else:
         ranges = _iter_peak_ranges(scores, starts, ends, mean)
     for step, start, end in ranges:
-        best = output.saved.get_frame_seconds(float(starts[step]), float(ends[step]))
-        video = output.saved.video
+        best = output.item.get_frame_seconds(float(starts[step]), float(ends[step]))
+        video = output.item.video
         end = float(video.limit_end(start, end))
         yield SearchHit(video, float(start), end, best, float(scores[step]), embedding=output.vector(step))
 
 
 def _score_saved_embeddings(output: IndexedOutput, direction: Vectors) -> tuple[Scores, Seconds, Seconds]:
     """Return the scores with their starts and ends. An embedding that is zero or not finite scores −inf."""
-    features = output.saved.output.load()
+    features = output.item.output.load()
     scores = np.empty(len(features), np.float32)
     for steps, vectors in iter_unit_vectors(features):
         scores[steps] = np.where(vectors.any(axis=1), vectors @ direction, -np.inf)

@@ -36,13 +36,13 @@ class IndexEntry(IndexedOutput):
         labels, classes: The predicted classes and their `CLASS_STATS`.
     """
 
-    def __init__(self, saved: CatalogFeatures, cache: IndexCache) -> None:
-        super().__init__(saved, cache)
+    def __init__(self, item: CatalogFeatures, cache: IndexCache) -> None:
+        super().__init__(item, cache)
         classes = self.load_class_stats()
         self.labels = tuple(map(sys.intern, classes))
         self.classes = np.array([tuple(stats) for stats in classes.values()], CLASS_STATS)
         times = []
-        total = np.zeros(saved.dim, np.float32)
+        total = np.zeros(item.dim, np.float32)
         for chunk in self.iter_chunks():
             times.append(np.stack([chunk.rows["start"], chunk.rows["end"]]))
             total += chunk.seconds * chunk.center
@@ -54,10 +54,10 @@ class IndexEntry(IndexedOutput):
 
     @property
     def video(self) -> CatalogVideo:
-        return self.saved.video
+        return self.item.video
 
     def get_frame_seconds(self, step: int) -> float:
-        return self.saved.get_frame_seconds(float(self.starts[step]), float(self.ends[step]))
+        return self.item.get_frame_seconds(float(self.starts[step]), float(self.ends[step]))
 
 
 @dataclass(frozen=True)
@@ -144,7 +144,7 @@ class SearchIndex:
 
     def entries(self) -> list[IndexEntry]:
         """Return the entries that are indexed so far."""
-        entries = [self._entries.get(saved) for saved in self._wanted]
+        entries = [self._entries.get(item) for item in self._wanted]
         return [entry for entry in entries if entry]
 
     def _index_until_current(self) -> None:
@@ -160,12 +160,12 @@ class SearchIndex:
                     return
 
     def _index(self, wanted: Sequence[CatalogFeatures]) -> None:
-        for done, saved in enumerate(wanted):
+        for done, item in enumerate(wanted):
             if not self._wanted:  # closed
                 return
-            if saved not in self._entries:
+            if item not in self._entries:
                 with suppress(VideoFeaturesError, ValueError):  # damaged or without timestamps; its lanes report that
-                    self._entries[saved] = IndexEntry(saved, self._cache)
+                    self._entries[item] = IndexEntry(item, self._cache)
                 self.progress = done / len(wanted)
-        self._entries = {saved: self._entries[saved] for saved in wanted if saved in self._entries}
+        self._entries = {item: self._entries[item] for item in wanted if item in self._entries}
         self.snapshot = IndexSnapshot.build(list(self._entries.values()), self.snapshot) if self._entries else None

@@ -47,7 +47,7 @@ class SourceColumns:
         source = video.source
         count = len(ranges.starts)
         # Without a declared end, the time steps of a time range do not reveal that of the video.
-        duration = source.duration_seconds if video.saved.segment else video.end_seconds
+        duration = source.duration_seconds if video.saved_video.segment else video.end_seconds
         fps, duration = _to_cells(np.array([source.fps, duration], float), TIME_DECIMALS)
         width, height = (source.height, source.width) if source.transposed else (source.width, source.height)
         constants = {"width": width, "height": height, "fps": fps, "source_seconds": duration}
@@ -154,7 +154,7 @@ class SimilarityColumns:
             return {}
         if self._vectors is None:
             self._vectors = l2_normalize(self._embed())
-        blocks = video.saved.outputs[self.label].iter_vectors(next(iter(features.values)), features)
+        blocks = video.saved_video.outputs[self.label].iter_vectors(next(iter(features.values)), features)
         cosines = np.concatenate([l2_normalize(block) @ self._vectors.T for block in blocks])  # (N, texts)
         lookup = find_steps(features, ranges)
         return {name: _to_cells(lookup.mean(values)) for name, values in zip(self.types, cosines.T, strict=True)}
@@ -197,7 +197,7 @@ class DuplicateColumns:
         groups = np.full(len(lengths), None)
         duplicated = np.zeros(len(lengths))  # seconds
         # Duplicates come last, so their group wins if a row also overlaps an original.
-        for match in sorted(self._matches.get(video.saved.path, ()), key=lambda match: match.is_duplicate):
+        for match in sorted(self._matches.get(video.saved_video.path, ()), key=lambda match: match.is_duplicate):
             overlaps = (ranges.ends.clip(max=match.end) - ranges.starts.clip(min=match.start)).clip(min=0)
             shorter = lengths.clip(max=match.end - match.start)
             groups[overlaps > shorter / 2] = match.group

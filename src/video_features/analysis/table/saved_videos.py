@@ -24,19 +24,19 @@ HEADER_TOLERANCE_SECONDS = 0.2  # the last time step may extend beyond the video
 class LoadedVideo:
     """Reads each output of a video at most once. Dropping this object frees the arrays."""
 
-    def __init__(self, saved: SavedVideo) -> None:
-        self.saved = saved
+    def __init__(self, saved_video: SavedVideo) -> None:
+        self.saved_video = saved_video
         self._features: dict[str, Features] = {}
 
     def get(self, label: str) -> Features | None:
-        if label in self.saved.outputs and label not in self._features:
-            self._features[label] = self.saved.outputs[label].load()
+        if label in self.saved_video.outputs and label not in self._features:
+            self._features[label] = self.saved_video.outputs[label].load()
         return self._features.get(label)
 
     @property
     def source(self) -> SourceMetadata:
         """The properties of the video track or, if only audio was read, of the audio track."""
-        sources = (output.metadata.source for output in self.saved.outputs.values())
+        sources = (output.metadata.source for output in self.saved_video.outputs.values())
         # Legacy outputs lack `transposed`.
         return max(
             sources, key=lambda source: (bool(source.transposed), source.width is not None, source.fps is not None)
@@ -46,7 +46,7 @@ class LoadedVideo:
     def end_seconds(self) -> float:
         """The declared end of the video, or that of its last time step if the header lacks it or is too short."""
         declared = self.source.duration_seconds
-        labels = self.saved.outputs if declared is None else (SHOTS, QUALITY)  # the others may be slow to load
+        labels = self.saved_video.outputs if declared is None else (SHOTS, QUALITY)  # the others may be slow to load
         loaded = [self.get(label) for label in labels]
         last = max((float(features.end_seconds.max()) for features in loaded if features), default=0.0)
         return declared if declared is not None and last <= declared + HEADER_TOLERANCE_SECONDS else last

@@ -138,10 +138,10 @@ class TableBuilder:
                 yield from self._iter_step_rows(video, self._rows_label)
 
     def _iter_video_row(self, video: LoadedVideo) -> Iterator[SegmentRow]:
-        segment = video.saved.segment
+        segment = video.saved_video.segment
         start = float(segment.start) if segment else None
         end = float(segment.end) if segment and segment.end else None
-        return self._annotate(video, [SegmentRow(video.saved.path, start, end)])
+        return self._annotate(video, [SegmentRow(video.saved_video.path, start, end)])
 
     def _iter_step_rows(self, video: LoadedVideo, label: str) -> Iterator[SegmentRow]:
         """Yield a row for each time step of the feature `label`, which may be `shots`."""
@@ -154,9 +154,9 @@ class TableBuilder:
         times = zip(ranges.starts.tolist(), ranges.ends.tolist(), strict=True)
         for (start, end), cells in zip(times, self._compute_cells(video, ranges), strict=True):
             if are_shots:
-                yield SegmentRow(video.saved.path, start, end, cells, features.fps)
+                yield SegmentRow(video.saved_video.path, start, end, cells, features.fps)
             else:
-                yield SegmentRow(video.saved.path, round(start, 6), round(end, 6), cells)
+                yield SegmentRow(video.saved_video.path, round(start, 6), round(end, 6), cells)
 
     def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
         """Add the columns to the user's rows. These keep their order, although each video is read only once."""
@@ -173,7 +173,7 @@ class TableBuilder:
         starts = np.array([row.start_seconds or 0 for row in rows], float)
         ends = np.array([min(row.end_seconds or last, last) for row in rows], float).clip(min=starts)
         for row, cells in zip(rows, self._compute_cells(video, TimeRanges(starts, ends)), strict=True):
-            yield replace(row, path=video.saved.path, columns={**row.columns, **cells})
+            yield replace(row, path=video.saved_video.path, columns={**row.columns, **cells})
 
     def _compute_cells(self, video: LoadedVideo, ranges: TimeRanges) -> Iterator[dict[str, Any]]:
         columns: dict[str, Sequence[Any]] = {}

@@ -106,7 +106,7 @@ class FrameSampler(Sampler):
     def _ticks(self) -> range:
         """The ticks of the grid that lie in the segment."""
         assert self._rate is not None
-        return self.frame_range.ticks(self._rate)
+        return self.frame_range.select_ticks(self._rate)
 
     def set_segment(self, segment: Segment) -> None:
         """Move the segment's end, before its last frame is pushed. Not with extraction_total, which needs the end."""
@@ -200,7 +200,7 @@ class FrameSampler(Sampler):
                 start = self.frame_range.effective_start(sample.seconds, end)
                 yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
             return
-        filled = rate.ticks(sample.seconds, end)
+        filled = rate.take_ticks(sample.seconds, end)
         ticks = _intersect_ticks(filled, self._ticks)
         self._has_all_ticks = filled.stop >= self._ticks.stop
         grid = ConstantRate(rate.fps, rate.origin)  # a copy, because a gap moves the origin for the later frames
@@ -235,7 +235,7 @@ class FrameSampler(Sampler):
             ticks = range(0)
             if self._has_own_grid:  # every tick before the end of the frame, also one that rounds to a later frame
                 next_tick_seconds = rate.tick_time(rate.first_tick_from(last.end_seconds))
-                ticks = rate.ticks(last.end_seconds, next_tick_seconds)
+                ticks = rate.take_ticks(last.end_seconds, next_tick_seconds)
             yield from self._repeat_at_ticks(last, _intersect_ticks(ticks, self._ticks), rate)
         if not self.num_selected:
             yield last

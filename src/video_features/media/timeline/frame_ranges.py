@@ -109,7 +109,7 @@ class FrameRange:
         since = self.segment.start
         return since if since and self._starts_before(since, start, end) else start
 
-    def ticks(self, grid: ConstantRate) -> range:
+    def select_ticks(self, grid: ConstantRate) -> range:
         """Return the ticks of a sampling grid that lie in the range.
 
         At the video's own rate, ticks stand for frames, and boundaries snap to them in the same way.

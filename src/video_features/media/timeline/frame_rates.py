@@ -50,7 +50,7 @@ class ConstantRate:
         self.origin = origin
         self._next: int | None = None  # the first tick that `ticks` has not handed out
 
-    def ticks(self, start: Fraction, end: Fraction) -> range:
+    def take_ticks(self, start: Fraction, end: Fraction) -> range:
         """Return the ticks that select the frame displayed from `start` to `end`. Call this in presentation order."""
         first = round_half_away((start - self.origin) * self.fps)
         if self._next is not None:
@@ -67,4 +67,4 @@ class ConstantRate:
 
     def all_ticks(self, start: Fraction, end: Fraction) -> range:
         """Return the ticks that frames from `start` to `end` fill. Unlike `ticks`, this keeps no state."""
-        return ConstantRate(self.fps, self.origin).ticks(start, end)
+        return ConstantRate(self.fps, self.origin).take_ticks(start, end)

@@ -179,7 +179,7 @@ def normalize_format(name: str) -> str:
     if name in SUBTITLE_FORMATS:
         raise SettingsError(
             f"{name} cannot hold features; extract speech in the default format, then run "
-            f"`video-features convert OUTPUT_PATH --to {name}`"
+            f"`video-features convert FOLDER --format {name}`"
         )
     raise SettingsError(unknown_name_message("on_extraction (--format)", name, list_short_format_names()))
 

@@ -25,13 +25,13 @@ class ExpectedVideo:
 
     Attributes:
         run: The latest run that was given the video.
-        saved: The video in the output folder, which may have moved since.
+        saved_video: The video in the output folder, which may have moved since.
         outputs: Its outputs of the run's model, in any format and with any settings.
     """
 
     video: Video
     run: RunMetadata
-    saved: SavedVideo | None
+    saved_video: SavedVideo | None
     outputs: list[SavedOutput]
 
 

@@ -72,11 +72,6 @@ class OutputCheck:
     lacks_metadata: bool = False
     match: SourceMatch | None = None
 
-    @property
-    def saved(self) -> SinkResult | None:
-        """The former name of `finished`."""
-        return self.finished
-
 
 def check_output(
     sink: Sink,

@@ -299,7 +299,7 @@ class _LegacyRange(FrameRange):
             return RangePosition.BEFORE
         return RangePosition.AFTER if self.segment.ends_by(start) else RangePosition.INSIDE
 
-    def ticks(self, grid: ConstantRate) -> range:
+    def select_ticks(self, grid: ConstantRate) -> range:
         return self.segment.select_ticks(range(-UNBOUNDED_TICKS, UNBOUNDED_TICKS), grid.fps, grid.origin)
 
 

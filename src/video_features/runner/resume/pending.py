@@ -37,7 +37,7 @@ def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[
         for expected in group.iter_videos(index):
             logged = group.get_latest_outcome(expected.video)
             if logged is not None and logged.status == "failed":
-                if expected.saved is not None and expected.outputs and not expected.saved.is_changed:
+                if expected.saved_video is not None and expected.outputs and not expected.saved_video.is_changed:
                     continue  # the run had other settings, and was refused
                 reason = logged.reason.removeprefix(f"{logged.location}: ")
                 yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
@@ -60,7 +60,7 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
     """Yield the videos where they are now, with the output names that they have or that their runs would give them."""
     by_run = defaultdict[int, list[ExpectedVideo]](list)
     for expected in videos:
-        saved_video = expected.saved
+        saved_video = expected.saved_video
         if saved_video is None or not expected.outputs or not saved_video.sources[0].metadata.is_local:
             by_run[id(expected.run)].append(expected)
             continue

@@ -1,0 +1,94 @@
+"""Describes how a metric was computed, for the methods section of a paper."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from ...errors import pluralize
+from ...outputs.provenance import get_library_versions
+from .base import MIN_GROUPS, Metric
+from .comparability import SetMetadata
+from .comparison import Score, format_score
+from .metric_inputs import ComparedSet
+from .standards import Standard
+
+SHA256_PATTERN = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")  # the group is the part that is shown
+
+
+def describe_protocol(
+    results: Mapping[Metric, Mapping[str, Score]], real: ComparedSet | None, fake: ComparedSet, forced: Sequence[str]
+) -> str:
+    """Describe what all metrics share, followed by one line for each metric."""
+    standard = next(iter(results)).context.standard
+    scores = [score for named in results.values() for score in named.values()]
+    sets = [(fake, "generated")]
+    if real:
+        sets.append((real, "reference"))
+    sizes = [_describe_size(side, side.count_samples(), side.metadata.videos, role) for side, role in sets]
+    lines = [f"Embeddings: {_describe_features(standard, fake)}.", f"Samples: {' against '.join(sizes)}."]
+    for metric, named in results.items():
+        own_deviations = [text for text in metric.deviations() if not (standard and text in standard.deviations)]
+        line = f"{', '.join(named)}: {metric.formula}."
+        for side, role in sets:
+            sampled = side.count_samples(sampled=True)
+            if role in metric.sampled_sets and sampled < side.count_samples():
+                line += f" Uses {sampled:,} random {role} embeddings."
+        if own_deviations:
+            line += f" Non-standard: {'; '.join(own_deviations)}."
+        lines.append(line)
+    if standard and standard.deviations and any(metric.standard_name(standard) for metric in results):
+        lines.append(f"Non-standard variant of {standard.name}: {'; '.join(standard.deviations)}.")
+    if any(score.interval for score in scores):
+        lines.append(f"Intervals: 95%, {_describe_bootstrap(real)}.")
+    if any(score.baseline is not None for score in scores):
+        lines.append("Baselines: what real videos would score at these sample sizes, estimated from the reference.")
+    if forced:
+        lines.append(f"Compared despite these mismatches: {'; '.join(forced)}.")
+    return "\n".join([*lines, f"Computed with video_features {get_library_versions()['video_features']}."])
+
+
+def describe_method(
+    score: Score, metric: Metric, real: ComparedSet | None, fake: ComparedSet, forced: Sequence[str]
+) -> str:
+    """Describe one result in a self-contained sentence."""
+    standard = metric.context.standard
+    text = f"{score.name} = {format_score(score.value)}"
+    if score.interval:
+        text += f" (95% interval {' to '.join(map(format_score, score.interval))}, {_describe_bootstrap(real)})"
+    text += f": {metric.formula}, on {_describe_features(standard, fake)}, "
+    text += f"for {_describe_size(fake, score.rows[1], score.videos[1], 'generated')}"
+    if real and metric.is_distance:
+        text += f" against {_describe_size(real, score.rows[0], score.videos[0], 'reference')}"
+    text += f", computed with video_features {get_library_versions()['video_features']}."
+    if score.deviations:
+        name = standard and metric.standard_name(standard)
+        heading = f"Non-standard variant of {name}" if name else "Non-standard"
+        text += f" {heading}: {'; '.join(score.deviations)}."
+    if forced:
+        text += f" Compared despite these mismatches: {'; '.join(forced)}."
+    return text
+
+
+def _describe_bootstrap(real: ComparedSet | None) -> str:
+    videos = "videos" if real and len(real.groups) >= MIN_GROUPS else "the generated videos"
+    return f"half-sample bootstrap over {videos}"
+
+
+def _describe_features(standard: Standard | None, side: ComparedSet) -> str:
+    return standard.description if standard and not standard.deviations else _describe_embeddings(side.metadata)
+
+
+def _describe_size(side: ComparedSet, samples: int, videos: int, role: str) -> str:
+    noun = "random embedding" if samples < side.count_samples() else "embedding"
+    return f"{pluralize(samples, noun)} of {pluralize(videos, f'{role} video')}"
+
+
+def _describe_embeddings(metadata: SetMetadata) -> str:
+    provenance = metadata.made_by[0]
+    details = [f"{name}={value}" for name, value in provenance.settings.items() if value and name != "model_name"]
+    if weights := provenance.weights.get(metadata.key):
+        details.append(f"weights SHA-256 {weights.sha256[:12]}")
+    details = [SHA256_PATTERN.sub(r"\1", text) for text in details]
+    key = "" if metadata.key == provenance.feature else f"{metadata.key} "
+    return f"the {metadata.width}-d {key}features of {provenance.model_label} ({', '.join(details) or 'no metadata'})"
