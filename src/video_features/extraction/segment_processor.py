@@ -71,7 +71,8 @@ class SegmentProcessor:
         self._on_frame = on_frame
         self._items: list[InputItem] = []  # selected, but too few for a chunk
         self._frame_size: tuple[int, int] | None = None
-        first_runners = [inference.get_runner(stream.chain()[0]) for stream in streams]
+        chains = [stream.chain() for stream in streams]  # empty for a stream without a model
+        first_runners = [inference.get_runner(chain[0]) for chain in chains if chain]
         chunk_size = max((runner.chunk_size for runner in first_runners), default=1)
         # Sparse frames arrive slowly, so each is sent on without waiting for the next.
         self._max_chunk_size = 1 if build_frame_filter([sampler]) else chunk_size

@@ -154,11 +154,11 @@ class NumpySession:
         return output
 
 
-def stack_inputs(inputs: Sequence[Any], stack: Callable[[Sequence[Any]], Any]) -> Any:
+def stack_inputs(rows: Sequence[Any], stack: Callable[[Sequence[Any]], Any]) -> Any:
     """Collate inputs of the same nested structure into one batch, by calling `stack` on corresponding leaves."""
-    if isinstance(inputs[0], (list, tuple)):
-        return [stack_inputs(parts, stack) for parts in zip(*inputs, strict=True)]
-    return stack(inputs)
+    if isinstance(rows[0], (list, tuple)):
+        return [stack_inputs(parts, stack) for parts in zip(*rows, strict=True)]
+    return stack(rows)
 
 
 def stack_arrays(arrays: Sequence[Array]) -> Array:
