@@ -66,7 +66,7 @@ def commands(block: str) -> list[list[str]]:
 
 
 def inline_commands(page: str) -> list[list[str]]:
-    """Return the commands in the text of a page, such as `video-features status OUTPUT_PATH`."""
+    """Return the commands in the text of a page, such as `video-features status FOLDER`."""
     text = BLOCK.sub("", page)
     return [
         words for code in re.findall(r"`((?:video-features|python main\.py) [^`]+)`", text) if (words := _words(code))
@@ -113,7 +113,8 @@ class Runner:
     head = None
 
     def __init__(self, stream: Stream, placement: Placement) -> None:
-        self.device, self.runtime = placement.device, FakeRuntime(stream)
+        self.device, self.precision = placement.device, placement.precision
+        self.runtime = FakeRuntime(stream)
 
     def __call__(self, rows: Sequence[Any], size: int | None = None) -> tuple[Any, Any]:
         return self.runtime.forward(rows)
@@ -258,7 +259,7 @@ def run_examples(name: str, page: str, folder: Path, session: dict[str, Any] | N
     code = "".join(text for _, text in blocks(page, "python"))
     for root in ("output", "features"):  # outputs that the page reads, perhaps without a command for them
         if read := [feature for feature in registry.names() if re.search(rf"{root}/{feature}\b", code)]:
-            words = ["video-features", "extract", ",".join(read), "a.mp4", "video.mp4", "--output-path", root]
+            words = ["video-features", "extract", ",".join(read), "a.mp4", "video.mp4", "-o", root]
             assert run(words, folder) == 0
     session = {} if session is None else session
     session |= {"__name__": "example", "frames": np.zeros((50, 64, 64, 3), np.uint8)}
