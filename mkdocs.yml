@@ -10,6 +10,9 @@ nav:
   - Installation: install.md
   - Concepts: concepts.md
   - Features: features/index.md # docs/generator/site_hook.py lists the features here
+  - Hugging Face models: hugging-face.md
+  - Feature settings: feature-settings.md
+  - Unusual files: media.md
   - Run settings: settings.md
   - Results and datasets: results.md
   - Many videos and clusters: runs.md

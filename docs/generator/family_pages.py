@@ -20,7 +20,7 @@ from family_info import (
 )
 from figures import draw_windows
 
-from video_features._utils.option_names import preferred_option
+from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import Extractor
 from video_features.weights import Weights
 
@@ -101,12 +101,12 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
         return
     yield (
         "Shapes depend on the checkpoint; `--dry-run` prints them. "
-        "See the [supported architectures](index.md#hugging-face-models)."
+        "See the [supported architectures](../hugging-face.md)."
     )
 
 
 def _describe_length(extractor: Extractor) -> str:
-    link = "See [sampling](index.md#sampling-and-output-length)."
+    link = "See [sampling](../feature-settings.md#sampling-and-output-length)."
     if extractor.audio is not None:
         audio = extractor.audio
         window = audio.size / audio.rate
@@ -126,7 +126,7 @@ def _format_settings(settings: dict[str, Any]) -> str:
 def _render_example(info: FamilyInfo) -> Iterator[str]:
     settings = {**info.required, **info.example}
     options = " ".join(f"{preferred_option(name)} {value}" for name, value in settings.items())
-    arguments = ", ".join(f"{name}={value!r}".replace("'", '"') for name, value in settings.items())
+    arguments = ", ".join(f"{ALIASES.get(name, name)}={value!r}".replace("'", '"') for name, value in settings.items())
     key = info.extractor().streams[0].key if info.shapes_are_known else info.name
     yield "## Example"
     yield f"```sh\nvideo-features extract {info.name} video.mp4 {options} -o features\n```"

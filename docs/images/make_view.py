@@ -32,7 +32,7 @@ def main() -> None:
         paths = [shutil.copy(packaged_video(name), folder) for name in VIDEOS]
         os.chdir(folder)
         features = Path("features")
-        for outcome in extract(paths, "timm", model_name=MODEL, show_pred=True, output_path=features):
+        for outcome in extract(paths, "timm", model=MODEL, show_pred=True, output=features):
             print(outcome.location, outcome.status)
         with prepare_server(features, port=0) as (address, server, listening):
             thread = threading.Thread(target=server.run, args=[[listening]])

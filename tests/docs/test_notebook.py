@@ -22,7 +22,7 @@ def test_the_notebook_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert "video_features[demo]" in install.source
     notebook.cells.remove(install)
     for cell in notebook.cells:  # OpenVINO would take several seconds to convert the model
-        cell.source = cell.source.replace('output_path="features"', 'output_path="features", runtime="torch"')
+        cell.source = cell.source.replace('output="features"', 'output="features", runtime="torch"')
     monkeypatch.delenv("MPLBACKEND")  # the kernel shows figures inline
     monkeypatch.setenv("IPYTHONDIR", str(tmp_path / "ipython"))
     NotebookClient(notebook, timeout=120, resources={"metadata": {"path": str(tmp_path)}}).execute()
