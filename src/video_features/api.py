@@ -46,6 +46,7 @@ from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
 from .settings.parsing import get_setting_names
+from .settings.recipes import find_recipe
 from .storage.write_guard import WriteGuard
 
 __all__ = [
@@ -431,9 +432,11 @@ def _drop_defaults(**keywords: Any) -> dict[str, Any]:
 
 
 def _rename_to_settings(keywords: Mapping[str, Any], features: str | Sequence[str] | None) -> dict[str, Any]:
-    """Give `output`, `format` and `colors` the names of their settings. `Request` does so for `model` and `fps`."""
+    """Give `output` and `format` the names of their settings. `Request` does so for `model`, `fps` and `colors`."""
     settings = dict(keywords)
-    for setting in ("output_path", "on_extraction", "colours"):
+    if features is None and settings.get("recipe") is not None:
+        features = find_recipe(settings["recipe"]).features
+    for setting in ("output_path", "on_extraction"):
         keyword = ALIASES[setting]
         if keyword not in settings or _has_setting(features, keyword):  # a plug-in's own setting takes precedence
             continue

@@ -384,6 +384,16 @@ def test_split_folders_train_on_one_and_evaluate_on_the_other(held_out):
     assert again.evaluations == result.evaluations and "trained on" not in " ".join(again.warnings)
 
 
+def test_test_folder_is_never_trained_on_silently():
+    for number, letter in enumerate("aabb"):
+        save(f"data/test/{letter}/v{number}", one_hot(letter))
+    with pytest.raises(SettingsError, match="only held-out videos have features"):
+        classify("out", "data/")
+    for letter in "ab":
+        save(f"data/train/{letter}/w{letter}", one_hot(letter))
+    assert "train and test are pooled" in " ".join(classify("out", ["data/test/", "data/train/"]).warnings)
+
+
 def test_test_folder_is_preferred_to_validation_folder():
     for split in ("train", "val", "test"):
         for label in "ab":

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import copy
+import dataclasses
 import functools
 from collections.abc import Callable
 from typing import Any
@@ -52,5 +54,23 @@ def _stream_to_released_destination(table: Callable[..., Any]) -> Callable[..., 
 
 
 def adapt_duplicates(duplicate_pairs: Any) -> None:
-    """Adapt the results."""
-    adapt_class(duplicate_pairs.Pair, RENAMED_PAIR_FIELDS)
+    """`dataclasses.asdict` and pandas keep seeing the released fields of `Pair`, which the table of pairs also has."""
+    cls = duplicate_pairs.Pair
+    construct = cls.__init__
+
+    def rename(values: dict[str, Any]) -> dict[str, Any]:
+        # A current name takes precedence, as `dataclasses.replace` also passes every released one.
+        released = {new: values[old] for old, new in RENAMED_PAIR_FIELDS.items() if old in values}
+        return released | {name: value for name, value in values.items() if name not in RENAMED_PAIR_FIELDS}
+
+    def initialize(self: Any, *arguments: Any, **keywords: Any) -> None:
+        construct(self, *arguments, **rename(keywords))
+
+    adapt_class(cls, RENAMED_PAIR_FIELDS)
+    cls.__init__ = functools.wraps(cls.__init__)(initialize)
+    cls.__setstate__ = lambda self, state: vars(self).update(rename(state))
+    released_names = {new: old for old, new in RENAMED_PAIR_FIELDS.items()}
+    fields = list(map(copy.copy, dataclasses.fields(cls)))
+    for field in fields:
+        field.name = released_names.get(field.name, field.name)
+    cls.__dataclass_fields__ = {field.name: field for field in fields}

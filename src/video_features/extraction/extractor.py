@@ -401,8 +401,9 @@ def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list
     pipelines = []
     unfed = []  # those that did not get their frames from a shot detector's pass
     for extractor in extractors:
-        if extractor.deferred_load is not None:
-            extractor.deferred_load()
+        load = extractor.deferred_load  # another thread may reset it
+        if load is not None:
+            load()
         shots = None
         if extractor.segmenter is not None:
             detector = extractor.segmenter.create_pipeline(source, Staging(), batcher)

@@ -214,10 +214,10 @@ def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Locat
         return []
     candidates = {path for path in subfolders if not _is_ignored_folder(path, output_path)}
     frame_folders = set(filter(_contains_frames, candidates))
-    others = sorted(candidates - frame_folders)
+    others = candidates - frame_folders
     if frame_folders and others:
         text = "%s: skipped %s without frames, such as %s; --pattern '**/' finds frame folders at any depth"
-        log.warning(text, folder, pluralize(len(others), "subfolder"), escape_unprintable(others[0].name))
+        log.warning(text, folder, pluralize(len(others), "subfolder"), escape_unprintable(min(others).name))
     return list(frame_folders)
 
 

@@ -162,7 +162,7 @@ class SegmentFile:
         try:
             videos, self.is_label_file = read_segments(file, source_fps)
         except SettingsError as error:
-            if is_remote(file) or path_exists(file):
+            if is_remote(file) or path_exists(os.path.expanduser(file)):  # noqa: PTH111  # never raises
                 raise
             expected = f"{', '.join(SEGMENTING_FEATURES)}, or a table of path, start_seconds and end_seconds"
             raise SettingsError(f"{error}; expected {expected}") from None  # perhaps a typo, such as `shot`

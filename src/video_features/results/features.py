@@ -43,10 +43,10 @@ class Features:
         values: `{key: (N, …)}` as stored: float32 by default, and memory-mapped if loaded from `.npy` files. For a
             model with a single output, the key is the feature name.
         start_seconds: float64 (N,). The start of each step, from the start of the container. Without
-            `extraction_fps`, it is the presentation time of the step's first frame. With it, it is a point of the
+            `fps`, it is the presentation time of the step's first frame. With it, it is a point of the
             sampling grid, and the frame is the one that FFmpeg's `fps` filter selects there.
         end_seconds: float64 (N,). The end of each step.
-        fps: The rate of the sampled frames: `extraction_fps`, or else the source's average rate. For audio, the number
+        fps: The rate of the sampled frames: the setting `fps`, or else the source's average rate. For audio, the number
             of steps per second.
         padded_frames: int64 (N,) with `tail="pad"`, else None. For video, how many frames of each step repeat the last
             frame. For audio, how many spectrogram frames extend past the end of the audio.

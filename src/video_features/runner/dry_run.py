@@ -61,7 +61,7 @@ class Plan:
         reasons: For each feature that would fail, the reason.
         not_applicable: For each feature whose video or audio track is missing, the reason. If that applies to all
             features, they are in `reasons` instead.
-        change: With an `output_path`, what has happened to the video since then, as in `Outcome.change`.
+        change: With an output folder, what has happened to the video since then, as in `Outcome.change`.
     """
 
     location: str

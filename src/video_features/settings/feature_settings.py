@@ -101,8 +101,8 @@ class FeatureSettings:
     )
     precision: Precision = setting(
         "fp32",
-        "Inference precision: fp32, bf16 or fp16. bf16 is for GPUs and for CPUs with AVX-512 BF16 or AMX: about twice "
-        "as fast, but most models are accurate to only 2 or 3 digits. fp16 is for GPUs: about 3 digits.",
+        "Inference precision: fp32, bf16 or fp16. bf16 is for GPUs and for CPUs with AVX-512 BF16 or AMX: faster "
+        "there, but most models are accurate to only 2 or 3 digits. fp16 is for GPUs: about 3 digits.",
         changes_model=False,
     )
     tf32: bool = setting(

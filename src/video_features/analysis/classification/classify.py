@@ -170,10 +170,10 @@ def classify(
         smooth_seconds = chosen.classifier.smooth_seconds
     predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
     warnings = [*known.warnings, *chosen.warnings]
-    if output is not None and not videos:
-        warnings.append("every video has labels, so there are no predictions; --predict all predicts these videos too")
     for warning in warnings:
         log.warning(escape_unprintable(warning))
+    if output is not None and not videos:
+        log.warning("every video has labels, so there are no predictions; --predict all predicts these videos too")
     result = Classification(
         feature=chosen.feature,
         evaluations=tuple(chosen.evaluations),
@@ -237,6 +237,8 @@ def _train(
         )
 
     training, held_out = labels.split()
+    if not training.ranges:
+        raise SettingsError("only held-out videos have features; extract those in train/CLASS, or give --classifier")
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
     usable = _select_usable(all_samples, labels.warnings)
     warnings = [text for samples in all_samples for text in samples.warnings]
@@ -249,6 +251,8 @@ def _train(
     if held_out.ranges:
         tests = {name: collect(name, samples.feature_set, samples.key, held_out) for name, samples in usable.items()}
         evaluations = _test_features(usable, tests, method, warnings)
+        if len(evaluations) > 1:
+            warnings.append("the best feature is chosen on the held-out videos, so its accuracy is somewhat too high")
     else:
         group_folds = assign_folds(list(usable.values()), folds)
         results = [cross_validate(samples, method, group_folds, progress) for samples in usable.values()]
@@ -397,6 +401,8 @@ def _iter_cross_validation_caveats(samples: Samples, *, is_evaluated: bool) -> I
 def _iter_held_out_caveats(classifier: Classifier, held_out: Samples) -> Iterator[str]:
     yield from held_out.warnings
     training_videos = set(classifier.training_videos)
+    if not training_videos:
+        yield "the classifier's file does not list its training videos, so check that none of them is evaluated here"
     leaked = [path for path, digest in hash_videos(held_out).items() if digest in training_videos]
     if leaked:
         yield (

@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from pathlib import Path, PurePosixPath
+from pathlib import Path, PurePath, PurePosixPath
 from typing import Literal
 
 import numpy as np
@@ -44,7 +44,7 @@ Per = Literal["step", "video"]
 CoveredStep = tuple[int, tuple["LabeledRange", ...]]
 
 TRAIN_SPLIT = "train"
-HELD_OUT_SPLITS = ("test", "val", "validation")  # the first one that exists is evaluated
+HELD_OUT_SPLITS = ("test", "val", "valid", "validation")  # the first one that exists is evaluated
 
 
 @dataclass(frozen=True)
@@ -146,6 +146,7 @@ def read_labels(
 ) -> Labels:
     """Read segment tables, or the names of a folder's subfolders. Raises SettingsError if no output gets a label."""
     labels = Labels(index)
+    folder_names = set()
     for source in sources if isinstance(sources, list | tuple) else [sources]:
         if isinstance(source, SegmentTable):
             _add_table(labels, source, "labels", label_column, group_column)
@@ -155,9 +156,12 @@ def read_labels(
             if group_column is not None:
                 raise SettingsError("--group names a column, and folders have none; use a table with path and label")
             _add_folder_names(labels, parse_location(source))
+            folder_names.add(PurePath(source).name.lower())
         else:
             table = read_segment_table(source, source_fps, video_root, allow_names=True)
             _add_table(labels, table, display_location(os.fspath(source)), label_column, group_column)
+    if {TRAIN_SPLIT, HELD_OUT_SPLITS[0]} <= folder_names:
+        labels.warnings.append("the folders train and test are pooled; to hold test out, pass only their parent folder")
     if labels.unmatched:
         count = pluralize(len(labels.unmatched), "labeled video")
         missing = f"no saved features for {count}, such as {min(labels.unmatched)}"
@@ -276,7 +280,7 @@ def _add_splits(labels: Labels, root: Location, class_folders: Mapping[SavedVide
     for video, (split, label) in class_folders.items():
         if split.lower() in (TRAIN_SPLIT, held_out_split):
             labels.add(video, LabeledRange(label))
-        if split.lower() == held_out_split and TRAIN_SPLIT in splits:
+        if split.lower() == held_out_split:
             labels.held_out.add(video)
     used = " or ".join(f"{split}/CLASS" for split in (TRAIN_SPLIT, held_out_split) if split in splits)
     for video in labels.index.videos:

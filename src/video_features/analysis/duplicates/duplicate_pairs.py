@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, astuple, dataclass
+from dataclasses import astuple, dataclass
 from typing import Any
 
 from ...media.video_spec import Video
@@ -90,8 +90,8 @@ class Duplicates:
         """Return the result as a JSON-serializable dict."""
         return {
             **vars(self),
-            "samples": [asdict(sample) for sample in self.samples],
-            "pairs": [asdict(pair) for pair in self.pairs],
+            "samples": [{**vars(sample), "pairs": _to_dicts(sample.pairs)} for sample in self.samples],
+            "pairs": _to_dicts(self.pairs),
             "keep": [
                 {
                     "path": video.path,
@@ -130,3 +130,7 @@ def _is_report_file(storage: Storage, name: str) -> bool:
     pairs_files = (f"pairs.{format}" for format in REPORT_FORMATS)
     has_pairs = any(storage.size(file) and _is_report_file(storage, file) for file in pairs_files)
     return has_pairs and columns == [*SEGMENT_COLUMNS, *KEEP_COLUMNS]
+
+
+def _to_dicts(pairs: tuple[Pair, ...]) -> list[dict[str, Any]]:
+    return [dict(vars(pair)) for pair in pairs]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -83,7 +84,8 @@ def compare(
     classes = _parse_metrics(metrics or ())
     if ddof not in (None, 0, 1):
         raise SettingsError(f"ddof must be 0 or 1, got {ddof}")
-    check_number("sample_rows", sample_rows, minimum=2)
+    if sample_rows != math.inf:  # all embeddings
+        check_number("sample_rows", sample_rows, minimum=2)
     if output is not None and not fspath(output).endswith(SUMMARY_SUFFIX):
         raise SettingsError(f"--output must end with {SUMMARY_SUFFIX}, got {fspath(output)!r}")
     guard = WriteGuard(reference, generated, texts, folder_inputs(reference), folder_inputs(generated))

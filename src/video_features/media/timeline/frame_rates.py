@@ -48,7 +48,7 @@ class ConstantRate:
     def __init__(self, fps: Fraction, origin: Fraction = Fraction(0)) -> None:
         self.fps = fps
         self.origin = origin
-        self._next: int | None = None  # the first tick that `ticks` has not handed out
+        self._next: int | None = None  # the first tick that `take_ticks` has not handed out
 
     def take_ticks(self, start: Fraction, end: Fraction) -> range:
         """Return the ticks that select the frame displayed from `start` to `end`. Call this in presentation order."""
@@ -66,5 +66,5 @@ class ConstantRate:
         return math.ceil((seconds - self.origin) * self.fps)
 
     def all_ticks(self, start: Fraction, end: Fraction) -> range:
-        """Return the ticks that frames from `start` to `end` fill. Unlike `ticks`, this keeps no state."""
+        """Return the ticks that frames from `start` to `end` fill. Unlike `take_ticks`, this keeps no state."""
         return ConstantRate(self.fps, self.origin).take_ticks(start, end)

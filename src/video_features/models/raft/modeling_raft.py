@@ -81,6 +81,7 @@ class Raft(nn.Module):
         for _ in range(self.updates):
             local_correlations = look_up_correlations(pyramid, target, offsets)
             hidden, delta_flow = update(hidden, context, local_correlations, target - origin)
+            del local_correlations  # 40 MB per pair of 1080p frames
             target = target + delta_flow
         return self._upsample(target - origin, hidden), None
 
