@@ -43,12 +43,12 @@ def compare_embeddings() -> None:
     for model in MODELS:
         embeddings = {}
         with simulated_bf16_cpu():
-            for precision in ("fp32", "bf16"):
+            for precision in ("bf16", "fp32"):
                 extractor = load(model, fps=0.5, device="cpu", runtime="torch", precision=precision)
                 parts = [extractor.extract(harness.footage(name)).embeddings for name in FOOTAGE]
                 embeddings[precision] = np.concatenate(parts)
         cosine = harness.min_cosine(embeddings["bf16"], embeddings["fp32"])
-        rows.append([f"`{model}`", f"{cosine:.4f}", "yes" if "precision" in extractor.fast_settings else "no"])
+        rows.append([f"`{model}`", f"{cosine:.4f}", "yes" if extractor.fast_choices.tolerates_bf16 else "no"])
     harness.print_table(["model", "min cosine of bf16", "`--fast` uses bf16"], rows)
 
 

@@ -84,10 +84,10 @@ def test_fast_finds_the_same_cuts_and_shares_a_folder(bikes: Path, tmp_path: Pat
     (outcome,) = extract(bikes, "shots", fast=True, output_path=tmp_path)
     assert in_frames(outcome.features) == [[first, last + 1] for first, last in SCENES["bikes"]]
     assert outcome.features.record["settings"].items() >= {"window_frames": 300, "shrink_yuv": True}.items()
-    # Features by shot take the saved shots, also without `fast` and from the saved config.
+    # Features by shot take the saved shots, also without `fast`.
     outcomes = extract(bikes, "tf_efficientnet_lite0", per="shot", fps=1, output_path=tmp_path)
     assert [(one.status, len(one.features)) for one in outcomes] == [("skipped", 6), ("done", 6)]
-    (again,) = extract(bikes, "shots", fast=True, window_frames=300, shrink_yuv=True, output_path=tmp_path)
+    (again,) = extract(bikes, "shots", fast=True, output_path=tmp_path)
     assert again.status == "skipped"
 
 

@@ -62,6 +62,17 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
     assert choose_batch_size(stream, extractor.get_runner(stream).model, None) == 8
 
 
+def test_given_settings_are_kept_also_by_the_saved_config(vit, videos, tmp_path):
+    for name, given, expected in [("free", {}, "bf16"), ("given", {"precision": "fp32"}, "fp32")]:
+        (first,) = run(videos[:1], vit, tmp_path / name, has_bf16=True, fast=True, **given)
+        (config,) = (tmp_path / name).rglob("*.yaml")
+        with simulated_bf16_cpu():
+            arguments = ["extract", "--config", config, *videos, "-o", tmp_path / name]
+            assert CliRunner().invoke(cli, list(map(str, arguments))).exit_code == 0
+        second = load_features(tmp_path / name, video="b")
+        assert first.features.record["settings"]["precision"] == second.record["settings"]["precision"] == expected
+
+
 @pytest.mark.parametrize(("capability", "precision"), [(75, "fp32"), (80, "bf16")])  # Turing, Ampere
 def test_gpu_needs_ampere(capability, precision, vit, monkeypatch):
     monkeypatch.setattr(model_runner, "query_gpus", lambda: [NvidiaGpu("GPU", capability, 0, (12, 4))])

@@ -45,7 +45,7 @@ def _stream_to_released_destination(table: Callable[..., Any]) -> Callable[..., 
 
     @functools.wraps(table)
     def adapted(*arguments: Any, **keywords: Any) -> Any:
-        if keywords.get("save_to") is None:
+        if keywords.get("save_to") is None or "output" in keywords:
             return table(*arguments, **keywords)
         with open_table(*arguments, **rename_keywords(keywords, FOLDER_AND_OUTPUT)):
             return None

@@ -132,6 +132,9 @@ def _extend_signature(
 def adapt_function(function: Callable[..., Any], renamed: Mapping[str, str]) -> Callable[..., Any]:
     @functools.wraps(function)
     def adapted(*arguments: Any, **keywords: Any) -> Any:
+        for old, new in renamed.items():
+            if old in keywords and new in keywords:
+                raise TypeError(f"{function.__name__}() got both {new} and {old}, its former name")
         return function(*arguments, **rename_keywords(keywords, renamed))
 
     vars(adapted)["__signature__"] = _extend_signature(inspect.signature(function), renamed, {})

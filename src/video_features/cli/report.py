@@ -53,14 +53,14 @@ def run_and_report(
     summary = RunSummary(job.total, len(job.names), began, job.root)
     observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
     suggester = FileSuggester()
-    extracted: Outcome | None = None
+    extracted: dict[str, Outcome] = {}
     try:
         with logging_redirect_tqdm(tqdm_class=tqdm):
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
             for outcome in job.outcomes(observer):
                 summary.add(outcome)
                 if outcome.status == "done":
-                    extracted = outcome
+                    extracted[outcome.extractor_name] = outcome
                 pending.append(outcome)
                 if len(pending) < len(job.names):
                     continue
@@ -82,8 +82,7 @@ def run_and_report(
         if as_json or summary.has_outcomes:
             _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
         raise
-    if extracted is not None:
-        job.convert_in_background(extracted)
+    job.convert_in_background(extracted)
     summary.finish(job.num_missing, job.num_pruned)
     if as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")

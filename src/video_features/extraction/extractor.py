@@ -30,15 +30,16 @@ from ..results import Features
 from ..results.transcript import split_sentences
 from ..runtimes.base import ModelSpec, Placement
 from ..runtimes.devices import Device
-from ..runtimes.model_runner import has_native_bf16, resolve_runtime, starts_in_pytorch
+from ..runtimes.model_runner import resolve_runtime, starts_in_pytorch
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
-from ..settings.feature_settings import get_segmentation_settings, is_fast, select_at_default
+from ..settings.feature_settings import get_segmentation_settings, is_fast
 from ..settings.parsing import get_model_name, parse_settings
 from ..settings.visual_settings import FirstClipSettings, explain_per_frame_setting, get_keyframe_gaps, get_min_change
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command
 from .batching import Batcher
+from .fast_mode import FastChoices
 from .pipeline import FeaturePipeline, feed_pipelines
 from .sampling.adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
 from .sampling.audio_sampler import AudioSampler
@@ -78,7 +79,7 @@ class Extractor:
         splitting: For audio models whose windows depend on the content. `audio` is then the longest window.
         requested_settings: What it was built from. `settings` adds defaults, and names a checkpoint folder without
             its path.
-        fast_settings: The values that `fast` may give to settings.
+        fast_choices: What the setting `fast` changes, or would change.
         segmenter: The extractor of `shots` or `speech`, set on loading if `segments` is "shots" or "sentences".
         table: The segment table, set on loading if `segments` is a file.
         restore: Set by `load`. Recreates the extractor from its settings, and is pickled in its place.
@@ -93,7 +94,7 @@ class Extractor:
     splitting: AudioSplitting | None = field(default=None, repr=False)
     name: str = field(default="", init=False, repr=False, compare=False)
     requested_settings: FeatureSettings | None = field(default=None, init=False, repr=False, compare=False)
-    fast_settings: dict[str, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
+    fast_choices: FastChoices = field(default_factory=FastChoices, init=False, repr=False, compare=False)
     segmenter: Extractor | None = field(default=None, init=False, repr=False)
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
     restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)
@@ -135,7 +136,7 @@ class Extractor:
         placement = self.placement(device)
         self._placement = placement
         if is_fast(self.settings):
-            log.info("%s: %s", self.name, self._describe_fast_choice())
+            log.info("%s: %s", self.name, self.fast_choices.describe(device))
         if device.type != "cpu":
             use_all_cores()
         self._decoding_gpu = _choose_decoding_gpu(self.settings, device)
@@ -163,27 +164,10 @@ class Extractor:
         settings = self.settings
         precision = settings.precision
         if is_fast(settings):
-            precision = self.find_faster_settings(device).get("precision", precision)
+            precision = self.fast_choices.select_for(device).get("precision", precision)
         placement = Placement(device, settings.runtime, precision, settings.tf32)
         resolve_runtime(placement)
         return placement
-
-    def find_faster_settings(self, device: Device) -> dict[str, Any]:
-        """Return the settings that `fast` would still change on `device`."""
-        faster = select_at_default(self.settings, self.fast_settings)
-        if "precision" in faster and not has_native_bf16(device):
-            del faster["precision"]
-        return faster
-
-    def _describe_fast_choice(self) -> str:
-        provenance = self.provenance()
-        choices = [f"{name}={provenance.settings[name]}" for name in provenance.fast or ()]
-        text = f"fast uses {', '.join(choices)}" if choices else "fast changes nothing"
-        if "precision" not in self.fast_settings:
-            return f"{text}; the model is not known to keep its accuracy in bf16"
-        if provenance.settings["precision"] == "fp32":
-            return f"{text}; the device has no bf16"
-        return text
 
     def list_first_runs(self, device: Device) -> list[ModelSpec]:
         """Return the models that have never run, and would therefore start in PyTorch instead of OpenVINO."""
@@ -329,19 +313,8 @@ class Extractor:
                 settings["per"] = per
             compared = self.segmenter.provenance().get_compared_settings()
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
-        fast = self._find_defaults_replaced_by_fast(settings)
+        fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
         return Provenance(self.feature, settings, weights, get_library_versions(), fast)
-
-    def _find_defaults_replaced_by_fast(self, recorded: dict[str, Any]) -> dict[str, Any] | None:
-        """Return what the metadata would have without `fast` for each setting that it changed. None if it is off."""
-        if not is_fast(self.settings):
-            return None
-        replaced = {}
-        for name, value in self.fast_settings.items():
-            if recorded.get(name) == value:
-                setting = self.settings.__dataclass_fields__[name]
-                replaced[name] = setting.default if setting.metadata["is_recorded_by_default"] else None
-        return replaced
 
     @property
     def extras(self) -> ExtraFiles:

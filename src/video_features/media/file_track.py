@@ -270,7 +270,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     A track stops when the caller removes it from `tracks`. Raises MediaError if the container cannot be read.
     """
     reading = {track.stream: track for track in active}
-    ends: dict[Any, int] = {}
+    ends: dict[Any, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
     read_error: Exception | None = None
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.

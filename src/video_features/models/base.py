@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, Window, as_clip
+from ..extraction.fast_mode import FastChoices, select_replaceable
 from ..media.timeline.frame_rates import as_fraction
 from ..runtimes.base import Array
 from ..settings import (
@@ -35,7 +36,7 @@ from ..settings import (
     setting,
     unknown_name_message,
 )
-from ..settings.feature_settings import is_fast, select_at_default
+from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name, get_model_setting
 from ..weights import Weights, select_weights
 
@@ -164,14 +165,13 @@ class ModelFamily(ABC):
         """Build the extractor for these settings, without loading weights."""
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
-        if is_fast(settings):
-            settings = replace(settings, **select_at_default(settings, cls.fast_settings))
-        model = cls(settings)
+        faster = select_replaceable(settings, cls.fast_settings)
+        model = cls(replace(settings, **faster) if is_fast(settings) else settings)
         model.predicts = predict
-        extractor = model.create_extractor()
-        extractor.fast_settings = dict(cls.fast_settings)
         if model.tolerates_bf16:  # applied on loading, since it depends on the device
-            extractor.fast_settings["precision"] = "bf16"
+            faster |= select_replaceable(settings, {"precision": "bf16"})
+        extractor = model.create_extractor()
+        extractor.fast_choices = FastChoices(faster, model.tolerates_bf16)
         return extractor
 
     def create_extractor(self) -> Extractor:

@@ -10,7 +10,7 @@ import os
 import pickle
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
@@ -24,17 +24,19 @@ from .video_processor import WorkerConfig
 NICENESS = 10  # the user's next command goes first
 # The module search path comes first, so that the process imports the same code and plug-ins as the command.
 PROGRAM = f"""
-import pickle, sys
+import sys
+sys.path = [folder for folder in sys.path if folder]  # without the working directory
+import pickle
 sys.path[:] = pickle.load(sys.stdin.buffer)
 from {__name__} import convert_models
 convert_models(*pickle.load(sys.stdin.buffer))
 """
 
 
-def start_conversion(config: WorkerConfig, names: Sequence[str], source: SourceMetadata) -> None:
-    """Start converting the models of the named extractors, and return at once."""
+def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
+    """Start converting the models of the extractors that `examples` names, and return at once."""
     run = RunSettings(show_pred=config.run.show_pred, source_fps=config.run.source_fps)
-    arguments = replace(config, run=run), names, source
+    arguments = replace(config, run=run), examples
     with suppress(OSError):
         process = subprocess.Popen(
             [sys.executable, "-c", PROGRAM],
@@ -50,11 +52,13 @@ def start_conversion(config: WorkerConfig, names: Sequence[str], source: SourceM
         process.returncode = 0  # it is meant to outlive this process, so `Popen` need not warn
 
 
-def convert_models(config: WorkerConfig, names: Sequence[str], source: SourceMetadata) -> None:
+def convert_models(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
+    """Run in the background process."""
     if sys.platform != "win32":
         os.nice(NICENESS)
     for extractor in config.with_weights(config.build()):
-        if extractor.name in names:
+        if extractor.name in examples:
+            source = examples[extractor.name]
             if extractor.segmenter is not None:
                 extractor.segmenter.load_on(CPU)
             with open_source(source.path, fps=config.run.source_fps, segment=source.segment) as video:

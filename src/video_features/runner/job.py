@@ -5,7 +5,7 @@ from __future__ import annotations
 import glob
 import logging
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
@@ -242,27 +242,26 @@ class Job:
     def suggest_fast(self) -> None:
         """Log a hint if `fast` would speed up this run."""
         for extractor in self._checker.extractors:
-            if not is_fast(extractor.settings) and any(map(extractor.find_faster_settings, self._devices)):
+            if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self._devices)):
                 log.info("%s runs faster here with fast (--fast), with practically the same results", extractor.name)
                 return
 
-    def convert_in_background(self, outcome: Outcome) -> None:
+    def convert_in_background(self, extracted: Mapping[str, Outcome]) -> None:
         """After a first run that was too short to convert its models, let another process do so for the next run.
 
         Args:
-            outcome: That of a video that was extracted, which serves as the example input.
+            extracted: By extractor name, the outcome of a video that it has extracted, to serve as an example input.
         """
-        names = [
-            name
-            for name, specs in self._first_runs.items()
-            if any(OpenVinoCache(spec.key).is_awaiting_conversion for spec in specs)
-        ]
-        if not names or outcome.features is None:
-            return
-        source = OutputMetadata.from_json(outcome.features.record).source
-        if source.is_local:
-            log.info("Converting %s to OpenVINO in the background, so that later runs are faster", " and ".join(names))
-            start_conversion(self._config, names, source)
+        examples = {}
+        for name, outcome in extracted.items():
+            caches = [OpenVinoCache(spec.key) for spec in self._first_runs.get(name, ())]
+            if outcome.features is not None and any(cache.is_awaiting_conversion for cache in caches):
+                source = OutputMetadata.from_json(outcome.features.record).source
+                if source.is_local:
+                    examples[name] = source
+        if examples:
+            log.info("Converting %s to OpenVINO in the background, for faster later runs", " and ".join(examples))
+            start_conversion(self._config, examples)
 
     def _prune(self, failed_paths: Iterable[str]) -> None:
         index = open_run_index(self._run, self.features, with_unfinished=True)
@@ -285,12 +284,18 @@ class Job:
 
     def _save_settings(self) -> None:
         """Save the run's settings next to its outputs, unless it only retries the failures of other runs."""
-        if self._run_log is not None and not self._run.retry_failed:
-            by_name = dict(_get_config_section(self._request, extractor) for extractor in self._checker.extractors)
-            try:
-                self._run_log.save_config(ConfigSnapshot(self._run, by_name, self.features))
-            except WriteError as error:  # if nothing at all can be written, the outcomes report it
-                log.warning("%s; the settings of this run are not saved", error)
+        if self._run_log is None or self._run.retry_failed:
+            return
+        by_name, left_to_fast = {}, {}
+        for extractor in self._checker.extractors:
+            name, settings = _get_config_section(self._request, extractor)
+            by_name[name] = settings
+            if is_fast(settings):
+                left_to_fast[name] = extractor.fast_choices.values
+        try:
+            self._run_log.save_config(ConfigSnapshot(self._run, by_name, self.features, left_to_fast))
+        except WriteError as error:  # if nothing at all can be written, the outcomes report it
+            log.warning("%s; the settings of this run are not saved", error)
 
     def _list_videos(self) -> list[Video]:
         """Return the run's videos or, with `retry_failed`, those that have failed."""

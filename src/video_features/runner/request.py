@@ -14,6 +14,7 @@ from ..models.registry import family, names
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
+from ..settings.feature_settings import keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 
@@ -212,8 +213,8 @@ def _split_settings(
             log.info("%s (%s) applies only to %s", name, preferred_option(name), " and ".join(owners))
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values[feature].setdefault(name, value)
-    by_name = {
-        name: parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES)
-        for name, cls in classes.items()
-    }
+    by_name = {}
+    for name, cls in classes.items():
+        parsed = parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES)
+        by_name[name] = keep_given_settings(parsed, values[name])
     return parse_settings(RunSettings, run, owner="the run"), by_name

@@ -56,7 +56,6 @@ class ModelRunner:
         if spec.first_run_inputs and starts_in_pytorch(spec.key, placement):
             self._unconverted_model = spec.build()
             self._runtime = create_torch_runtime(spec, placement, self._unconverted_model)
-            OpenVinoCache(spec.key).mark_as_run()
         else:
             self._runtime = create_runtime(spec, placement)
 
@@ -98,6 +97,8 @@ class ModelRunner:
     def _choose_runtime(self, num_inputs: int) -> Runtime:
         """Return the runtime for the next inputs."""
         if self._unconverted_model is not None:
+            if self._num_inputs == 0:
+                OpenVinoCache(self._spec.key).mark_as_run()
             self._num_inputs += num_inputs
             if self._num_inputs > self._spec.first_run_inputs:
                 self.end_first_run()

@@ -13,6 +13,7 @@ from ..errors import SettingsError, one_line_message, redact_location
 from ..storage.atomic_write import short_hash
 from ..storage.locations import absolute_path
 from ..storage.text_files import read_text_file
+from .feature_settings import FastFlag
 from .parsing import check_not_empty, get_ordered_fields
 from .run_settings import RunSettings
 from .validation import list_choices
@@ -174,12 +175,19 @@ class ConfigSnapshot:
     Args:
         by_name: The settings of each extractor, by a name that selects it from any directory.
         features: The features that the file is named after. By default, these names.
+        left_to_fast: For each name, the settings to omit, so that `fast` chooses them again on the next machine.
 
     Attributes:
         name: The file name. Equal settings produce the same name and content.
     """
 
-    def __init__(self, run: RunSettings, by_name: Mapping[str, Any], features: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        run: RunSettings,
+        by_name: Mapping[str, Any],
+        features: Sequence[str] = (),
+        left_to_fast: Mapping[str, Collection[str]] | None = None,
+    ) -> None:
         self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
         for name in SAVED_RUN_SETTINGS:
             value = getattr(run, name)
@@ -190,9 +198,10 @@ class ConfigSnapshot:
             self._settings[name] = _to_yaml_value(value)
         for name, settings in by_name.items():
             self._settings[name] = {}
+            omitted = (left_to_fast or {}).get(name, ())
             for field in dataclasses.fields(settings):
                 value = getattr(settings, field.name)
-                if _is_saved(field, value):
+                if _is_saved(field, value) and field.name not in omitted:
                     self._settings[name][field.name] = _to_yaml_value(value)
         digest = short_hash(json.dumps(self._settings, sort_keys=True), 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
@@ -212,6 +221,8 @@ def _is_saved(field: dataclasses.Field[Any], value: Any) -> bool:
 
 def _to_yaml_value(value: Any) -> Any:
     """Convert a value to plain YAML types, with absolute paths and redacted URLs."""
+    if isinstance(value, FastFlag):
+        return True
     if isinstance(value, Mapping):
         if list(value) == [""]:  # one file for all parts
             return _to_yaml_value(value[""])

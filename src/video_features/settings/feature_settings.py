@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, Literal, get_args
+from typing import Any, ClassVar, Literal, cast, get_args
 
 from ..errors import SettingsError, short_repr
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
@@ -89,7 +89,7 @@ class FeatureSettings:
     )
     fast: bool = setting(
         False,
-        "Replace defaults with the fastest settings that give practically the same results: bf16 if the device has it "
+        "Use the fastest settings that give practically the same results: bf16 if the device has it "
         "and the model tolerates it (cosine of at least 0.999), and longer windows for shots. Samples the same frames.",
         changes_values=False,
     )
@@ -153,10 +153,19 @@ def is_fast(settings: FeatureSettings) -> bool:
     return bool(_get_base_setting(settings, "fast"))
 
 
-def select_at_default(settings: FeatureSettings, values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return those of `values` whose setting has its default."""
-    fields = settings.__dataclass_fields__
-    return {name: value for name, value in values.items() if getattr(settings, name) == fields[name].default}
+class FastFlag(int):
+    """A true `fast` that knows which settings the user has given. They are kept, even if they equal their defaults."""
+
+    given: frozenset[str] = frozenset()
+
+
+def keep_given_settings(settings: FeatureSettings, given: Iterable[str]) -> FeatureSettings:
+    """Return settings in which `fast`, if it is on, leaves the named ones alone."""
+    if not is_fast(settings):
+        return settings
+    flag = FastFlag(True)
+    flag.given = frozenset(given)
+    return dataclasses.replace(settings, fast=cast(bool, flag))
 
 
 def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, str | None]:

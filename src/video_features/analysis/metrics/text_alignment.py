@@ -49,6 +49,7 @@ class ClapScore(PerVideoMetric):
         self._embeddings = dict(zip(texts, l2_normalize(np.concatenate(batches, dtype=np.float64)), strict=True))
 
     def score_video(self, video: SavedOutput, blocks: Iterable[Vectors]) -> tuple[float, int] | None:
+        """Return the scaled mean cosine with the video's text, and a weight of 1: all videos count equally."""
         if video not in self.context.texts:  # optional for reference videos
             return None
         text_embedding = self._embeddings[self.context.texts[video]]

@@ -131,7 +131,13 @@ def _read_box(file: IO[bytes], within: Element, *names: bytes) -> bytes:
 
 
 def _parse_schemes(descriptions: bytes) -> Iterator[str | None]:
-    """Yield the encryption scheme, or None, of each sample description in an `stsd` payload."""
+    """Yield the encryption scheme, or None, of each sample description in an `stsd` payload.
+
+    Offsets count from a box's name, which is followed by 4 bytes of version and flags:
+
+        schm   8: the scheme, 4 characters
+        tenc   10: whether samples are encrypted by default
+    """
     for name, start, end in iter_boxes(io.BytesIO(descriptions), 8):
         entry = descriptions[start:end]
         schm, tenc = entry.find(b"schm"), entry.find(b"tenc")

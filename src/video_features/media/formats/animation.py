@@ -112,6 +112,10 @@ class Animation(Stills):
     def samples(
         self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
     ) -> Iterator[tuple[Track, Frame | MediaError]]:
+        """Yield every page for each of the image's own `tracks`.
+
+        `wants` and `in_step` are ignored: a page builds on the previous one, and there is no audio to interleave.
+        """
         for track in self._active(tracks):  # one pass per track, because decoding a page consumes it
             for sample in self._frames(track._renderer):
                 yield track, sample
