@@ -21,7 +21,7 @@ from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.formats.pickle import FORMAT as PICKLE
 from video_features.outputs.provenance import OutputMetadata
 from video_features.results import ClassScore, Outcome, Prediction
-from video_features.runner.resume.decision import check_output
+from video_features.runner.resume.checker import check_output
 
 LITE0 = {"model_name": "tf_efficientnet_lite0", "device": "cpu"}
 FOLDER = Path("timm") / "tf_efficientnet_lite0"

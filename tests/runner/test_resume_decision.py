@@ -15,7 +15,7 @@ from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.provenance import OutputMetadata
-from video_features.runner.resume.decision import OutputState, check_output
+from video_features.runner.resume.checker import OutputState, check_output
 
 METADATA: dict[str, Any] = {
     "feature": "clip",

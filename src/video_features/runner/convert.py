@@ -25,7 +25,7 @@ from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
 from ..storage.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard
-from .resume.decision import OutputState, check_output
+from .resume.checker import OutputState, check_output
 
 
 def convert(

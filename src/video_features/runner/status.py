@@ -38,7 +38,7 @@ from ..storage.concurrency import map_concurrently
 from ..storage.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
-from .resume.decision import OutputCheck, OutputState, check_output
+from .resume.checker import OutputCheck, OutputState, check_output
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
 

@@ -31,9 +31,8 @@ from ...outputs.sink_factory import create_sink
 from ...results import Change, Features, Outcome
 from ...results.vectors import SEGMENTING_FEATURES
 from ...settings import RunSettings
-from .checker import ResumeChecker
+from .checker import OutputCheck, OutputState, ResumeChecker, check_output
 from .conflicts import SourceMatch, describe_settings_conflict
-from .decision import OutputCheck, OutputState, check_output
 from .known_videos import KnownVideos
 from .video_probe import VideoProbe
 
