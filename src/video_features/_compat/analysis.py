@@ -66,9 +66,12 @@ def adapt_duplicates(duplicate_pairs: Any) -> None:
     def initialize(self: Any, *arguments: Any, **keywords: Any) -> None:
         construct(self, *arguments, **rename(keywords))
 
+    def restore(self: object, state: dict[str, Any]) -> None:
+        vars(self).update(rename(state))
+
     adapt_class(cls, RENAMED_PAIR_FIELDS)
     cls.__init__ = functools.wraps(cls.__init__)(initialize)
-    cls.__setstate__ = lambda self, state: vars(self).update(rename(state))
+    cls.__setstate__ = restore
     released_names = {new: old for old, new in RENAMED_PAIR_FIELDS.items()}
     fields = list(map(copy.copy, dataclasses.fields(cls)))
     for field in fields:
