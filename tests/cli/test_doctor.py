@@ -258,7 +258,7 @@ def test_a_wrong_part_of_the_fast_path_is_a_failure(gpu, small_r21d, monkeypatch
 @pytest.mark.parametrize(("fails_at", "decoding"), [(1, "not used"), (10, "partly used (the GPU failed")])
 def test_unused_parts_are_not_reported_as_used(gpu, small_r21d, monkeypatch, fails_at, decoding):
     gpu.decoder_fails_at, gpu.can_capture = fails_at, False
-    monkeypatch.setattr("video_features.extraction.stream_runner._collates_tensors", lambda stream: False)
+    monkeypatch.setattr("video_features.extraction.stream_model._collates_tensors", lambda stream: False)
     result = doctor("r21d", "--weights", small_r21d)
     assert result.exit_code == 0 and f"GPU decoding: {decoding}" in result.output
     assert re.search(r"GPU preprocessing .*: not used", result.output)

@@ -21,7 +21,7 @@ from support.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media_files import tones, write_audio, write_video
 from video_features import convert, extract, load, load_features, plan, read_list
 from video_features.cli.demo import packaged_video
-from video_features.extraction.stream_runner import StreamRunner
+from video_features.extraction.stream_model import StreamModel
 from video_features.media import ReadOptions, open_source
 from video_features.media.media_file import MediaFile
 from video_features.media.rendering.frame_converter import shrink_to_rgb
@@ -156,19 +156,19 @@ def test_no_clip_of_any_family_crosses_a_cut(
     tmp_path: Path, hf_video: Any, pe_av: Path, embeddinggemma: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Models whose weights would be downloaded output zeros: only the timestamps matter."""
-    on, weights = StreamRunner.load, StreamRunner.local_weights.func
+    on, weights = StreamModel.load, StreamModel.local_weights.func
     real = {"shots": {}, "hf_video": {"model_name": str(hf_video("vjepa2"))}, "pe_av": {"model_name": str(pe_av)}}
     real["embeddinggemma"] = {"model_name": str(embeddinggemma), "modality": "both"}
 
-    def put_on(runner: StreamRunner, placement: Any, key: str) -> None:
+    def put_on(runner: StreamModel, placement: Any, key: str) -> None:
         runner.model = Runner(runner.stream, placement)
         if runner.stream.key in real:
             on(runner, placement, key)
 
-    monkeypatch.setattr(StreamRunner, "load", put_on)
+    monkeypatch.setattr(StreamModel, "load", put_on)
     none = LocalWeights(Path("none.pth"), "0" * 64, Weights())
     monkeypatch.setattr(
-        StreamRunner,
+        StreamModel,
         "local_weights",
         property(lambda runner: weights(runner) if runner.stream.key in real else none, lambda *_: None),
     )

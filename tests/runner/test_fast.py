@@ -14,7 +14,7 @@ from support.random_checkpoints import save_random
 from support.simulated_bf16 import simulated_bf16_cpu
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
-from video_features.extraction.stream_runner import choose_batch_size
+from video_features.extraction.stream_model import choose_batch_size
 from video_features.runner import progress
 from video_features.runtimes import model_runner
 from video_features.runtimes.devices import Device

@@ -22,7 +22,7 @@ from click.testing import CliRunner, Result
 from support.media_files import gray_frames, write_video
 from video_features import OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
-from video_features.extraction.stream_runner import StreamRunner
+from video_features.extraction.stream_model import StreamModel
 from video_features.inputs.videos import collect_videos, iter_tasks
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
@@ -119,7 +119,7 @@ def test_finished_videos_are_skipped_without_loading_a_model(
     def fail_on_load(*_: object) -> None:
         raise AssertionError("no model may be loaded")
 
-    monkeypatch.setattr(StreamRunner, "load", fail_on_load)
+    monkeypatch.setattr(StreamModel, "load", fail_on_load)
     assert statuses(run(videos, tmp_path, batch_size=2)) == ["skipped"] * 3
 
 

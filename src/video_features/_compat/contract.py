@@ -12,7 +12,7 @@ from ..extraction.batching import Batcher, collate_crop
 from ..extraction.extractor import Extractor
 from ..extraction.model_card import ModelCard
 from ..extraction.stream import Stream, normalize_embeddings
-from ..extraction.stream_runner import StreamRunner, choose_batch_size
+from ..extraction.stream_model import StreamModel, choose_batch_size
 from ..extraction.time_steps import TimeSteps
 from .signatures import adapt_class, add_attribute_aliases, add_method_aliases, rename_keywords
 
@@ -101,8 +101,8 @@ def _complete_stream(stream: Stream, overrides: Mapping[str, Any]) -> None:
         object.__setattr__(stream, "__class__", type(type(stream).__name__, (type(stream),), methods))
 
 
-def _get_runner(stream: Stream) -> StreamRunner:
-    return vars(stream.identity).setdefault("runner", StreamRunner(stream))
+def _get_runner(stream: Stream) -> StreamModel:
+    return vars(stream.identity).setdefault("runner", StreamModel(stream))
 
 
 def _load(stream: Stream, placement: Any, cache_key: str) -> None:
@@ -114,7 +114,7 @@ def _load(stream: Stream, placement: Any, cache_key: str) -> None:
 def _adapt_extractor(cls: Any) -> None:
     get_own_runner = cls.get_runner
 
-    def get_runner(self: Extractor, stream: Stream) -> StreamRunner:
+    def get_runner(self: Extractor, stream: Stream) -> StreamModel:
         """Also attach the runner to the stream, so that it can be reached from there and from other extractors."""
         own = get_own_runner(self, stream)
         runner = vars(stream.identity).setdefault("runner", own)

@@ -1,4 +1,7 @@
-"""`video-features extract`. Its options are generated from the settings of the selected features and of the run."""
+"""`video-features extract`. Its options are generated from the settings of the selected features and of the run.
+
+Those are declared in `settings/`. `_utils/option_names.py` gives some a shorter name: `--fps` is `extraction_fps`.
+"""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.audiovisual_sampler import FrameWithAudio
 from .sampling.base import AudioExcerpt
 from .stream import Stream
-from .stream_runner import StreamRunner
+from .stream_model import StreamModel
 from .time_steps import EmbeddingSpan, TimedEmbedding
 from .zero_shot import ZeroShotHead
 
@@ -43,7 +43,7 @@ class PreprocessingChunk:
     One task per item would be slower: threads would switch more often, and lose their data from the CPU cache.
     """
 
-    def __init__(self, stream: Stream, items: Sequence[InputItem], runner: StreamRunner | None = None) -> None:
+    def __init__(self, stream: Stream, items: Sequence[InputItem], runner: StreamModel | None = None) -> None:
         self._stream = stream
         self._runner = runner
         self._reservations: list[MemoryReservation] = []  # for the results; released with the chunk

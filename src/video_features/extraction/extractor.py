@@ -51,7 +51,7 @@ from .segment_processor import Inference
 from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
 from .stream import ModelIdentity, Stream, flatten_streams
-from .stream_runner import StreamRunner, choose_batch_size
+from .stream_model import StreamModel, choose_batch_size
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +99,7 @@ class Extractor:
     table: SegmentProvider | None = field(default=None, init=False, repr=False)
     restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)
     deferred_load: Callable[[], object] | None = field(default=None, init=False, repr=False, compare=False)
-    _runners: dict[ModelIdentity, StreamRunner] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _runners: dict[ModelIdentity, StreamModel] = field(default_factory=dict, init=False, repr=False, compare=False)
     _placement: Placement | None = field(default=None, init=False, repr=False, compare=False)
     _decoding_gpu: int | None = field(default=None, init=False, repr=False)
 
@@ -152,11 +152,11 @@ class Extractor:
         self.deferred_load = None
         return self
 
-    def get_runner(self, stream: Stream) -> StreamRunner:
+    def get_runner(self, stream: Stream) -> StreamModel:
         """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
         if stream.identity not in self._runners:
             command = fetch_command(self.feature, get_model_name(self.settings))
-            self._runners[stream.identity] = StreamRunner(stream, command)
+            self._runners[stream.identity] = StreamModel(stream, command)
         return self._runners[stream.identity]
 
     def placement(self, device: Device) -> Placement:

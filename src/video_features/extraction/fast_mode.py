@@ -1,6 +1,7 @@
 """What the setting `fast` chooses for a model on a device, and how that is reported and recorded.
 
-A model family declares what is harmless, as `fast_settings` and `tolerates_bf16`.
+A model family declares what is harmless, as `fast_settings` and `tolerates_bf16`: see `models/shots` and
+`models/hf_image.py`. `ModelFamily.build` applies the former, and `Extractor.placement` the precision.
 """
 
 from __future__ import annotations

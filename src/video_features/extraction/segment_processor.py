@@ -28,7 +28,7 @@ from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .stream import Chain, Stream
-from .stream_runner import StreamRunner, choose_batch_size
+from .stream_model import StreamModel, choose_batch_size
 from .time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
 
 CHUNKS_PER_MEMORY_LIMIT = 16  # at least this many chunks of frames fit within the memory limit
@@ -41,7 +41,7 @@ T = TypeVar("T")
 class Inference:
     """The loaded models of a feature, and how their inputs are batched."""
 
-    get_runner: Callable[[Stream], StreamRunner]
+    get_runner: Callable[[Stream], StreamModel]
     batcher: Batcher
     batch_size: int | None  # the user's
 
@@ -257,7 +257,8 @@ class _Stage:
     def repeat(self, count: int, missing: int) -> None:
         """Fill the last window with `missing` more items, by cycling through the last `count` ones."""
         tail = list(self._items)[-count:]
-        # No time passes. The last item carries all the padding, because flow uses each of the others twice.
+        # Repeats keep the last item's timestamps. A window sums the padding of its items, and flow's pairs overlap,
+        # so only the final repeat, which is in one pair, carries the count.
         repeats = []
         for index in range(missing):
             padding = missing if index == missing - 1 else 0

@@ -71,7 +71,7 @@ class Stream:
 
         items → preprocess → window → collate → model → postprocess → embeddings
 
-    A stream is an immutable description; the `Extractor` holds the loaded model, as a `StreamRunner`. For what the
+    A stream is an immutable description; the `Extractor` holds the loaded model, as a `StreamModel`. For what the
     fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`, `get_usual_length`,
     `generate_embeddings` or `create_chain`.
 

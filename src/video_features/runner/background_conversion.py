@@ -1,5 +1,7 @@
 """Converts models to OpenVINO in a detached process, after a command's short first run.
 
+`runtimes/model_runner.py` decides whether a run starts in PyTorch, and when it converts the model itself.
+
 The process extracts one of the run's videos again, without saving anything, which leaves the converted models in the
 cache. If it fails or is killed, as at the end of a container, the next run converts them itself.
 """

@@ -159,13 +159,13 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
     all features, and of the run's extractors.
     """
 
-    def replaces(other: str, name: str) -> bool:
-        given_owner, given_setting = split_setting_name(other, prefixes)
-        owner, setting = split_setting_name(name, prefixes)
+    def overrides(given_name: str, base_name: str) -> bool:
+        given_owner, given_setting = split_setting_name(given_name, prefixes)
+        owner, setting = split_setting_name(base_name, prefixes)
         overlaps = f"{setting}.".startswith(f"{given_setting}.") or f"{given_setting}.".startswith(f"{setting}.")
         return overlaps and given_owner in ("", owner)
 
-    kept = {name: value for name, value in base.items() if not any(replaces(other, name) for other in given)}
+    kept = {name: value for name, value in base.items() if not any(overrides(other, name) for other in given)}
     return {**kept, **given}
 
 

@@ -21,7 +21,7 @@ from video_features.cli.demo import packaged_video
 from video_features.extraction import ImageTransform, Stream, Window, WithHead, as_clip
 from video_features.extraction.preprocessing import device_transform, resizing
 from video_features.extraction.preprocessing.device_transform import DeviceTransform, can_transform_on_device
-from video_features.extraction.stream_runner import StreamRunner
+from video_features.extraction.stream_model import StreamModel
 from video_features.media import Frame, iter_frames, open_source
 from video_features.models import i3d, i3d_resnet50, r21d, raft, s3d, slowfast, synchformer, videomae_v2
 from video_features.runtimes import pytorch
@@ -100,7 +100,7 @@ def test_array_only_collate_disables_device_preprocessing(
         window=Window(4),
         collate=collate,
     )
-    runner = StreamRunner(stream)
+    runner = StreamModel(stream)
     runner.load(Placement(Device("cpu"), "torch"), "")
     assert (runner.device_transform is not None) == prepares
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from ...extraction import Extractor, Stream
-from ...extraction.stream_runner import StreamRunner
+from ...extraction.stream_model import StreamModel
 from ...runtimes.base import Array
 from .observed_run import ObservedRun, SessionCall, observe_run
 
@@ -86,7 +86,7 @@ def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
     ]
 
 
-def _get_graphs(runner: StreamRunner) -> CudaGraphRunner | None:
+def _get_graphs(runner: StreamModel) -> CudaGraphRunner | None:
     return getattr(runner.model.runtime, "graphs", None)
 
 
@@ -117,13 +117,13 @@ def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:
     return f"partly used ({run.warnings[0]})" if run.warnings else "used"
 
 
-def _describe_preprocessing(runner: StreamRunner) -> str:
+def _describe_preprocessing(runner: StreamModel) -> str:
     if runner.device_transform is None:
         return "not used (its transform has no exact equivalent on this GPU)"
     return "used"
 
 
-def _describe_graphs(runner: StreamRunner) -> str:
+def _describe_graphs(runner: StreamModel) -> str:
     graphs = _get_graphs(runner)
     if graphs is None:
         return "not used (its runtime has none)"

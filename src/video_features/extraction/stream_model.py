@@ -1,4 +1,4 @@
-"""`StreamRunner`: the weights and the loaded model of a `Stream`."""
+"""`StreamModel`: the weights and the loaded model of a `Stream`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ FIRST_RUN_FRAMES = 128
 FIRST_RUN_WINDOWS = 32  # of several frames, or of audio
 
 
-class StreamRunner:
+class StreamModel:
     """Obtains the weights of a stream, and loads its model. Error messages suggest `fetch_command`."""
 
     model: ModelRunner  # set by `load`
@@ -49,10 +49,12 @@ class StreamRunner:
         stream = self.stream
         classes = "zero-shot" if stream.prompts else stream.labels
         key = f"{stream.key} {stream.model} {self.local_weights.sha256}{stream.configuration} {classes} {cache_key}"
-        passes_are_long = stream.window != Window() or stream.steps is not None or stream.is_autoregressive
+        has_windows = stream.window != Window()  # the default window is a single frame or excerpt
+        has_steps_per_window = stream.steps is not None
+        passes_are_long = has_windows or has_steps_per_window or stream.is_autoregressive
         first_run_inputs = FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
-        if stream.encodes:  # one runtime cannot use the encodings of another
-            first_run_inputs = 0
+        if stream.encodes:  # windows hold outputs of the model's `encode`, which the next runtime could not use
+            first_run_inputs = 0  # convert at once
         usual_length = stream.get_usual_length()
         return ModelSpec(stream.model, self._build_model, key, passes_are_long, usual_length, first_run_inputs)
 
