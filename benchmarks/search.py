@@ -79,6 +79,7 @@ def write_outputs(folder: Path, metadata: dict[str, Any], videos: Iterable[Embed
                 os.link(original, folder / f"{name}_{key}.npy")
         for name in names:
             source = {**metadata["source"], "path": f"/videos/{name}.mp4", "duration_seconds": STEPS}
+            source |= dict.fromkeys(["sha256", "sample_digest", "relative_path"])  # or all would be one video's copies
             sidecar = {**metadata, "source": source, "shapes": {feature: values.shape}, "arrays": list(arrays)}
             (folder / f"{name}_{feature}.json").write_text(json.dumps({**sidecar, "bytes": None, "checksums": None}))
 

@@ -10,8 +10,8 @@ import logging
 import mmap
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from queue import SimpleQueue
@@ -79,6 +79,8 @@ class OpenVinoRuntime:
         # Infer requests by shape, the least recently used first. Each serves one thread at a time.
         self._compiled: OrderedDict[str, SimpleQueue[Any]] = OrderedDict()
         self._unsupported_shapes: set[str] = set()
+        # Further sessions would only wait for a request, each with a key-value cache of its own.
+        self._session_slots = threading.Semaphore(self._concurrency()[0])
         mark_openvino_used(self)
 
     def prepare(self, size: int) -> None:
@@ -100,8 +102,10 @@ class OpenVinoRuntime:
         encodings: list[Any] = list(outputs[0]) if len(outputs) == 1 else list(zip(*outputs, strict=True))
         return encodings, sum(retained_bytes(output) for output in outputs)
 
-    def session(self) -> AbstractContextManager[Session]:
-        return nullcontext(NumpySession(self._call))
+    @contextmanager
+    def session(self) -> Iterator[Session]:
+        with self._session_slots:
+            yield NumpySession(self._call)
 
     def _call(self, method: str, inputs: Sequence[Array]) -> list[Array]:
         if (outputs := self._infer(method, inputs)) is not None:
@@ -123,6 +127,8 @@ class OpenVinoRuntime:
             with timed("network"):
                 return list(request.infer(leaves, share_inputs=True).to_tuple())
         finally:
+            # Or the request would keep these inputs until its next pass, such as a key-value cache beside the next one.
+            request._inputs_data = None
             requests.put(request)
 
     def _get_requests(self, method: str, batch: Any, leaves: list[Array]) -> SimpleQueue[Any] | None:
