@@ -11,8 +11,8 @@ MAX_REPR_CHARACTERS = 100
 class VideoFeaturesError(Exception):
     """Base class of this package's errors. The message needs no traceback, and has its URLs redacted."""
 
-    def __init__(self, *args: object) -> None:
-        super().__init__(*(redact_urls(arg) if isinstance(arg, str) else arg for arg in args))
+    def __init__(self, *given: object) -> None:
+        super().__init__(*(redact_urls(arg) if isinstance(arg, str) else arg for arg in given))
 
 
 class SettingsError(VideoFeaturesError, ValueError):
