@@ -40,7 +40,7 @@ def row(start: float | None = 1, end: float | None = 1.2, path: str = "a.mp4", *
 
 
 def statuses(*rows: SegmentRow, **options: Any) -> list[str]:
-    return [clip.status for clip in cut(rows, **{"into": "clips", **options})]
+    return [clip.status for clip in cut(rows, **{"output": "clips", **options})]
 
 
 def read_metadata() -> list[dict[str, str]]:
@@ -293,8 +293,8 @@ def test_the_command_reports_each_row() -> None:
         {"size": "1x"},
         {"frames": 0},
         {"crf": 99},
-        {"into": ""},
-        {"into": "s3://a"},
+        {"output": ""},
+        {"output": "s3://a"},
     ],
 )
 def test_invalid_settings_are_refused_before_any_work(options: dict[str, Any]) -> None:
