@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path
 
 from ..errors import escape_unprintable
+from ..storage.locations import is_remote
 
 MAX_LOOKUPS = 10  # per run: more missing files than that are not typos
 MAX_ENTRIES = 5000  # read per folder
@@ -26,8 +27,8 @@ class FileSuggester:
         self._num_lookups = 0
 
     def annotate(self, message: str, location: str) -> str:
-        """Return `message`, with a suggestion if it says that `location` is missing and a similar file exists."""
-        if not message.endswith(": no such file") or self._num_lookups >= MAX_LOOKUPS:
+        """Return `message`, with a suggestion if `location` is a missing local file and a similar one exists."""
+        if self._num_lookups >= MAX_LOOKUPS or is_remote(location) or os.path.lexists(location):
             return message
         self._num_lookups += 1
         similar = _find_similar_file(Path(location))
@@ -40,8 +41,6 @@ def _find_similar_file(path: Path) -> Path | None:
         with os.scandir(path.parent) as entries:
             names = [entry.name for entry in islice(entries, MAX_ENTRIES)]
     except (OSError, ValueError):
-        return None
-    if path.name in names:
         return None
     digits = re.findall(r"\d+", path.stem)
     # Compare stems, because a shared extension would make all short names similar.
