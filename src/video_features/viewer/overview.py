@@ -6,7 +6,7 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, wait
-from dataclasses import astuple, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -26,8 +26,6 @@ MAX_MAP_POINTS = 6000
 NUM_NEIGHBORS = 5  # more than one, so that an outlier with a duplicate is still an outlier
 MAX_NEIGHBOR_CANDIDATES = 20_000  # videos
 NEIGHBOR_BATCH_SIZE = 256
-# The JSON keys for the fields of `Pair`, in their order. static/duplicates.js reads them.
-PAIR_KEYS = ("video", "start", "end", "twin", "twin_start", "twin_end", "similarity", "group")
 
 
 def map_points(snapshot: IndexSnapshot) -> Iterator[tuple[int, float, float, float, str]]:
@@ -144,7 +142,7 @@ def _find_samples(catalog: Catalog, features: list[CatalogFeatures]) -> dict[str
     ids = {display_location(item.video.key): item.video.id for item in features}
     samples = []
     for sample in result.samples:
-        pairs = [dict(zip(PAIR_KEYS, astuple(pair), strict=True)) for pair in sample.pairs]
+        pairs = [pair.to_columns() for pair in sample.pairs]
         for pair in pairs:
             pair.update(video=ids[pair["video"]], twin=ids[pair["twin"]])
         samples.append({**vars(sample), "pairs": pairs})
