@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import pickle
+import pydoc
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -194,6 +195,20 @@ def test_released_keywords_of_functions_work(tmp_path: Path) -> None:
     assert video_features.cut(rows, output=tmp_path / "clips", progress=False)[0].status == "skipped"
     push, target = video_features.push, "hf://datasets/me/videos"
     assert push(output_path=run, target=target, dry_run=True) == push(folder=run, target=target, dry_run=True)
+
+
+@pytest.mark.parametrize("name", sorted({*FUNCTIONS.values(), "load", "plan"}))
+def test_help_shows_no_released_keywords(name: str) -> None:
+    text = pydoc.plain(pydoc.render_doc(getattr(video_features, name)))
+    signature = text[text.index(f"\n{name}(") : text.index(") -> ")]
+    released = r"\b(output_path|to|into|save_to|save_summary|scores|model_name|extraction_fps|on_extraction)[:=]"
+    assert re.findall(released, signature) == []
+
+
+def test_signatures_have_the_released_keywords() -> None:
+    assert {"model_name", "extraction_fps", "output_path"} <= set(inspect.signature(video_features.extract).parameters)
+    bound = inspect.signature(video_features.convert).bind(output_path="a", to="pickle", into="b")
+    assert bound.args == ("a", "pickle", "b")
 
 
 @pytest.mark.parametrize("name", sorted(set(FUNCTIONS.values())))

@@ -109,10 +109,24 @@ class _ConstructorSignature:
 
     def __get__(self, instance: object, owner: Any) -> inspect.Signature:
         signature = inspect.signature(functools.partial(owner.__init__, None))
-        return _extend_signature(signature, self._renamed, self._defaults)
+        return extend_signature(signature, self._renamed, self._defaults)
 
 
-def _extend_signature(
+class _SignatureWithAliases(inspect.Signature):
+    """Binds the released names too, but is printed without them, so that `help()` agrees with the docstring."""
+
+    current: inspect.Signature | None = None  # None in the result of `replace`
+
+    def __str__(self) -> str:
+        return super().__str__() if self.current is None else str(self.current)
+
+    def format(self, **options: Any) -> str:
+        """Since Python 3.13, `help()` calls this."""
+        signature: Any = super() if self.current is None else self.current
+        return str(signature.format(**options))
+
+
+def extend_signature(
     signature: inspect.Signature, renamed: Mapping[str, str], defaults: Mapping[str, Any]
 ) -> inspect.Signature:
     """Put each released name in the place of its current one, which follows as a keyword."""
@@ -126,7 +140,10 @@ def _extend_signature(
             parameter = (keywords[name] if is_keyword else parameter).replace(name=released[name])
         parameters[parameter.name] = parameter
     keywords |= {name: Parameter(name, Parameter.KEYWORD_ONLY, default=value) for name, value in defaults.items()}
-    return signature.replace(parameters=sorted((parameters | keywords).values(), key=lambda each: each.kind))
+    ordered = sorted((parameters | keywords).values(), key=lambda parameter: parameter.kind)
+    extended = _SignatureWithAliases(ordered, return_annotation=signature.return_annotation)
+    extended.current = signature
+    return extended
 
 
 def adapt_function(function: Callable[..., Any], renamed: Mapping[str, str]) -> Callable[..., Any]:
@@ -137,7 +154,7 @@ def adapt_function(function: Callable[..., Any], renamed: Mapping[str, str]) -> 
                 raise TypeError(f"{function.__name__}() got both {new} and {old}, its former name")
         return function(*arguments, **rename_keywords(keywords, renamed))
 
-    vars(adapted)["__signature__"] = _extend_signature(inspect.signature(function), renamed, {})
+    vars(adapted)["__signature__"] = extend_signature(inspect.signature(function), renamed, {})
     adapted.__module__ = function.__module__.rpartition(".")[0]  # the package that exports it, where pickle looks
     return adapted
 
