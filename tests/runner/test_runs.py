@@ -371,6 +371,19 @@ def test_outputs_are_finished_even_if_their_videos_are_gone(videos: list[Path], 
     assert report.notes == ["moved or deleted after extraction: 2 videos"]
 
 
+def test_a_mistyped_file_counts_until_its_folder_is_extracted(videos: list[Path], tmp_path: Path) -> None:
+    folder = videos[0].parent
+    run(folder, tmp_path)
+    run([folder / "typo.mp4", folder / "deeper" / "typo.mp4"], tmp_path)
+    run(videos[0], tmp_path)
+    assert status(tmp_path / "out")[0].failed == {"no such file": 2}
+    run(folder, tmp_path)
+    assert status(tmp_path / "out")[0].failed == {"no such file": 1}
+    run(folder, tmp_path, recursive=True)
+    (report,) = status(tmp_path / "out")
+    assert (report.videos, report.done, report.failed) == (3, 3, {})
+
+
 def test_status_merges_runs_with_equal_settings_and_separates_features(videos: list[Path], tmp_path: Path) -> None:
     run(videos[:2], tmp_path)
     run(videos[2:], tmp_path)

@@ -6,6 +6,7 @@ import json
 import os
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from ...media.video_spec import Video
@@ -70,7 +71,7 @@ class RunGroup:
                         yield ExpectedVideo(video, run, saved_video, outputs)
 
     def _is_obsolete(self, video: Video, run: RunMetadata, index: OutputIndex) -> bool:
-        """Return whether an input without outputs no longer counts as pending: it was deleted, or is a folder."""
+        """Return whether an input without outputs no longer counts: it was deleted or mistyped, or is a folder."""
         if is_remote(video.path):
             return False
         path = to_local_path(video.path)
@@ -79,7 +80,18 @@ class RunGroup:
         if os.path.lexists(path):
             return False
         was_found = any(relative_parent(folder, video.path) is not None for folder in run.folders)
-        return _is_finished(self.get_latest_outcome(video)) or (was_found and run is not self.runs[0])
+        if was_found and run is not self.runs[0]:
+            return True
+        later_runs = takewhile(lambda other: other is not run, self.runs)
+        return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
+
+
+def _has_scanned(run: RunMetadata, video: Video) -> bool:
+    """Return whether a run has listed the folder that a video would be in."""
+    subfolders = [relative_parent(folder, video.path) for folder in run.folders]
+    if run.settings.recursive:
+        return any(subfolder is not None for subfolder in subfolders)
+    return "." in subfolders
 
 
 def _is_finished(outcome: LoggedOutcome | None) -> bool:
