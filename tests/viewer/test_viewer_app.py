@@ -23,8 +23,9 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from support.media_files import gray_frames, write_video
 from support.viewer_run import HOSTILE, address, fetch, fetch_when_indexed, run, serving, text_encoder, write_features
-from video_features import Features, Outcome, OutputError, SettingsError, Video, read_list
+from video_features import Features, Outcome, OutputError, SettingsError, Video, extract, read_list
 from video_features.analysis.search import queries
 from video_features.outputs.file_names import OutputPaths
 from video_features.outputs.provenance import Provenance
@@ -340,6 +341,14 @@ def test_missing_videos_and_empty_folders_are_reported(run: Path, tmp_path: Path
         assert fetch(address, "api/videos/1/lanes")[1][0]["problem"] == "the features are empty"
         assert fetch(address, "frames/0.jpg?seconds=1")[0] == 400
         assert fetch(address, "api/videos/9")[1] == {"error": "unknown video id 9; reload the page"}
+
+
+def test_static_export_suggests_only_videos_that_it_can_write(tmp_path: Path, installed_families: None) -> None:
+    video = write_video(tmp_path / "a.mp4", gray_frames(4))
+    list(extract([tmp_path / "0_typo.mp4", video], "colour", output=tmp_path / "out", device="cpu"))
+    with pytest.raises(SettingsError, match=r"no saved features for 0_typo\.mp4: pass --video NAME, such as a\.mp4$"):
+        export_viewer(tmp_path / "out", tmp_path / "page", "0_typo.mp4")
+    assert export_viewer(tmp_path / "out", tmp_path / "page").exists()
 
 
 def test_static_export_is_self_contained(run: Path, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unpr
 from ..outputs.readers.guard_inputs import folder_inputs
 from ..results.vectors import SPEECH
 from ..storage import Storage
+from ..storage.locations import display_location
 from ..storage.write_guard import GuardedFolder, WriteGuard
 from .catalog import Catalog
 from .payloads import ViewerApi, lanes_payload, video_summary
@@ -123,10 +124,14 @@ def _is_exported(storage: Storage, name: str) -> bool:
 
 
 def _find_video(catalog: Catalog, name: str | None) -> CatalogVideo:
-    matches = videos = list(catalog.videos.values())
+    videos = [video for video in catalog.videos.values() if video.features]
+    matches = videos
     if name is not None:
         matches = list(dict.fromkeys(map(catalog.get_video_for, catalog.index.match(name).videos)))
     if len(matches) == 1:
         return matches[0]
+    if not videos:
+        raise SettingsError(f"{display_location(catalog.root)}: no video has features yet; see `video-features status`")
+    cause = "--output writes one video" if matches else f"no saved features for {escape_unprintable(str(name))}"
     names = ", ".join(escape_unprintable(video.name) for video in (matches or videos)[:5])
-    raise SettingsError(f"--output writes one video: pass --video NAME, such as {names}")
+    raise SettingsError(f"{cause}: pass --video NAME, such as {names}")
