@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 from support.metric_sets import compare_arrays, metric_values, write_run
 from video_features import compare
-from video_features.analysis.metrics.frechet import extrapolate_to_infinity
-from video_features.analysis.metrics.moments import Moments, frechet_distance
+from video_features.analysis.metrics.frechet import extrapolate_to_infinity, frechet_distance
+from video_features.analysis.metrics.moments import Moments
 
 ORACLE = dict(np.load(Path(__file__).parents[2] / "golden" / "metrics_oracle.npz"))
 EXPECTED = json.loads(str(ORACLE["expected"]))

@@ -17,7 +17,7 @@ from ...outputs.readers.base import SavedOutput
 from ...results.vectors import Vectors
 from ...storage.atomic_write import short_hash
 from .base import Metric, MetricContext, MetricValues, PerVideoMetric
-from .moments import Moments, frechet_distance, require_samples
+from .moments import RELATIVE_EPSILON, Moments, require_samples
 from .standards import Standard
 from .video_groups import VideoGroups, concat_samples, merge_moments
 
@@ -25,6 +25,20 @@ from .video_groups import VideoGroups, concat_samples, merge_moments
 NUM_DRAWS = 25
 MIN_DRAW_SIZE = 500
 BASELINE_VIDEOS = 200  # the reference videos that the baseline of `per_video` averages
+
+
+def frechet_distance(x: Moments, y: Moments, ddof: int = 1) -> float:
+    """Return |μ − μ′|² + tr(Σ + Σ′ − 2 (Σ Σ′)^½), with covariances divided by N − ddof.
+
+    With Σ = AᵀA and Σ′ = BᵀB, the trace of the root is the sum of the singular values of A Bᵀ. This avoids the matrix
+    square root, which gives other implementations complex or negative results.
+    """
+    require_samples(2, x.count, y.count)
+    a, b = (side.factor / np.sqrt(side.count - ddof) for side in (x, y))
+    variances = np.square(a).sum() + np.square(b).sum()
+    distance = np.square(x.mean - y.mean).sum() + variances - 2 * np.linalg.svd(a @ b.T, compute_uv=False).sum()
+    rounding_error = RELATIVE_EPSILON * (variances + RELATIVE_EPSILON * x.mean @ x.mean)
+    return float(distance) if distance > rounding_error else 0.0
 
 
 class FrechetDistance(Metric):

@@ -14,7 +14,7 @@ import numpy as np
 
 from ...results.vectors import sample_evenly
 from .base import Metric, MetricContext, MetricValues
-from .moments import Matrix, quadratic_mmd, require_samples
+from .moments import RELATIVE_EPSILON, Matrix, Moments, require_samples
 from .precision_recall import block_slices, squared_distances
 from .standards import Standard
 from .video_groups import VideoGroup, VideoGroups, concat_samples, count_sampled, merge_moments
@@ -110,3 +110,10 @@ class Jedi(Metric):
 
     def deviations(self) -> tuple[str, ...]:
         return ("JEDi is defined on V-JEPA 1 with its Something-Something probe",)
+
+
+def quadratic_mmd(x: Moments, y: Moments) -> float:
+    """Return the biased MMD² with the kernel (x·y / D)²: the squared distance between the means of x xᵀ / D."""
+    a, b = (side.scatter() / side.count + np.outer(side.mean, side.mean) for side in (x, y))
+    distance = np.linalg.norm(a - b)
+    return float(distance / len(a)) ** 2 if distance > RELATIVE_EPSILON * np.linalg.norm(a) else 0.0

@@ -1,4 +1,4 @@
-"""Mergeable mean and covariance statistics, and the distances that depend only on them."""
+"""Mergeable mean and covariance statistics."""
 
 from __future__ import annotations
 
@@ -74,24 +74,3 @@ class TooFewSamplesError(Exception):
 def require_samples(minimum: int, *counts: int) -> None:
     if min(counts) < minimum:
         raise TooFewSamplesError(f"at least {minimum} per set")
-
-
-def frechet_distance(x: Moments, y: Moments, ddof: int = 1) -> float:
-    """Return |μ − μ′|² + tr(Σ + Σ′ − 2 (Σ Σ′)^½), with covariances divided by N − ddof.
-
-    With Σ = AᵀA and Σ′ = BᵀB, the trace of the root is the sum of the singular values of A Bᵀ. This avoids the matrix
-    square root, which gives other implementations complex or negative results.
-    """
-    require_samples(2, x.count, y.count)
-    a, b = (side.factor / np.sqrt(side.count - ddof) for side in (x, y))
-    variances = np.square(a).sum() + np.square(b).sum()
-    distance = np.square(x.mean - y.mean).sum() + variances - 2 * np.linalg.svd(a @ b.T, compute_uv=False).sum()
-    rounding_error = RELATIVE_EPSILON * (variances + RELATIVE_EPSILON * x.mean @ x.mean)
-    return float(distance) if distance > rounding_error else 0.0
-
-
-def quadratic_mmd(x: Moments, y: Moments) -> float:
-    """Return the biased MMD² with the kernel (x·y / D)²: the squared distance between the means of x xᵀ / D."""
-    a, b = (side.scatter() / side.count + np.outer(side.mean, side.mean) for side in (x, y))
-    distance = np.linalg.norm(a - b)
-    return float(distance / len(a)) ** 2 if distance > RELATIVE_EPSILON * np.linalg.norm(a) else 0.0
