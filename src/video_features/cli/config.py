@@ -109,7 +109,8 @@ class ParsedConfig:
         list_files: tuple[str, ...] = () if list_file is None else (list_file,)
         if not paths and not list_files:
             paths, list_files = self.paths, self.list_files
-        merged = merge_settings(self.settings, settings, [*registry.names(), *self.features, *names])
+        prefixes = [*registry.names(), *self.features, *names]  # what may precede a setting, as in `clip.fps`
+        merged = merge_settings(self.settings, settings, prefixes)
         if self.is_reference_syntax:
             for text in self.warnings:
                 log.warning(text)

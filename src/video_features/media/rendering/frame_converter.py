@@ -72,7 +72,7 @@ class FrameConverter:
             self._alpha_frame = self._crop(decode_first_frame(container, alpha_stream))
 
     def to_lazy_frame(self, decoded: VideoFrame) -> LazyFrame:
-        """Return a deferred conversion to RGB, which any thread may run."""
+        """Return deferred conversions, which any thread may run: to RGB, to YUV planes for a GPU, or none at all."""
         # Read the orientation again only if the rotation changes. Reading it keeps the frame in memory until the next
         # garbage collection, because PyAV's side data and frame refer to each other.
         if self._display is None or self._display[0] != decoded.rotation:
@@ -83,9 +83,9 @@ class FrameConverter:
         is_hdr = self._renderer.needs_tone_mapping(tags)
         needs_cpu = is_hdr or self._alpha_frame is not None
         return LazyFrame(
-            lambda: self._render(frame_to_cpu(decoded), tags, orientation),
-            lambda: None if needs_cpu else get_yuv_planes(decoded, self._scaler, orientation),
-            lambda: DecodedFrame(frame_to_cpu(decoded), *orientation),
+            to_rgb=lambda: self._render(frame_to_cpu(decoded), tags, orientation),
+            planes=lambda: None if needs_cpu else get_yuv_planes(decoded, self._scaler, orientation),
+            decoded=lambda: DecodedFrame(frame_to_cpu(decoded), *orientation),
             is_transposed=orientation[0],
         )
 

@@ -40,9 +40,10 @@ class VideoFileTrack(VideoTrackMetadata):
 
     def __init__(self, container: Container, stream: Any, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
-        self.skips_frames = False  # True once `decode_sparsely` may yield frames without pixels
+        self.skips_frames = False  # True if frames that no model samples may come without pixels
         self.decodes_all_packets = True  # False when seeking
-        self.clock = PresentationClock(self._time_base or 1 / self.fps, self._start_ticks, self.fps)
+        seconds_per_tick = self._time_base or 1 / self.fps
+        self.clock = PresentationClock(seconds_per_tick, self._start_ticks, self.fps)  # turns timestamps into seconds
         self._converter = FrameConverter(container, stream, options)
         # The latest frame and its start. It is held back because its end is the start of the next one.
         self._pending: tuple[VideoFrame, Fraction] | None = None
