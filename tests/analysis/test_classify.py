@@ -301,6 +301,7 @@ def test_knn_limits_its_references_and_says_so(events, monkeypatch):
         ({"labels": table(("other", 2, 6, "A"))}, "no saved features for 1 labeled video"),
         ({"labels": table(("v0", 200, 600, "A"))}, "times are seconds"),
         ({"labels": "out"}, "one subfolder of videos per class"),
+        ({"labels": "typo/"}, "typo: no such folder"),
         ({"per": "video"}, "without times"),
         ({"method": "svm"}, "linear"),
         ({"folds": 1}, "at least 2"),

@@ -162,7 +162,7 @@ def test_output_path_and_tmp_path_must_differ(words: list[str]) -> None:
         (["video_paths=[a.mp4, '']"], r"video_paths: expected a path or a list of paths, found \['a.mp4', ''\]"),
         (["video_paths=[a.mp4, null]"], "video_paths: expected a path or a list of paths"),
         (["video_paths=[]"], "no videos"),
-        (["file_with_video_paths=nowhere.txt"], "file_with_video_paths=nowhere.txt: cannot be read"),
+        (["file_with_video_paths=nowhere.txt"], "nowhere.txt: no such file"),
         (["feature_type=null"], "feature_type=… is missing"),
         (["feature_type=resnte"], "unknown feature 'resnte': did you mean resnet"),
     ],

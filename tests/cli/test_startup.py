@@ -85,7 +85,7 @@ USAGE_ERRORS = {
     "extract resnett a.mp4": "did you mean resnet",
     "extract resnet a.mp4 --modle-name x": "did you mean --model?",
     "extract resnet": "no videos",
-    "extract resnet --file-with-video-paths nowhere.txt": "cannot be read",
+    "extract resnet --file-with-video-paths nowhere.txt": "no such file",
     "extract resnet a.mp4 --batch-size two": "batch_size must be a whole number",
     "extract s3d a.mp4 --stack-size 5": "s3d needs a stack_size of at least 13",
     "extract i3d a.mp4 --flow-type rft --dry-run": "flow_type 'rft'",
@@ -96,7 +96,7 @@ USAGE_ERRORS = {
     "main.py feature_type=resnett video_paths=a.mp4": "did you mean resnet",
     "main.py feature_type=resnet video_paths=a.mp4 modle_name=x": "did you mean model_name?",
     "main.py feature_type=resnet video_paths=a.mp4 batch_size=two": "batch_size must be a whole number",
-    "main.py feature_type=resnet file_with_video_paths=nowhere.txt": "cannot be read",
+    "main.py feature_type=resnet file_with_video_paths=nowhere.txt": "no such file",
 }
 
 

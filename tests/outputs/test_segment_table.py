@@ -188,7 +188,7 @@ def test_empty_table_reads_back(format, tmp_path):
 def test_table_is_saved_to_and_read_from_object_storage():
     table_of(["a"]).save("memory://segment-tables/table.csv")
     assert read_segment_table("memory://segment-tables/table.csv") == table_of(["a"])
-    with pytest.raises(SettingsError, match=r"other\.csv: cannot be read"):
+    with pytest.raises(SettingsError, match=r"other\.csv: no such file"):
         read_segment_table("memory://segment-tables/other.csv")
 
 

@@ -109,9 +109,8 @@ def iter_list(
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"file_with_video_paths: {EMPTY_PATH_MESSAGE}")
-    entries = _read_entries(
-        name, _ListReader(name, video_root, source_fps), f"file_with_video_paths={display_location(name)}"
-    )
+    where = "standard input" if name == "-" else display_location(name)
+    entries = _read_entries(name, _ListReader(name, video_root, source_fps), where)
     yield from (entry.video for entry in entries)
 
 
@@ -161,8 +160,10 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
         raise SettingsError(f"{where}: {error}") from None
     except UnicodeError as error:
         raise SettingsError(f"{where}: not valid text ({error}); save the list as UTF-8") from None
+    except FileNotFoundError:
+        raise SettingsError(f"{where}: no such file") from None
     except OSError as error:
-        raise SettingsError(f"{where}: cannot be read ({error.strerror or 'no such file'})") from None
+        raise SettingsError(f"{where}: cannot be read ({error.strerror or error})") from None
 
 
 def _open(name: str) -> contextlib.AbstractContextManager[Any]:

@@ -251,6 +251,8 @@ def _add_folder_names(labels: Labels, folder: Location) -> None:
     current_paths = [path for video in videos for path in moved.get(video) or [video.path]]
     has_splits = _has_split_layout([_get_subfolders(root, path) for path in current_paths])
     class_folders = _find_class_folders(labels, root, moved, depth=2 if has_splits else 1)
+    if not class_folders and isinstance(root, Path) and not root.exists():
+        raise SettingsError(f"{display_location(folder)}: no such folder")
     if not class_folders:
         raise SettingsError(
             f"{display_location(root)}: none of the extracted videos, such as {videos[0].path}, is in a subfolder "
