@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import shutil
 import sys
 import tempfile
 import time
@@ -85,7 +84,10 @@ def measure(folder: Path, count: int) -> list[list[str]]:
     """Return one row of the table for each bundle size."""
     install_family(folder / "site")
     ffmpeg("-f", "lavfi", "-i", "color=gray:32x32", "-frames:v", 1, folder / "frame.avi")
-    videos = [Path(shutil.copy(folder / "frame.avi", folder / f"{number:07}.avi")) for number in range(count)]
+    content = (folder / "frame.avi").read_bytes()
+    videos = [folder / f"{number:07}.avi" for number in range(count)]
+    for video in videos:
+        video.write_bytes(content + video.stem.encode())  # identical files would be embedded only once
     (sample,) = extract(videos[0], "brightness", output_path=folder / "0", engine="ray", device="cpu", address="local")
     assert sample.status == "done", sample.reason
     ray.init("local", num_cpus=2, include_dashboard=False, log_to_driver=False)
