@@ -30,6 +30,7 @@ from video_features import convert, iter_features, load_features
 
 DIMENSIONS = 512
 PLAYING = "video => video.play()"
+TIMEOUT_MS = 300_000
 
 
 def median_seconds(work: Callable[[], object]) -> float:
@@ -61,7 +62,7 @@ def measure(outputs: Path, videos: int, page: Page) -> dict[str, float]:
             page.locator("video[src]").evaluate(PLAYING)
             seconds["… until the first video plays"] = time.perf_counter() - started
             page.go_back()
-            page.get_by_text("Similar moments lie together").wait_for(timeout=0)
+            page.get_by_text("Hover to preview").wait_for(timeout=TIMEOUT_MS)  # the caption of the finished PCA plot
             while not search():
                 pass
             seconds["… until all embeddings are indexed"] = time.perf_counter() - started
