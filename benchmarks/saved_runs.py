@@ -22,6 +22,7 @@ def write_run(folder: Path, videos: Iterable[npt.NDArray[np.float32]]) -> Path:
     outputs = folder / "out" / "resnet" / "resnet18"
     outputs.mkdir(parents=True)
     real_video = packaged_video()
+    identity = {"size_bytes": real_video.stat().st_size, "modified_ns": real_video.stat().st_mtime_ns}
     provenance = {"feature": "resnet", "settings": {"model_name": "resnet18"}, "weights": {}, "versions": {}}
     for number, embeddings in enumerate(videos):
         edges = np.linspace(0, 10_000, len(embeddings) + 1)
@@ -35,7 +36,7 @@ def write_run(folder: Path, videos: Iterable[npt.NDArray[np.float32]]) -> Path:
         }
         for key, array in arrays.items():
             np.save(outputs / f"{video.stem}_{key}.npy", array)
-        source = {"path": str(video), "duration_seconds": 10.0}
+        source = {"path": str(video), **identity, "duration_seconds": 10.0}
         metadata = {**provenance, "source": source, "shapes": {"resnet": embeddings.shape}, "arrays": list(arrays)}
         (outputs / f"{video.stem}_resnet.json").write_text(json.dumps(metadata))
     os.sync()  # so that pending writes do not slow the measurement down
