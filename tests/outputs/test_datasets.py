@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import io
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -275,6 +276,21 @@ def test_command_exits_cleanly_with_an_open_hdf5_shard(tmp_path: Path) -> None:
     """The HDF5 library crashes the interpreter at exit unless its files are collected first."""
     extracted(videos(2), tmp_path, "hdf5")
     assert subprocess.run(command("status", tmp_path, "--verify")).returncode == 0
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("format", SUFFIXES)
+def test_shards_are_closed_without_a_warning(format: str, tmp_path: Path) -> None:
+    """Both those that a program no longer needs, and those that are open when it exits."""
+    extracted(videos(2), tmp_path, format)
+    code = (
+        "import gc, sys; from video_features import iter_features, load_features;"
+        "load_features(sys.argv[1], video='v0').embeddings; gc.collect();"
+        "unfinished = iter_features(sys.argv[1]); next(unfinished).embeddings"
+    )
+    arguments = [sys.executable, "-W", "error::ResourceWarning", "-c", code, tmp_path]
+    process = subprocess.run(arguments, capture_output=True, text=True)
+    assert (process.returncode, process.stderr) == (0, "")
 
 
 def test_remote_hdf5_is_read_without_garbage_collection(tmp_path: Path) -> None:

@@ -312,6 +312,9 @@ class ShardFiles:
         while self._readers:
             self._readers.popitem()[1].close()
 
+    def __del__(self) -> None:
+        self.close()  # lazy features keep shards open, and users have nothing to close
+
 
 def open_shard(storage: Storage, file: str, format: DatasetFormat) -> ShardReader:
     """Open a shard. A damaged one is closed at once, since Windows cannot rename it while it is open."""
