@@ -45,6 +45,20 @@ def refuse(event, details):
 
 sys.addaudithook(refuse)
 """
+# gpu.py starts a process for each part, which spends most of a trial on importing PyTorch.
+MEASURE_IN_ONE_PROCESS = """
+import dataclasses, json, pathlib, sys, tempfile
+import gpu
+
+gpu.unpack()
+from gpu_parts import measure_part
+
+parts = {}
+for part in sys.argv[2:]:
+    with tempfile.TemporaryDirectory() as folder:
+        parts[part] = [dataclasses.asdict(result) for result in measure_part(part, pathlib.Path(folder), "cpu")]
+pathlib.Path(sys.argv[1]).write_text(json.dumps(parts))
+"""
 # In place of gpu_parts.py: a machine, a part that ends, one that fails after a result, and one that never ends.
 PARTS = """
 import sys, time
@@ -87,10 +101,14 @@ def test_packed_folder_runs_offline(tmp_path: Path) -> None:
     folder, results = tmp_path / "carried", tmp_path / "gpu.json"
     subprocess.run([sys.executable, gpu.__file__, "--pack", folder, "--packages", ""], check=True)
     environment = {**os.environ, "PYTHONPATH": "", "TORCH_HOME": str(tmp_path), "HF_HOME": str(tmp_path)}
-    options = ["--device", "cpu", "--minutes", "600", "--results", results]
-    command = [create_offline_python(tmp_path / "python"), folder / "benchmarks/gpu.py", *options]
-    subprocess.run(command, env=environment, cwd=tmp_path, check=True)
+    python = create_offline_python(tmp_path / "python")
+    options = ["--device", "cpu", "--minutes", "600", "--results", results, "--only", "resnet18,decoding,processes"]
+    subprocess.run([python, folder / "benchmarks/gpu.py", *options], env=environment, cwd=tmp_path, check=True)
     parts = json.loads(results.read_text())["parts"]
+    others = [part for part in gpu.PARTS if part not in parts]
+    command = [python, "-c", MEASURE_IN_ONE_PROCESS, results, *others]
+    subprocess.run(command, env=environment, cwd=folder / "benchmarks", check=True)
+    parts |= json.loads(results.read_text())
     assert [line["decoder"] for kind in THROUGHPUT_COLUMNS for line in parts[kind]] == ["cpu", "nvdec"] * 2
     for name in CASES:
         (run,) = parts[name]
