@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import torch
@@ -326,5 +327,7 @@ def families_site(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[
 def installed_families(families_site: tuple[Path, dict[str, str]], monkeypatch: pytest.MonkeyPatch) -> None:
     """Install the test families for this process, as pip would."""
     site, modules = families_site
-    monkeypatch.syspath_prepend(site)
+    # The folder never changes. Python 3.11 can fail to invalidate its caches while a server's thread is importing.
+    with mock.patch("importlib.invalidate_caches"):
+        monkeypatch.syspath_prepend(site)
     monkeypatch.setattr(registry, "_modules", lambda: modules)

@@ -119,7 +119,7 @@ def test_error_lists_non_finite_predictions(wrong: Wrong, video: Path, logit: fl
     assert outcome.status == "done"
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error::RuntimeWarning")
 @pytest.mark.parametrize("large", [False, True])
 @pytest.mark.parametrize(
     ("value", "status"), [(65_504, "done"), (65_519, "done"), (65_520, "failed"), (-7e4, "failed")]

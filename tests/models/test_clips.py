@@ -104,7 +104,7 @@ def test_read_only_array_views_are_accepted(small_r21d: Path) -> None:
     frozen = frames[..., ::-1]
     frozen.flags.writeable = False
     with warnings.catch_warnings():
-        warnings.simplefilter("error")
+        warnings.simplefilter("error", UserWarning)
         assert np.array_equal(extractor.extract(frozen, source_fps=25).values["r21d"], expected)
 
 

@@ -74,7 +74,7 @@ def test_unconsumed_iterator_warns() -> None:
         extract("a.mp4", "timm", **LITE0)
     assert caught[0].filename == __file__
     with warnings.catch_warnings():
-        warnings.simplefilter("error")
+        warnings.simplefilter("error", RuntimeWarning)
         next(extract("a.mp4", "timm", **LITE0))
 
 

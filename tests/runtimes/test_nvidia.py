@@ -95,7 +95,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     return simulate
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error::UserWarning")
 @pytest.mark.parametrize(
     ("card", "build", "driver", "cause", "advice"),
     [

@@ -113,7 +113,7 @@ def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None
     extracted(given, tmp_path, "numpy")
     outputs = {path.relative_to(tmp_path).as_posix(): path for path in tmp_path.glob("colour/*")}
     put_all(f"{s3}/slow", {name: path.read_bytes() for name, path in outputs.items()})
-    with delayed() as store:
+    with delayed(awaited_at_once=10) as store:
         assert set(extracted(given, f"{s3}/slow", "numpy").values()) == {"already extracted"}
         kinds = Counter("list" if "list-type" in request else request.split()[0] for request in store.requests)
     assert kinds["GET"] <= len(given) + 2 and kinds["list"] <= 8 and store.most_at_once >= 10, kinds

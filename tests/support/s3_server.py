@@ -52,8 +52,8 @@ class Delays(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     seconds = 0.03
     requests: ClassVar[list[str]] = []
-    at_once = most_at_once = 0
-    counting = threading.Lock()
+    at_once = most_at_once = awaited_at_once = 0
+    counting = threading.Condition()
     server_address = ""
 
     def do_GET(self) -> None:
@@ -61,6 +61,8 @@ class Delays(http.server.BaseHTTPRequestHandler):
             Delays.requests.append(self.requestline)
             Delays.at_once += 1
             Delays.most_at_once = max(Delays.most_at_once, Delays.at_once)
+            self.counting.notify_all()
+            self.counting.wait_for(lambda: Delays.most_at_once >= Delays.awaited_at_once, timeout=1)
         time.sleep(self.seconds)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         connection = http.client.HTTPConnection(Delays.server_address)
@@ -85,8 +87,12 @@ class Delays(http.server.BaseHTTPRequestHandler):
 
 
 @contextmanager
-def delayed() -> Iterator[type[Delays]]:
-    """Let the S3 server of `served` answer after 30 ms, and yield what counts its requests."""
+def delayed(awaited_at_once: int = 0) -> Iterator[type[Delays]]:
+    """Let the S3 server of `served` answer after 30 ms, and yield what counts its requests.
+
+    Until `awaited_at_once` requests have overlapped, each waits up to a second longer, for a slow client.
+    """
+    Delays.awaited_at_once = awaited_at_once
     Delays.server_address = os.environ["AWS_ENDPOINT_URL"].removeprefix("http://")
     Delays.requests.clear()
     Delays.at_once = Delays.most_at_once = 0
