@@ -40,6 +40,7 @@ PLACEHOLDERS = {
     "FEATURE": "resnet",
     "extract …": "extract resnet a.mp4",
     "extract siglip videos/": "extract clip videos/",  # offline; test_search_real_siglip.py has the real model
+    # These two need their configuration from the Hub.
     "siglip,dinov2 *.mp4 --siglip.fps 1 --dinov2.fps 2": "clip,resnet *.mp4 --clip.fps 1 --resnet.fps 2",
     "main.py …": "main.py feature_type=resnet video_paths=a.mp4",
 }

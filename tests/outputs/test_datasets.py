@@ -281,7 +281,7 @@ def test_command_exits_cleanly_with_an_open_hdf5_shard(tmp_path: Path) -> None:
 @pytest.mark.processes
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_shards_are_closed_without_a_warning(format: str, tmp_path: Path) -> None:
-    """Both those that a program no longer needs, and those that are open when it exits."""
+    """Covers a reader that is dropped, and one that is still in use at exit."""
     extracted(videos(2), tmp_path, format)
     code = (
         "import gc, sys; from video_features import iter_features, load_features;"

@@ -313,7 +313,7 @@ class ShardFiles:
             self._readers.popitem()[1].close()
 
     def __del__(self) -> None:
-        self.close()  # lazy features keep shards open, and users have nothing to close
+        self.close()  # shards stay open between reads, and the public readers have no `close`
 
 
 def open_shard(storage: Storage, file: str, format: DatasetFormat) -> ShardReader:
