@@ -16,7 +16,7 @@ from ..outputs.segments import SegmentRow
 from ..settings.feature_settings import check_stream_selector
 from ..settings.validation import FPS_BOUNDS, check_number
 from ..settings.visual_settings import check_background
-from ..storage.locations import display_location, is_remote
+from ..storage.locations import canonical_location, display_location, is_remote
 
 ClipStatus = Literal["done", "skipped", "too short", "failed"]
 
@@ -85,12 +85,12 @@ class ClipTask:
     @property
     def source_key(self) -> str:
         """Equal for all spellings of a path. URLs that differ in their query may be different videos."""
-        return self.video.path if is_remote(self.video.path) else self.identity.address
+        return self.video.path if is_remote(self.video.path) else canonical_location(self.identity.address)
 
     @property
     def origin(self) -> list[Any]:
         """The source and the time range as they are stored, without a URL's secrets."""
-        return [self.identity.address, self.video.start_seconds, self.video.end_seconds]
+        return [canonical_location(self.identity.address), self.video.start_seconds, self.video.end_seconds]
 
 
 @dataclass(frozen=True)

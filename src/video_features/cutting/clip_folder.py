@@ -38,7 +38,7 @@ from ..storage.atomic_write import (
     write_file_atomically,
 )
 from ..storage.file_lock import file_lock
-from ..storage.locations import is_remote
+from ..storage.locations import canonical_location, is_remote
 from ..storage.write_guard import Journal, WriteGuard, WrittenFile
 from .clip import ClipTask
 
@@ -131,7 +131,8 @@ class ClipFolder:
         """Assign clips whose source is gone to the only source with its name and size, or they would be cut twice."""
         addresses = defaultdict(set)
         for source in sources:
-            addresses[Path(source.address).name, source.size_bytes].add(source.address)
+            address = canonical_location(source.address)
+            addresses[Path(address).name, source.size_bytes].add(address)
         for key, entry in self.clips.items():
             old, *times = entry.origin
             size_bytes, _ = entry.inputs[SOURCE_VERSION]

@@ -30,7 +30,7 @@ from ..outputs.readers.video_names import Match, VideoNames, describe_file, list
 from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
 from ..results.vectors import SEGMENTING_FEATURES
 from ..storage.atomic_write import short_hash
-from ..storage.locations import canonical_location, display_location, is_remote
+from ..storage.locations import absolute_path, canonical_location, display_location, get_address, is_remote
 from .tables.cells import TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems
@@ -185,7 +185,7 @@ class SegmentFile:
         """Raise SettingsError if a row may mean several videos of a run."""
         if self.is_label_file:
             return
-        paths = dict.fromkeys(display_location(canonical_location(video.path)) for video in videos)
+        paths = dict.fromkeys(display_location(get_address(video.path)) for video in videos)
         for name, match in self._match(list(map(describe_file, paths))).items():
             try:
                 match.check_unambiguous(name)
@@ -217,7 +217,10 @@ class SegmentFile:
                 f"{source.location}: segments={self._file} names no video, so among several it applies only to the one "
                 "with the same stem; give this video alone, or use a table with a path column"
             )
-        matches = self._match([describe_file(display_location(source.identity.address), source.location)])
+        address = display_location(source.identity.address)
+        matches = self._match([describe_file(address, source.location)])
+        if not any(match.videos for match in matches.values()):  # the table may have the target of a link
+            matches = self._match([describe_file(canonical_location(address))])
         names = [name for name, match in matches.items() if match.videos]
         foreign = [display_location(name) for name in names if matches[name].is_foreign]
         if len(foreign) > 1:
@@ -242,4 +245,6 @@ def _get_folder_name(path: str) -> str:
 
 def _resolve_name(name: str) -> str:
     """Make the path of an existing file absolute, because workers may have another working directory."""
-    return display_location(canonical_location(name)) if is_remote(name) or os.path.isfile(name) else name  # noqa: PTH113
+    if is_remote(name):
+        return display_location(get_address(name))
+    return str(absolute_path(name)) if os.path.isfile(name) else name  # noqa: PTH113

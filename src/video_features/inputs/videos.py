@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path, PurePosixPath
 
@@ -28,11 +28,14 @@ from ..storage.locations import (
     URL_PREFIX,
     Location,
     absolute_path,
+    canonical_location,
     display_location,
     is_glob,
     is_http_url,
     is_remote,
+    local_address,
     relative_parent,
+    to_local_path,
 )
 from .folder_scan import expand_path
 
@@ -160,9 +163,14 @@ def list_given_folders(paths: VideoInputs, *, recursive: bool) -> list[Location]
 
 
 def iter_tasks(
-    videos: Iterable[Video], run: RunSettings, choose_name: Callable[[Task], Task] | None = None
+    videos: Iterable[Video],
+    run: RunSettings,
+    choose_name: Callable[[Task], Task] | None = None,
+    folders: Sequence[Location] = (),
 ) -> Iterator[Task]:
     """Yield a task for each video in this run's shard. `choose_name` may give each another output name.
+
+    `folders` are those among the run's inputs. A link to a folder inside them stays part of its videos' addresses.
 
     When two videos get the same output name, the first keeps it. The second is dropped if it is the same segment of the
     same file, and gets an error otherwise.
@@ -176,7 +184,7 @@ def iter_tasks(
     tracks_names = run.writes_files and (run.overwrite or run.recursive or not run.streams_list)
     # Unless their names are needed, the files of other shards are never touched.
     indexed = ((index, video) for index, video in enumerate(videos) if tracks_names or index % num_shards == shard)
-    for task in _create_tasks(indexed, run):
+    for task in _create_tasks(indexed, run, folders):
         if choose_name is not None:
             task = choose_name(task)
         first = task.video
@@ -194,17 +202,22 @@ def iter_tasks(
             yield task
 
 
-def _create_tasks(indexed: Iterator[tuple[int, Video]], run: RunSettings) -> Iterator[Task]:
+def _create_tasks(
+    indexed: Iterator[tuple[int, Video]], run: RunSettings, folders: Sequence[Location]
+) -> Iterator[Task]:
     """Identify the videos, concurrently if the list starts with a URL."""
     first = next(indexed, None)
     if first is not None:
         concurrency = get_concurrency(first[1].path)
-        yield from map_concurrently(lambda item: _create_task(*item, run), chain([first], indexed), concurrency)
+        items = chain([first], indexed)
+        yield from map_concurrently(lambda item: _create_task(*item, run, folders), items, concurrency)
 
 
-def _create_task(index: int, video: Video, run: RunSettings) -> Task:
+def _create_task(index: int, video: Video, run: RunSettings, folders: Sequence[Location]) -> Task:
     try:
         identity = identify(video.source, array_name=video.id or "array")
+        if folders and identity.modified_ns is not None:  # a local file or folder
+            identity = replace(identity, address=local_address(to_local_path(video.path), folders))
         return Task(video, index, get_output_name(video, identity, run.input_root), identity)
     except Exception as error:  # any error fails this video only
         return Task(video, index, "", error=error)
@@ -234,7 +247,8 @@ def _is_duplicate(task: Task, other: Video) -> bool:
         return False
     if is_remote(path) or is_remote(other_path):
         return path.partition("#")[0] == other_path.partition("#")[0]
-    return identify(other.source, array_name=other.path).address == task.identity.address
+    other_address = identify(other.source, array_name=other.path).address
+    return canonical_location(other_address) == canonical_location(task.identity.address)
 
 
 def _with_name_clash(task: Task, first: Video, clash: str) -> Task:

@@ -31,6 +31,7 @@ from ..storage.locations import (
     is_live_stream,
     is_redacted,
     is_remote,
+    local_address,
     to_local_path,
 )
 from .image_folders import list_images
@@ -58,7 +59,8 @@ class Identity:
     Attributes:
         name: Name for the outputs: the file name without its suffix, or the name of the folder or array.
         location: For messages: the path or array name as the user wrote it, or the URL without secrets.
-        address: For the saved metadata: an absolute path, a URL without secrets, or the digest of an array.
+        address: For the saved metadata: an absolute path (see `local_address`), a URL without secrets, or the digest
+            of an array.
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. None if unknown.
         is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
@@ -143,7 +145,7 @@ def identify(source: Source, *, array_name: str = "array") -> Identity:
         status = path.stat()
         if stat.S_ISDIR(status.st_mode):
             return _identify_folder(path, location)
-        absolute = path.resolve()
+        address = local_address(path)
     except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: a symlink loop, before Python 3.13
         raise MediaError(f"{location}: {describe_stat_error(path, error)}") from None
     kind = describe_special_file(status.st_mode)
@@ -152,7 +154,7 @@ def identify(source: Source, *, array_name: str = "array") -> Identity:
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
     is_stills = _is_tiff_stack(path.name, lambda: path.open("rb"))
-    return Identity(path.stem, location, str(absolute), status.st_size, status.st_mtime_ns, is_stills)
+    return Identity(path.stem, location, address, status.st_size, status.st_mtime_ns, is_stills)
 
 
 def _check_array(rgb: npt.NDArray[Any], name: str) -> None:
@@ -199,8 +201,8 @@ def _is_tiff_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
 
 
 def _identify_folder(folder: Path, location: str) -> Identity:
-    absolute = folder.resolve()
+    address = local_address(folder)
     stats = [path.stat() for path in list_images(folder, location).paths]
     size = sum(image.st_size for image in stats)
     modified = max(image.st_mtime_ns for image in stats)
-    return Identity(absolute.name, str(folder), str(absolute), size, modified, is_stills=True)
+    return Identity(Path(address).name, str(folder), address, size, modified, is_stills=True)

@@ -143,7 +143,7 @@ class DryRun:
 
     def iter_plans(self) -> Iterator[Plan]:
         choose_name = None if self._known is None else self._known.choose_name
-        for task in iter_tasks(self._videos, self._run, choose_name):
+        for task in iter_tasks(self._videos, self._run, choose_name, self._folders):
             if task.error is not None:
                 reasons = dict.fromkeys(self._names, task.failed_outcome("", task.error).reason)
                 plan = Plan(task.location, reasons=reasons)

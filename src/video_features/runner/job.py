@@ -170,7 +170,7 @@ class Job:
         if not self.total:
             why_empty = f"shard {run.shard} is empty" if run.shard else "the list is empty"
             log.warning("no videos to extract: %s", "none has failed" if run.retry_failed else why_empty)
-        first = next(iter_tasks(videos, run), None)
+        first = next(iter_tasks(videos, run, folders=self._folders), None)
         if first is not None and devices and not run.in_processes and self._needs_model(first):
             self._processor.load(devices[0])  # fail early if a checkpoint does not match its model
 
@@ -213,7 +213,7 @@ class Job:
         scheduler = Scheduler(self._checker, executor, claims, self._run_log, observer, reuser)
         packer = create_background_packer(self._checker.sink, self._checker.provenance.values(), run.claim_seconds)
         choose_name = None if self._known is None else self._known.choose_name
-        tasks = iter_tasks(self.videos, run, choose_name)
+        tasks = iter_tasks(self.videos, run, choose_name, self._folders)
         has_saved_settings = False
         failed_paths: list[str] = []
         for outcome in scheduler.outcomes(tasks):

@@ -26,7 +26,7 @@ from ..settings import RunSettings
 from ..storage import Storage, open_storage
 from ..storage.claims import ClaimManager
 from ..storage.folder_lock import folder_lock
-from ..storage.locations import URL_PREFIX, Location, absolute_path, relative_parent
+from ..storage.locations import URL_PREFIX, Location, absolute_path, is_behind_broken_link, relative_parent
 
 log = logging.getLogger(__name__)
 
@@ -70,7 +70,7 @@ def find_prunable(
 
     removals = []
     for video in index.videos:
-        if not video.is_missing or not scope.contains(video.sources[0]):
+        if not video.is_missing or not scope.contains(video.sources[0]) or is_behind_broken_link(video.path):
             unneeded = {output.version for output in video.former_outputs}
             sources = [source for source in video.sources if source.is_former and scope.contains(source)]
         else:

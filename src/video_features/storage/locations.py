@@ -6,6 +6,7 @@ import os
 import re
 import stat
 import urllib.parse
+from collections.abc import Iterable
 from pathlib import Path, PurePath, PurePosixPath
 
 from ..errors import one_line_message, redact_location
@@ -99,6 +100,31 @@ def absolute_path(path: str | os.PathLike[str]) -> Path:
     return Path(os.path.abspath(path))  # noqa: PTH100
 
 
+def local_address(path: str | os.PathLike[str], folders: Iterable[Location] = ()) -> str:
+    """Return the absolute path that metadata records for a local video. A link keeps its own path.
+
+    Links on the way to the video's folder are resolved, so that all ways to a folder give the same paths. If the video
+    is below one of the input `folders`, that applies only on the way to this folder.
+    """
+    path = Path(path)
+    if path.name in ("", ".."):
+        return os.path.realpath(path)
+    for folder in folders:
+        absolute = absolute_path(path)
+        if isinstance(folder, Path) and absolute != folder and absolute.is_relative_to(folder):
+            address = Path(os.path.realpath(folder), absolute.relative_to(folder))
+            # `link/..` is the parent of the link's target, which `absolute_path` does not know.
+            if ".." not in path.parts or os.path.realpath(address) == os.path.realpath(path):
+                return str(address)
+    return str(Path(os.path.realpath(path.parent), path.name))
+
+
+def is_behind_broken_link(path: str) -> bool:
+    """Return whether a path or one of its folders is a link without a target, as after `git annex drop`."""
+    nearest = next((part for part in (Path(path), *Path(path).parents) if os.path.lexists(part)), None)
+    return nearest is not None and not os.path.exists(nearest)  # noqa: PTH110  # never raises
+
+
 def why_not_a_file(path: Path) -> str:
     """Explain why a path is not a regular file, or return "". Never opens it, because a named pipe would block."""
     try:
@@ -168,5 +194,10 @@ def split_location(location: Location) -> tuple[Location, str]:
 
 
 def canonical_location(path: str) -> str:
-    """Normalize an input location for comparison with stored metadata: resolve symlinks, drop the redaction mark."""
-    return path.removesuffix(REDACTED_SUFFIX) if is_remote(path) else str(to_local_path(path).resolve())
+    """Return one spelling for all ways to a file or folder: resolve every link, and drop a URL's redaction mark."""
+    return path.removesuffix(REDACTED_SUFFIX) if is_remote(path) else os.path.realpath(to_local_path(path))
+
+
+def get_address(location: str) -> str:
+    """Normalize an input location for comparison with stored metadata."""
+    return canonical_location(location) if is_remote(location) else local_address(to_local_path(location))

@@ -25,7 +25,7 @@ from ..outputs.run_log import RunLog
 from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
 from ..storage.index_cache import IndexCache
-from ..storage.locations import Location, canonical_location, display_location, parse_location
+from ..storage.locations import Location, display_location, get_address, parse_location
 
 MIN_RESCAN_SECONDS = 1.0
 RESCAN_BACKOFF = 10  # wait at least this many times as long as the last scan took
@@ -142,7 +142,7 @@ class Catalog:
         for item in self.features.values():
             item.extractor_name = names.get(item.model, "")
         for unfinished in iter_unfinished(index, groups):
-            video = self._get_or_add_video(canonical_location(unfinished.video.path))
+            video = self._get_or_add_video(get_address(unfinished.video.path))
             provenance = unfinished.provenance
             label = format_model_title(names.get(provenance.model_label, provenance.feature), provenance.model_name)
             if unfinished.failure is not None:

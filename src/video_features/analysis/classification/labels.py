@@ -247,7 +247,7 @@ def _add_folder_names(labels: Labels, folder: Location) -> None:
     """Label the videos in `folder/CLASS/`, or in `folder/train/CLASS/` and `folder/test/CLASS/`."""
     root = parse_location(canonical_location(str(folder)))
     videos = labels.index.videos
-    moved = _find_moved_files(videos, root) if isinstance(root, Path) else {}
+    moved = _find_links(videos, root) | _find_moved_files(videos, root) if isinstance(root, Path) else {}
     current_paths = [path for video in videos for path in moved.get(video) or [video.path]]
     has_splits = _has_split_layout([_get_subfolders(root, path) for path in current_paths])
     class_folders = _find_class_folders(labels, root, moved, depth=2 if has_splits else 1)
@@ -331,6 +331,22 @@ def _get_subfolders(root: Location, path: str) -> tuple[str, ...]:
     """Return the names of the folders between `root` and a file: none if it is directly in `root`, or outside it."""
     parent = relative_parent(root, path)
     return () if parent is None else PurePosixPath(str(parent)).parts
+
+
+def _find_links(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:
+    """Return the links below `root` to videos that were extracted elsewhere, or in a hidden store such as `.git`."""
+    by_target = defaultdict[str, list[SavedVideo]](list)
+    for video in videos:
+        folders = _get_subfolders(root, video.path)
+        if video.sources and (not folders or folders[0].startswith(".")):
+            by_target[canonical_location(video.path)].append(video)
+    links = defaultdict[SavedVideo, list[str]](list)
+    if by_target:
+        for file in walk_files(root, None):
+            if file.parent != root:
+                for video in by_target.get(canonical_location(str(file)), ()):
+                    links[video].append(str(file))
+    return links
 
 
 def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, list[str]]:

@@ -23,7 +23,7 @@ from ...outputs.readers.index import open_index
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
-from ...storage.locations import canonical_location, display_location, parse_location, relative_parent
+from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ...storage.write_guard import WriteGuard
 from .comparability import check_comparable_sets, check_same_embedding_space
 from .duplicate_pairs import REPORT_FORMATS, Duplicates, Pair, Sample, open_report_folder, write_report
@@ -235,7 +235,7 @@ def _rank_by_folder(videos: Sequence[SavedOutput], folders: Sequence[str | PathL
         folder = fspath(folders[rank])
         check_not_empty("prefer", folder)
         root = parse_location(canonical_location(str(parse_location(folder))))
-        inside = [video for video in videos if relative_parent(root, video.source) is not None]
+        inside = [video for video in videos if _is_below(root, video.source)]
         if not inside:
             raise SettingsError(
                 f"--prefer {display_location(folder)}: none of the extracted videos is in this folder; pass a folder "
@@ -243,6 +243,11 @@ def _rank_by_folder(videos: Sequence[SavedOutput], folders: Sequence[str | PathL
             )
         ranks.update(dict.fromkeys(inside, rank))
     return ranks
+
+
+def _is_below(root: Location, path: str) -> bool:
+    """Return whether a video, or the target of its link, is in a folder without links in its path."""
+    return any(relative_parent(root, form) is not None for form in (path, canonical_location(path)))
 
 
 def _list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo]) -> Iterator[Video]:

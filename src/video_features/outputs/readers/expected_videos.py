@@ -10,7 +10,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from ...media.video_spec import Video
-from ...storage.locations import is_remote, relative_parent, to_local_path
+from ...storage.locations import is_remote, local_address, relative_parent, to_local_path
 from ..provenance import Provenance
 from ..run_log import LoggedOutcome, RunLog, RunMetadata
 from .base import SavedOutput
@@ -59,6 +59,9 @@ class RunGroup:
                     continue
                 seen.add(key)
                 saved_video = index.get_by_path(video.path, video.segment, video.id)
+                if saved_video is None and run.folders and not is_remote(video.path):
+                    address = local_address(to_local_path(video.path), run.folders)
+                    saved_video = index.get_by_path(address, video.segment, video.id)
                 if saved_video is None:
                     if not self._is_obsolete(video, run, index):
                         yield ExpectedVideo(video, run, None, [])

@@ -224,6 +224,23 @@ class _SourceLocator:
                 self._locate(source)
             else:
                 source.path = source.outputs[0].source
+        self._move_to_links()
+
+    def _move_to_links(self) -> None:
+        """Legacy outputs of a link have its target's path. They join the outputs of that name that have the link's."""
+        by_state = defaultdict[Hashable, dict[str, list[SavedSource]]](dict)
+        for source in self._sources:
+            if source.metadata.is_local and not source.is_missing:
+                for output in source.outputs:
+                    state = output.name, source.metadata.size_bytes, source.metadata.modified_ns
+                    by_state[state].setdefault(source.path, []).append(source)
+        for by_path in by_state.values():
+            if len(by_path) > 1:
+                for path in by_path:
+                    target = os.path.realpath(path)
+                    if target != path:
+                        for source in by_path.get(target, ()):
+                            source.path = path
 
     def _locate(self, source: SavedSource) -> None:
         """Look beside the outputs, in case both were moved, then at the recorded path, then in moved folders."""

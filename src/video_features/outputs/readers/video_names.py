@@ -38,6 +38,7 @@ from ...storage.locations import (
     display_location,
     is_http_url,
     is_remote,
+    local_address,
     to_local_path,
 )
 from ..provenance import SourceMetadata
@@ -112,6 +113,8 @@ class VideoNames:
         if videos := _look_up(self._by_path, paths):
             return Match(_without_stale_videos(videos), is_exact=True)
         file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
+        if file is not None and (videos := self._find_links(file)):
+            return Match(videos)
         for match in self._iter_matches(name, paths, is_file=file is not None):
             videos = [video for video in match.videos if file is None or _may_be_file(video, file)]
             if match.is_foreign and file is None:
@@ -121,6 +124,14 @@ class VideoNames:
             if videos:
                 return Match(videos, match.is_exact and file is None, match.is_foreign)
         return Match([])
+
+    def _find_links(self, file: Fingerprint) -> list[SavedVideo]:
+        """Return the videos at the first path that is a link to a file, or to the same target."""
+        candidates = self._by_size_and_time.get((file.size_bytes, file.modified_ns), [])
+        target = os.path.realpath(file.identity.address)
+        links = [video for video in candidates if os.path.realpath(video.path) == target]
+        first = min((video.path for video in links), default=None)
+        return [video for video in links if video.path == first]
 
     def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
         """Yield the matches of a name, best first, in the order of the module's docstring. Most have no videos."""
@@ -158,6 +169,14 @@ class VideoNames:
     @cached_property
     def _by_path(self) -> VideosByName:
         return _group_by_name([(video.path, video) for video in self._videos if video.sources])
+
+    @cached_property
+    def _by_size_and_time(self) -> dict[tuple[int | None, int | None], list[SavedVideo]]:
+        groups = defaultdict[tuple[int | None, int | None], list[SavedVideo]](list)
+        for video in self._videos:
+            if video.sources:
+                groups[video.sources[0].metadata.size_bytes, video.sources[0].metadata.modified_ns].append(video)
+        return groups
 
     @cached_property
     def _by_former_path(self) -> VideosByName:
@@ -263,7 +282,7 @@ def _list_absolute_forms(name: str) -> list[str]:
     forms = [name]
     with suppress(OSError, ValueError):  # not a valid path on this system
         path = os.path.expanduser(to_local_path(name))  # noqa: PTH111
-        forms += [str(absolute_path(path)), os.path.realpath(path)]
+        forms += [str(absolute_path(path)), local_address(path), os.path.realpath(path)]
     return forms
 
 

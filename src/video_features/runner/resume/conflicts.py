@@ -6,6 +6,7 @@ import os
 from contextlib import suppress
 from datetime import datetime, timezone
 from enum import Enum, auto
+from pathlib import Path
 from typing import Any
 
 from ..._utils.option_names import preferred_option
@@ -33,11 +34,15 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
     path = redact_location(stored.path)  # legacy metadata may contain credentials
     pairs = (stored.size_bytes, current.size_bytes), (stored.modified_ns, current.modified_ns)
     has_same_state = all(before == after for before, after in pairs if None not in (before, after))
-    if path == current.path or (has_same_state and _is_same_file(path, current.path)):
+    if path == current.path:
         if has_same_state:
             match = SourceMatch.SAME
         else:
             match = SourceMatch.TOUCHED if is_same_content(stored, content) else SourceMatch.CHANGED
+    elif has_same_state and _is_same_file(path, current.path):
+        # A link keeps its own path, whereas legacy outputs have that of its target.
+        has_link = os.path.realpath(current.path) != current.path or Path(path).is_symlink()
+        match = SourceMatch.MOVED if has_link else SourceMatch.SAME
     else:
         # Without a digest, the size and the time are enough only for a file that has left its old place.
         is_comparable = stored.sample_digest is not None or not os.path.exists(path)  # noqa: PTH110  # never raises

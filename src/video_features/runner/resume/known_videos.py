@@ -23,7 +23,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.atomic_write import short_hash
-from ...storage.locations import Location, relative_parent, split_location
+from ...storage.locations import Location, canonical_location, relative_parent, split_location
 
 log = logging.getLogger(__name__)
 
@@ -103,12 +103,24 @@ class KnownVideos:
             source = current[0]
             if len(current) > 1:  # prefer a file that still exists
                 source = min(current, key=lambda source: source.is_gone)
-            names = [output.name for output in source.outputs]  # a link to the file may have outputs too
+            names = [output.name for output in source.outputs]
             name = next((name for name in candidates if name in names), names[0])
         else:
-            name = next((name for name in candidates if self._is_free(name, task)), candidates[-1])
+            free_names = (name for name in candidates if self._is_free(name, task))
+            name = self._find_legacy_link_name(task, candidates) or next(free_names, candidates[-1])
         self._assigned_names.add(name.casefold())
         return replace(task, name=name)
+
+    def _find_legacy_link_name(self, task: Task, candidates: Sequence[str]) -> str | None:
+        """Return the name of a link's legacy outputs, which have the path of its target."""
+        assert task.identity is not None
+        target = canonical_location(task.identity.address)
+        for name in candidates:
+            holders = self._sources_by_name.get(name.casefold(), ())
+            has_outputs = any(held == name and source.metadata.path == target for held, source in holders)
+            if has_outputs and target != task.identity.address and name.casefold() not in self._assigned_names:
+                return name
+        return None
 
     def _list_candidate_names(self, task: Task) -> list[str]:
         """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path."""

@@ -69,7 +69,7 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
     for group in by_run.values():
         run = group[0].run
         known = KnownVideos(run.settings, (), run.folders, index)
-        yield from iter_tasks((expected.video for expected in group), run.settings, known.choose_name)
+        yield from iter_tasks((expected.video for expected in group), run.settings, known.choose_name, run.folders)
 
 
 def get_claim_holder(sink: Sink, name: str, provenance: Provenance) -> ClaimHolder | None:

@@ -1,0 +1,153 @@
+"""A link keeps its own path, as in the Hub's cache, git-annex, DVC and hand-made splits."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from plugins import colour
+from support.changing_archive import encode, to_content
+from support.platforms import portable
+from video_features import extract, load_features, open_index, status
+from video_features.analysis.classification.labels import read_labels
+
+
+@pytest.fixture(autouse=True)
+def embedded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The content of each frame that the model has seen."""
+    contents: list[int] = []
+
+    def preprocess(rgb: Any) -> Any:
+        contents.append(to_content(rgb[0, 0]))
+        return colour.mean_and_size(rgb)
+
+    colour.change_stream(monkeypatch, preprocess=preprocess)
+    monkeypatch.chdir(tmp_path)
+    return contents
+
+
+def link(path: str, target: str, content: int | None = None) -> None:
+    """Link to a target, which is first written if it has a `content`."""
+    if content is not None:
+        Path(target).parent.mkdir(parents=True, exist_ok=True)
+        Path(target).write_bytes(encode(content))
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).unlink(missing_ok=True)
+    Path(path).symlink_to(os.path.relpath(target, Path(path).parent))
+
+
+def run(paths: Any = "v", **settings: Any) -> list[tuple[str, str]]:
+    outcomes = extract(paths, "colour", **{"output_path": "out", "device": "cpu", "recursive": True, **settings})
+    return [(outcome.status, outcome.change) for outcome in outcomes]
+
+
+def listed() -> dict[str, int]:
+    index = open_index("out")
+    return {
+        portable(os.path.relpath(video.path)): to_content(index.load(video, "colour").embeddings[0])
+        for video in index.videos
+    }
+
+
+def record_targets() -> None:
+    """Turn the sidecars into legacy ones, which have the path of a link's target."""
+    for sidecar in Path("out").rglob("*_colour.json"):
+        metadata = json.loads(sidecar.read_text())
+        source = metadata["source"]
+        source["path"] = os.path.realpath(source["path"])
+        source["relative_path"] = Path(os.path.relpath(source["path"], sidecar.parent)).as_posix()
+        sidecar.write_text(json.dumps(metadata))
+
+
+def test_links_are_listed_found_and_pruned(embedded: list[int]) -> None:
+    link("v/train/a.avi", "blobs/1f", 1)
+    link("v/val/b.avi", "blobs/1f")
+    link("v/val/c.avi", "v/.git/annex/objects/2e.avi", 2)
+    run()
+    assert listed() == {"v/train/a.avi": 1, "v/val/b.avi": 1, "v/val/c.avi": 2}
+    assert to_content(load_features("out", video="v/.git/annex/objects/2e.avi").embeddings[0]) == 2
+    assert run() == [("skipped", "")] * 3
+    Path("v/val/b.avi").unlink()
+    Path("v/val/c.avi").rename("v/train/c.avi")
+    embedded.clear()
+    run(prune=True)
+    assert listed() == {"v/train/a.avi": 1, "v/train/c.avi": 2}
+    assert not embedded
+
+
+def test_link_with_another_target_has_changed() -> None:
+    link("v/a.avi", "blobs/1f", 1)
+    run()
+    link("v/a.avi", "blobs/2e", 2)
+    assert run(overwrite=True) == [("done", "changed")]
+    assert listed() == {"v/a.avi": 2}
+
+
+def test_outputs_follow_the_next_snapshot() -> None:
+    link("snapshots/1/a.avi", "blobs/1f", 1)
+    link("snapshots/2/a.avi", "blobs/1f")
+    run("snapshots/1")
+    assert run("snapshots/2") == [("skipped", "moved")]
+    assert listed() == {"snapshots/2/a.avi": 1}
+
+
+def test_linked_subfolder_keeps_its_path_and_a_linked_input_folder_does_not() -> None:
+    link("raw/cats/a.avi", "blobs/1f", 1)
+    link("v/cat", "raw/cats")
+    link("shortcut", "v")
+    run("shortcut")
+    assert listed() == {"v/cat/a.avi": 1}
+    assert run("v") == [("skipped", "")]
+    assert [report.done for report in status("out")] == [1]
+
+
+@pytest.mark.parametrize("store", ["blobs", "v/.git/annex"])
+def test_legacy_outputs_get_the_path_of_their_link(store: str, embedded: list[int]) -> None:
+    link("v/cat/a.avi", f"{store}/1f", 1)
+    link("v/dog/b.avi", f"{store}/1f")
+    link("v/dog/c.avi", f"{store}/2e", 2)
+    run()
+    record_targets()
+    files = sorted(Path("out/colour").rglob("*.*"))
+    assert to_content(load_features("out", video="v/dog/c.avi").embeddings[0]) == 2
+    embedded.clear()
+    assert run(prune=True) == [("skipped", "moved")] * 3
+    assert listed() == {"v/cat/a.avi": 1, "v/dog/b.avi": 1, "v/dog/c.avi": 2}
+    assert not embedded
+    assert sorted(Path("out/colour").rglob("*.*")) == files
+
+
+def test_legacy_output_and_a_new_one_are_one_video() -> None:
+    link("v/a.avi", "blobs/1f", 1)
+    run()
+    record_targets()
+    list(extract("v", "quality", output_path="out", recursive=True))
+    (video,) = open_index("out").videos
+    assert (portable(os.path.relpath(video.path)), sorted(video.outputs)) == ("v/a.avi", ["colour", "quality"])
+
+
+def test_outputs_behind_a_broken_link_are_not_pruned() -> None:
+    link("v/a.avi", "blobs/1f", 1)
+    link("v/dropped.avi", "disk/2e", 2)
+    link("disk/2024/b.avi", "blobs/3d", 3)
+    link("v/2024", "disk/2024")
+    run()
+    shutil.rmtree("disk")
+    run(prune=True)
+    assert listed() == {"v/a.avi": 1, "v/dropped.avi": 2, "v/2024/b.avi": 3}
+
+
+@pytest.mark.parametrize("extracted", ["v", "raw"])
+def test_class_folders_of_links(extracted: str) -> None:
+    link("v/cat/a.avi", "raw/1.avi", 1)
+    link("v/dog/b.avi", "raw/2.avi", 2)
+    run(extracted)
+    index = open_index("out")
+    labels = read_labels("v", index, label_column="label", group_column=None, video_root=None, source_fps=None)
+    found = {to_content(index.load(video).embeddings[0]): ranges[0].label for video, ranges in labels.ranges.items()}
+    assert found == {1: "cat", 2: "dog"}
