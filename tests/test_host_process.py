@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pytest
@@ -204,6 +205,27 @@ def test_precision_of_each_operation_is_restored() -> None:
         with allow_tf32(False):
             assert not matmul.allow_tf32
         assert (matmul.fp32_precision, convolution.fp32_precision) == ("tf32", "ieee")
+
+
+@pytest.mark.skipif(not hasattr(torch.backends, "fp32_precision"), reason="needs PyTorch 2.9")
+@pytest.mark.parametrize("parent", [torch.backends, torch.backends.cudnn], ids=["all", "cudnn"])
+@pytest.mark.parametrize(("precision", "allowed", "expected"), [("tf32", False, "ieee"), ("ieee", True, "tf32")])
+def test_tf32_overrides_an_inherited_precision(parent: Any, precision: str, allowed: bool, expected: str) -> None:
+    cudnn = torch.backends.cudnn
+    operations = [torch.backends.cuda.matmul, cudnn.conv, cudnn.rnn]
+    with allow_tf32(False):  # undoes the user's settings below, except the parent's
+        for operation in operations:
+            operation.fp32_precision = "none"
+        parent.fp32_precision = precision
+        try:
+            with allow_tf32(allowed):
+                assert [operation.fp32_precision for operation in operations] == [expected] * 3
+                assert torch.backends.cuda.matmul.allow_tf32 is cudnn.allow_tf32 is allowed
+            assert [each.fp32_precision for each in (parent, *operations)] == [precision] * 4
+        finally:
+            parent.fp32_precision = "none"
+        assert [operation.fp32_precision for operation in operations] == ["none"] * 3, "they still inherit"
+        assert not cudnn.allow_tf32
 
 
 @pytest.mark.usefixtures("installed_families")

@@ -15,7 +15,10 @@ import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from support.platforms import is_older
-from video_features.runtimes.cuda_graphs import CudaGraphRunner, capture_cuda_graph
+from video_features.runtimes.base import Placement
+from video_features.runtimes.cuda_graphs import MAX_GRAPHS, CudaGraphRunner, capture_cuda_graph
+from video_features.runtimes.devices import CPU
+from video_features.runtimes.pytorch import TorchRuntime
 
 BATCH = [torch.arange(6.0).reshape(2, 3), torch.ones(2)]
 
@@ -79,6 +82,36 @@ def test_each_shape_has_a_graph_of_its_own() -> None:
     for size in (1, 2, 1, 2, 1, 2):
         assert len(graphs.run("forward", device.model, [leaf[:size] for leaf in BATCH])[0]) == size
     assert (device.passes, device.replays) == (4, 4)
+
+
+def test_only_graphs_count_against_their_limit() -> None:
+    device = Device(0.0, 0.0)
+    graphs = CudaGraphRunner(device.capture, device.synchronize)
+    graphs.min_launch_fraction = 0
+
+    def run(size: int) -> None:
+        graphs.run("forward", device.model, [torch.ones(size, 3), torch.ones(size)])
+
+    for size in range(100, 100 + 2 * MAX_GRAPHS):  # each occurs once
+        run(size)
+    assert not device.graphs
+    for size in range(1, 2 * MAX_GRAPHS):
+        for _ in range(3):
+            run(size)
+    assert len(device.graphs) == graphs.num_replays == MAX_GRAPHS
+
+
+def test_sessions_are_not_captured() -> None:
+    device = Device(0.0, 0.0)
+    model = torch.nn.Identity()
+    model.step = device.model
+    runtime = TorchRuntime(model, Placement(CPU))
+    runtime.graphs = CudaGraphRunner(device.capture, device.synchronize)
+    runtime.graphs.min_launch_fraction = 0
+    with runtime.session() as session:
+        for _ in range(4):
+            session.call("step", BATCH)
+    assert device.passes == 4 and not device.graphs
 
 
 def test_graphs_are_freed_when_a_pass_needs_their_memory() -> None:

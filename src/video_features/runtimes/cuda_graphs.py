@@ -48,7 +48,10 @@ class CudaGraphRunner:
         self._capture = capture or capture_cuda_graph
         self._synchronize = synchronize
         self._max_graphs = MAX_GRAPHS
-        self._passes: dict[Any, ForwardFunction | None] = {}  # by method and shapes; None until it is timed
+        # These hold keys: a method and its input shapes.
+        self._seen: set[Any] = set()
+        self._timed: set[Any] = set()
+        self._graphs: dict[Any, ForwardFunction] = {}
 
     def run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
         """Return `function(batch)`, perhaps from a graph. If memory runs out, give up graphs for good."""
@@ -58,22 +61,28 @@ class CudaGraphRunner:
             if not self._max_graphs or not is_out_of_memory(error):
                 raise
         self._max_graphs = 0
-        self._passes = {}  # free the graphs' memory for this pass
+        self._graphs = {}  # free their memory for this pass
+        log.debug("Running a model without CUDA graphs from now on, because GPU memory ran out")
         return function(batch)
 
     def _run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
         key = method, tuple((tuple(leaf.shape), leaf.dtype) for leaf in iter_leaves(batch))
-        if key not in self._passes:  # the first pass selects algorithms, so its timing is not representative
-            self._passes[key] = None if len(self._passes) < self._max_graphs else function
+        if key in self._graphs:
+            self.num_replays += 1
+            return self._graphs[key](batch)
+        if key in self._timed or len(self._graphs) >= self._max_graphs:
             return function(batch)
-        chosen = self._passes[key]
-        if chosen is not None:
-            if chosen != function:
-                self.num_replays += 1
-            return chosen(batch)
+        if key not in self._seen:  # the first pass selects algorithms, so its timing is not representative
+            self._seen.add(key)
+            return function(batch)
         result, fraction = self._measure_launch(function, batch)
-        pays_off = fraction > self.min_launch_fraction
-        self._passes[key] = self._try_capture(function, batch, result) if pays_off else function
+        self._timed.add(key)
+        if fraction > self.min_launch_fraction:
+            replay = self._try_capture(function, batch, result)
+            if replay is not None:
+                self._graphs[key] = replay
+        choice = "a CUDA graph" if key in self._graphs else "no CUDA graph"
+        log.debug("Using %s for %s: launching kernels takes %.0f%% of a pass", choice, key, 100 * fraction)
         return result
 
     def _measure_launch(self, function: ForwardFunction, batch: Any) -> tuple[Any, float]:
@@ -85,8 +94,8 @@ class CudaGraphRunner:
         self._synchronize()
         return result, launched / (time.perf_counter() - start)
 
-    def _try_capture(self, function: ForwardFunction, batch: Any, expected: Any) -> ForwardFunction:
-        """Return a function that replays the pass, or `function` if capturing fails or does not give `expected`."""
+    def _try_capture(self, function: ForwardFunction, batch: Any, expected: Any) -> ForwardFunction | None:
+        """Return a function that replays the pass, or None if capturing fails or does not give `expected`."""
         try:
             replay = self._capture(function, batch)
             pairs = zip(iter_leaves(replay(batch)), iter_leaves(expected), strict=True)
@@ -96,7 +105,7 @@ class CudaGraphRunner:
         except Exception as error:  # a model that reads a value back from the GPU cannot be captured
             self.failure = one_line_message(error)
         log.info("Running a model without CUDA graphs (%s)", self.failure)
-        return function
+        return None
 
 
 def _is_close(actual: torch.Tensor, expected: torch.Tensor) -> bool:

@@ -44,7 +44,8 @@ class TorchRuntime:
         self._device_lock = exclusive_forward if self._device.type in NOT_THREAD_SAFE else nullcontext
         with self._device_lock():
             self.model = model.eval().to(self._device)
-        if placement.device.type == "cuda":
+        # Without tensor cores, channels-last is slower: https://github.com/pytorch/pytorch/issues/44943
+        if placement.device.type == "cuda" and (placement.precision != "fp32" or placement.tf32):
             to_channels_last(self.model)
         # An explicit `runtime=torch` means plain PyTorch, without CUDA graphs.
         self.graphs = CudaGraphRunner() if placement.device.type == "cuda" and placement.runtime == "auto" else None
@@ -69,6 +70,7 @@ class TorchRuntime:
 
     @contextmanager
     def session(self) -> Iterator[Session]:
+        """Open a session without CUDA graphs, which would copy all inputs, such as a key-value cache, in each call."""
         with self._forward_context():
             yield _TorchSession(self._device, self._call_model)
 
@@ -76,7 +78,8 @@ class TorchRuntime:
         # Outside the lock, so that the copy overlaps with another pass.
         batch = retry_on_oom(lambda: stack_inputs(inputs, partial(stack_on_device, self._device)))
         with self._forward_context():
-            return self._call_model(method, batch)
+            run = partial(self._call_model, method)
+            return run(batch) if self.graphs is None else self.graphs.run(method, run, batch)
 
     @contextmanager
     def _forward_context(self) -> Iterator[None]:
@@ -86,7 +89,7 @@ class TorchRuntime:
 
     def _call_model(self, method: str, batch: Any) -> Any:
         run = getattr(self.model, method) if method != "forward" else self.model
-        return run(batch) if self.graphs is None else self.graphs.run(method, run, batch)
+        return run(batch)
 
     def _autocast(self) -> torch.autocast:
         placement = self._placement
@@ -131,21 +134,25 @@ def _use_device(device: torch.device, *, tf32: bool) -> Iterator[None]:
 def allow_tf32(allowed: bool) -> Iterator[None]:
     """Set PyTorch's TF32 flags, which apply to the whole process, and restore them afterwards.
 
-    Since 2.9, each operation also has an `fp32_precision`. Setting an older flag overwrites those, and reading one
-    raises if the user has set only those. The older flag then still has its default.
+    Since 2.9, each operation also has an `fp32_precision`, which may be inherited from `torch.backends`. Setting an
+    older flag overwrites those, and reading one raises if they contradict it. Models and torch.compile read both kinds.
     """
     backends: Any = torch.backends
+    gpu_operations = []
     operations = []
     if hasattr(backends, "fp32_precision"):
-        operations = [backends.cuda.matmul, backends.mkldnn.matmul, backends.cudnn.conv, backends.cudnn.rnn]
+        gpu_operations = [backends.cuda.matmul, backends.cudnn.conv, backends.cudnn.rnn]
+        operations = [*gpu_operations, backends.mkldnn.matmul]
     precisions = [operation.fp32_precision for operation in operations]
-    matmul_precision = "highest"
+    for operation in operations:
+        operation.fp32_precision = "ieee"  # so that only `cudnn.allow_tf32 = True` can be a contradiction
+    matmul_precision = torch.get_float32_matmul_precision()
     cudnn_tf32 = True
-    with suppress(RuntimeError):
-        matmul_precision = torch.get_float32_matmul_precision()
     with suppress(RuntimeError):
         cudnn_tf32 = backends.cudnn.allow_tf32
     backends.cuda.matmul.allow_tf32 = backends.cudnn.allow_tf32 = allowed
+    for operation in gpu_operations:  # `cudnn.allow_tf32 = False` only makes convolutions inherit their precision
+        operation.fp32_precision = "tf32" if allowed else "ieee"
     try:
         yield
     finally:

@@ -1,6 +1,6 @@
 """Whisper from transformers, as the two fixed-shape methods that decoding calls: `encode` and `step`.
 
-The library's own decoder grows its cache with every token, which neither OpenVINO nor CUDA graphs could reuse.
+The library's own decoder grows its cache with every token, so OpenVINO would need a conversion for each length.
 """
 
 from __future__ import annotations
