@@ -287,9 +287,15 @@ def test_apples_gpu_is_compared_too(gpu, small_r21d):
 
 @pytest.mark.slow
 @pytest.mark.downloads
-def test_whisper_is_compared_although_it_finds_no_words(gpu, whisper):
-    gpu.error = 5e-3
+def test_whisper_is_compared_although_it_finds_no_words(gpu, whisper, monkeypatch):
+    def create_inexact_runtime(spec, placement):
+        runtime = gpu.create_runtime(spec, placement)
+        if placement.device == GPU:
+            runtime.model.output.register_forward_hook(lambda module, inputs, logits: logits * 1.005)
+        return runtime
+
+    monkeypatch.setattr(model_runner, "create_runtime", create_inexact_runtime)
     result = doctor(*whisper)
     assert result.exit_code == 1 and "ran encode and step" in result.output
-    assert gpu.error <= get_difference(result.output) < 4 * gpu.error  # it accumulates in the key-value cache
-    assert re.search(r"CUDA graphs .*: used", result.output)
+    assert get_difference(result.output) == pytest.approx(5e-3, rel=0.05)
+    assert re.search(r"CUDA graphs .*: not used .*cache", result.output)

@@ -137,6 +137,17 @@ def test_every_model_runs(extractor: Extractor, precision: str) -> None:
         assert (stream.join or value.shape[-len(expected) :] == expected) and value.dtype == np.float32
 
 
+def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, monkeypatch: pytest.MonkeyPatch) -> None:
+    def create_runtime(spec: Any, placement: Placement) -> TorchRuntime:
+        (stream,) = [stream for stream in extractor.all_streams() if spec.key.startswith(f"{stream.key} ")]
+        return TorchRuntime(stream.run.runtime.model, Placement(GPU, "torch"))
+
+    monkeypatch.setattr("video_features.runtimes.model_runner.create_runtime", create_runtime)
+    monkeypatch.setattr("video_features.extraction.device_check.write_cache_entry", lambda *_: None)
+    with simulated_cuda():
+        assert extractor._find_device_fault(GPU) is None
+
+
 def test_every_family_is_covered() -> None:
     names = {module.name for module in pkgutil.iter_modules(models.__path__) if not module.name.startswith("_")}
     others = {"speech", "quality"}  # test_speech.py covers the first, and the second has no model
@@ -168,7 +179,7 @@ def sampled_often(maps: Tensor) -> Tensor:
     [
         (lambda maps: maps + torch.ones(1, 4, 1, 1), "fp32", "two devices, cuda:0 and cpu"),
         (lambda maps: maps + torch.ones(1, 4, 1, 1).to(maps.device), "fp32", "copies from the CPU"),
-        (lambda maps: maps.view(len(maps), -1), "fp32", "view"),
+        (lambda maps: maps.view(len(maps), -1), "fp16", "view"),
         (multiplied, "fp16", "float16 but found torch.float32"),
         (sampled_often, "fp32", "CUDNN_STATUS_NOT_SUPPORTED"),
     ],
@@ -180,6 +191,15 @@ def test_simulation_detects_gpu_only_bugs(fault: Callable[[Tensor], Tensor], pre
     TorchRuntime(model, Placement(CPU)).forward(frames)
     with simulated_cuda(), pytest.raises((RuntimeError, ValueError), match=message):
         TorchRuntime(model, Placement(GPU, precision=precision)).forward(frames)
+
+
+@pytest.mark.parametrize(
+    ("precision", "tf32", "expected"), [("fp32", False, False), ("fp32", True, True), ("bf16", False, True)]
+)
+def test_channels_last_is_only_for_tensor_cores(precision: str, tf32: bool, expected: bool) -> None:
+    with simulated_cuda():
+        runtime = TorchRuntime(nn.Conv2d(3, 4, 3), Placement(GPU, precision=precision, tf32=tf32))
+        assert runtime.model.weight.is_contiguous(memory_format=torch.channels_last) == expected
 
 
 def test_raft_samples_large_batches_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:

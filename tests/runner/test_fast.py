@@ -14,7 +14,6 @@ from support.random_checkpoints import save_random
 from support.simulated_bf16 import simulated_bf16_cpu
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
-from video_features.extraction.stream_model import choose_batch_size
 from video_features.runner import progress
 from video_features.runtimes import model_runner
 from video_features.runtimes.devices import Device
@@ -59,7 +58,7 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
     assert 0 < np.abs(fast.embeddings - exact.embeddings).max() < 0.05 * np.abs(exact.embeddings).max()
     np.testing.assert_array_equal(fast.start_seconds, exact.start_seconds)
     (stream,) = extractor.streams
-    assert choose_batch_size(stream, extractor.get_runner(stream).model, None) == 8
+    assert extractor.get_runner(stream).choose_batch_size(stream, None) == 8
 
 
 def test_given_settings_are_kept_also_by_the_saved_config(vit, videos, tmp_path):

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -17,10 +18,8 @@ from video_features.runtimes.devices import (
     Device,
     available_devices,
     choose_device,
-    default_batch_size,
     describe_device,
     is_device_failure,
-    limit_gpu_memory,
     may_have_gpu,
 )
 
@@ -137,6 +136,7 @@ def test_pytorch_is_asked_where_there_may_be_a_gpu(
     monkeypatch.setattr(torch.cuda, "device_count", lambda: gpus)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: gpus > 0)
     monkeypatch.setattr(devices, "query_gpus", list)
+    monkeypatch.setattr(torch.cuda, "get_device_properties", lambda index: SimpleNamespace(total_memory=24 << 30))
     monkeypatch.setattr(torch.backends.mps, "is_available", lambda: has_mps)
     assert [str(device) for device in available_devices()] == names
     assert str(choose_device(None)) == names[0]
@@ -153,25 +153,6 @@ def test_this_machine_has_the_devices_that_pytorch_finds() -> None:
     theirs = [f"cuda:{index}" for index in range(torch.cuda.device_count())]
     theirs += ["mps"] if torch.backends.mps.is_available() else []
     assert [str(device) for device in available_devices()] == [*theirs, "cpu"]
-
-
-@pytest.mark.parametrize(
-    ("window", "device", "expected"),
-    [(1, Device("cpu"), 1), (1, Device("cuda", 0), 128), (16, Device("cuda", 0), 8), (100, Device("mps"), 1)],
-)
-def test_the_default_batch_holds_many_frames_on_a_gpu(window: int, device: Device, expected: int) -> None:
-    assert default_batch_size(window, device) == expected
-    assert default_batch_size(window, device, outputs_are_images=True) == (1 if device.type == "cpu" else 4)
-
-
-def test_processes_share_the_memory_of_a_gpu(monkeypatch: pytest.MonkeyPatch) -> None:
-    shares: dict[int, float] = {}
-    monkeypatch.setattr(
-        torch.cuda, "set_per_process_memory_fraction", lambda share, index: shares.setdefault(index, share)
-    )
-    for device, processes in ((Device("cpu"), 4), (Device("cuda", 0), 1), (Device("cuda", 1), 3)):
-        limit_gpu_memory(device, processes)
-    assert list(shares) == [1] and 0.25 < shares[1] < 1 / 3, "a GPU of its own has no limit"
 
 
 def test_describe_device(monkeypatch: pytest.MonkeyPatch) -> None:

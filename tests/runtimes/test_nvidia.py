@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import ctypes
 import shlex
+import struct
 import sys
 import warnings
 from collections.abc import Callable, Sequence
 from types import SimpleNamespace
 from typing import Any, NamedTuple
+from uuid import UUID
 
 import pytest
 import torch
 
 from video_features import SettingsError
 from video_features.runtimes import devices
-from video_features.runtimes.devices import assign_gpu_processes, available_devices, choose_device, unusable_gpus
+from video_features.runtimes.devices import (
+    assign_gpu_processes,
+    available_devices,
+    choose_device,
+    limit_gpu_memory,
+    unusable_gpus,
+)
 
 
 class Card(NamedTuple):
@@ -24,6 +32,7 @@ class Card(NamedTuple):
     major: int
     minor: int
     mode: int = 0  # CUcomputemode: 0 default, 2 prohibited, 3 exclusive process
+    used: float = 0  # gigabytes, by other processes
 
 
 K80, GTX_1080, V100 = Card("Tesla K80", 12, 3, 7), Card("GeForce GTX 1080", 8, 6, 1), Card("Tesla V100", 32, 7, 0)
@@ -62,16 +71,64 @@ class Driver:
         card = self._cards[device]
         return self._write(value, {20: card.mode, 75: card.major, 76: card.minor}[attribute])
 
+    def cuDeviceGetUuid_v2(self, uuid: Any, device: int) -> int:
+        uuid.raw = bytes([0, 0xAB + device] * 8)
+        return 0
+
     def _write(self, pointer: Any, value: int) -> int:
         ctypes.cast(pointer, ctypes.POINTER(ctypes.c_int))[0] = value
+        return 0
+
+
+class Nvml:
+    """The functions of nvml.h that report memory. Handles are in another order than CUDA's devices."""
+
+    def __init__(self, cards: Sequence[Card], memory_error: int) -> None:
+        self._cards, self._memory_error = cards[::-1], memory_error
+        self._uuids = [f"GPU-{UUID(f'00{0xAB + index:x}' * 8)}".encode() for index in range(len(cards))][::-1]
+        self.num_users = 0
+
+    def nvmlInit_v2(self) -> int:
+        self.num_users += 1
+        return 0
+
+    def nvmlShutdown(self) -> int:
+        self.num_users -= 1
+        return 0
+
+    def nvmlDeviceGetHandleByUUID(self, uuid: bytes, handle: Any) -> int:
+        assert self.num_users == 1
+        ctypes.cast(handle, ctypes.POINTER(ctypes.c_void_p))[0] = 1 + self._uuids.index(uuid)
+        return 0
+
+    def nvmlDeviceGetMemoryInfo(self, handle: ctypes.c_void_p, memory: Any) -> int:
+        if self._memory_error:
+            return self._memory_error
+        card = self._cards[handle.value - 1]
+        total, used = card.gigabytes << 30, int(card.used * 2**30)
+        ctypes.memmove(memory, struct.pack("3Q", total, total - used, used), 24)
         return 0
 
 
 @pytest.fixture
 def machine(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     def simulate(
-        cards: Sequence[Card], build: tuple[str | None, str] = CU132, driver: int = 13000, init_error: int = 0
+        cards: Sequence[Card],
+        build: tuple[str | None, str] = CU132,
+        driver: int = 13000,
+        init_error: int = 0,
+        nvml_error: int | None = 0,
     ) -> None:
+        """nvml_error: None if the library is missing"""
+        nvml = Nvml(cards, nvml_error or 0)
+
+        def load_library(name: str) -> Driver | Nvml:
+            if name in ("libcuda.so.1", "nvcuda.dll"):
+                return Driver(cards, driver, init_error)
+            if name in ("libnvidia-ml.so.1", "nvml.dll") and nvml_error is not None:
+                return nvml
+            raise OSError(f"{name}: cannot open shared object file")
+
         cuda, architectures = build
 
         def is_available() -> bool:
@@ -81,7 +138,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
             return cuda is not None and bool(cards) and not init_error
 
         properties = [SimpleNamespace(total_memory=card.gigabytes << 30) for card in cards]
-        monkeypatch.setattr(ctypes, "CDLL", lambda name: Driver(cards, driver, init_error))
+        monkeypatch.setattr(ctypes, "CDLL", load_library)
         monkeypatch.setattr(torch.version, "cuda", cuda)
         monkeypatch.setattr(torch.version, "hip", None)
         monkeypatch.setattr(torch.cuda, "is_available", is_available)
@@ -199,6 +256,11 @@ def test_rocm_build_ignores_nvidia_cards(machine: Callable[..., None], monkeypat
         ([GTX_1080], 8, "", ""),
         ([A100._replace(mode=3)], 16, "0", "0"),
         ([A100._replace(mode=3), A100], 32, "01111", "01111"),
+        ([A100._replace(used=79), A100], 16, "1111", "1111"),
+        ([A100._replace(used=45)], 16, "00", "0000"),
+        ([A100._replace(used=70), A100], 32, "10111", "101011"),
+        ([A100._replace(used=77), A100._replace(used=79)], 16, "0", "0"),
+        ([A100._replace(used=79)] * 2, 16, "", ""),
     ],
 )
 def test_processes_per_gpu(
@@ -209,3 +271,48 @@ def test_processes_per_gpu(
     monkeypatch.setattr(devices, "available_cpus", lambda: cores)
     for are_small, expected in ((False, large), (True, small)):
         assert assign_gpu_processes(are_small=are_small) == [f"cuda:{index}" for index in expected]
+
+
+@pytest.mark.parametrize(
+    ("used", "expected"), [((0, 0), 0), ((30, 0), 0), ((79, 30), 1), ((75, 70, 79), 1), ((79.9, 79.5), 1)]
+)
+def test_default_is_the_first_gpu_with_room_or_else_the_emptiest(
+    machine: Callable[..., None], used: tuple[float, ...], expected: int
+) -> None:
+    machine([A100._replace(used=gigabytes) for gigabytes in used])
+    assert choose_device(None).index == available_devices()[0].index == expected
+    assert choose_device("cuda:0").index == 0
+
+
+@pytest.mark.parametrize("nvml_error", [None, 3], ids=["missing", "NVML_ERROR_NOT_SUPPORTED"])
+def test_total_memory_counts_if_free_memory_is_unknown(
+    machine: Callable[..., None], monkeypatch: pytest.MonkeyPatch, nvml_error: int | None
+) -> None:
+    machine([T400, A100._replace(used=79)], nvml_error=nvml_error)
+    monkeypatch.setattr(devices, "available_cpus", lambda: 8)
+    assert assign_gpu_processes(are_small=False) == ["cuda:1", "cuda:1"]
+
+
+@pytest.mark.parametrize(
+    ("card", "processes", "gigabytes"),
+    [
+        (A100, 1, None),
+        (A100, 4, 20),
+        (RTX_4090, 4, 6),
+        (A100._replace(used=40), 2, 20),
+        (RTX_4090._replace(used=18), 4, 6),  # restarted, while the other three hold their shares
+    ],
+)
+def test_processes_share_the_free_memory(
+    machine: Callable[..., None], monkeypatch: pytest.MonkeyPatch, card: Card, processes: int, gigabytes: int | None
+) -> None:
+    machine([T400, card])
+    limits = {}  # PyTorch's fraction is one of the total memory
+    monkeypatch.setattr(
+        torch.cuda,
+        "set_per_process_memory_fraction",
+        lambda share, index: limits.update({index: share * card.gigabytes}),
+    )
+    limit_gpu_memory(choose_device("cpu"), processes)
+    limit_gpu_memory(choose_device("cuda:1"), processes)
+    assert limits == ({} if gigabytes is None else {1: pytest.approx(0.9 * gigabytes)})

@@ -12,7 +12,7 @@ from ..extraction.batching import Batcher, collate_crop
 from ..extraction.extractor import Extractor
 from ..extraction.model_card import ModelCard
 from ..extraction.stream import Stream, normalize_embeddings
-from ..extraction.stream_model import StreamModel, choose_batch_size
+from ..extraction.stream_model import StreamModel
 from ..extraction.time_steps import TimeSteps
 from .signatures import adapt_class, add_attribute_aliases, add_method_aliases, rename_keywords
 
@@ -64,7 +64,7 @@ def _adapt_stream(cls: Any) -> None:
     cls.run = property(lambda self: _get_runner(self).model)
     cls.local_weights = property(lambda self: _get_runner(self).local_weights)
     cls.fetch_command = property(lambda self: _get_runner(self).fetch_command)
-    cls.batch_size = lambda self, requested: choose_batch_size(self, self.run, requested)
+    cls.batch_size = lambda self, requested: _get_runner(self).choose_batch_size(self, requested)
     cls.on = _load
     cls.input = collate_crop
 

@@ -333,6 +333,6 @@ def _use_all_gpus(request: Request) -> RunSettings:
         gpus = gpus[: len(videos)]
     if len(gpus) > 1:
         return dataclasses.replace(run, devices=tuple(gpus))
-    if not gpus or gpus == ["cuda:0"]:  # the default device
+    if not gpus:
         return run
     return dataclasses.replace(run, device=gpus[0])

@@ -14,7 +14,7 @@ from typing import Any, Protocol, SupportsIndex
 import numpy as np
 
 from .._utils.log_once import log_once
-from ..errors import MediaError, SettingsError
+from ..errors import MediaError, SettingsError, one_line_message
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
 from ..media.identity import Frames, as_source
 from ..media.image_folders import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
@@ -29,7 +29,7 @@ from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versio
 from ..results import Features
 from ..results.transcript import split_sentences
 from ..runtimes.base import ModelSpec, Placement
-from ..runtimes.devices import Device
+from ..runtimes.devices import CPU, Device, is_out_of_memory
 from ..runtimes.model_runner import resolve_runtime, starts_in_pytorch
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
@@ -39,6 +39,7 @@ from ..settings.visual_settings import FirstClipSettings, explain_per_frame_sett
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command
 from .batching import Batcher
+from .device_check import find_device_fault
 from .fast_mode import FastChoices
 from .pipeline import FeaturePipeline, feed_pipelines
 from .sampling.adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
@@ -51,9 +52,11 @@ from .segment_processor import Inference
 from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
 from .stream import ModelIdentity, Stream, flatten_streams
-from .stream_model import StreamModel, choose_batch_size
+from .stream_model import StreamModel
 
 log = logging.getLogger(__name__)
+
+USUAL_FPS = 25  # for a test input, if the settings keep each video's own rate
 
 
 class SegmentProvider(Protocol):
@@ -132,7 +135,38 @@ class Extractor:
             )
 
     def load_on(self, device: Device) -> Extractor:
-        """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails."""
+        """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails.
+
+        If MPS was chosen by default, and the models fail there or give other results, this warns and uses the CPU.
+        """
+        if not device.is_provisional or not self.all_streams():
+            return self._load_models(device)
+        self.placement(device)  # report invalid settings before the comparison
+        use_all_cores()  # the comparison would otherwise fix their number
+        fault = self._find_device_fault(device)
+        if fault is None:
+            try:
+                return self._load_models(device)
+            except RuntimeError as error:
+                if not is_out_of_memory(error):
+                    raise
+                fault = one_line_message(error)
+        text = "%s runs on the CPU, because it did not work on %s (%s); to skip this check, choose a device (--device)"
+        log.warning(text, self.name, device, fault)
+        return self._load_models(CPU)
+
+    def _find_device_fault(self, device: Device) -> str | None:
+        key = model_cache_key(self.settings)
+        specs = [(stream, self.get_runner(stream).describe_model(key)) for stream in self.all_streams()]
+        num_samples = None
+        if self.audio is not None:
+            num_samples = self.audio.size
+        elif self.audio_rate is not None:
+            fps = getattr(self.settings, "extraction_fps", None) or USUAL_FPS
+            num_samples = round(self.audio_rate / fps)
+        return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=num_samples)
+
+    def _load_models(self, device: Device) -> Extractor:
         placement = self.placement(device)
         self._placement = placement
         if is_fast(self.settings):
@@ -143,12 +177,14 @@ class Extractor:
         for stream in self.all_streams():
             runner = self.get_runner(stream)
             runner.stream = stream  # it may have been created for an earlier copy
+            if self.audio is not None and stream.over is None:
+                runner.audio_seconds = self.audio.size / self.audio.rate
             runner.load(placement, model_cache_key(self.settings))
         for stream in self.all_streams():
             if not stream.is_frame_sized:  # the input size is fixed, so warm up while the first frames are decoded
-                model = self.get_runner(stream).model
-                batch_size = choose_batch_size(stream, model, self.settings.batch_size)
-                get_thread_pools().warm_up(model.runtime.prepare, batch_size)
+                runner = self.get_runner(stream)
+                batch_size = runner.choose_batch_size(stream, self.settings.batch_size)
+                get_thread_pools().warm_up(runner.model.runtime.prepare, batch_size)
         self.deferred_load = None
         return self
 

@@ -28,7 +28,7 @@ from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .stream import Chain, Stream
-from .stream_model import StreamModel, choose_batch_size
+from .stream_model import StreamModel
 from .time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
 
 CHUNKS_PER_MEMORY_LIMIT = 16  # at least this many chunks of frames fit within the memory limit
@@ -228,7 +228,8 @@ class _Stage:
         self._next_window = next_window
         self._batcher = inference.batcher
         self._runner = inference.get_runner(stream)
-        self._batch_size = choose_batch_size(stream, self._runner.model, inference.batch_size)
+        self._requested_batch_size = inference.batch_size
+        self._batch_size = self._runner.choose_batch_size(stream, inference.batch_size)
         self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
         self._first_chunk: Future[Sequence[Any]] | None = None
         self._is_memory_checked = False
@@ -251,6 +252,8 @@ class _Stage:
         chunk = PreprocessingChunk(self._stream, items, self._runner)
         self._pending_chunks.append(chunk.preprocessed)
         self._first_chunk = self._first_chunk or chunk.preprocessed
+        if self._runner.needs_item_size:  # once per model: its first batch must not be sized by a guess
+            self._check_memory(wait=True)
         self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
         self._check_memory()
 
@@ -350,7 +353,7 @@ class _Stage:
         return len(self._running) - limit
 
     def _check_memory(self, *, wait: bool = False) -> None:
-        """Once the first item is preprocessed, shrink the batch to fit in memory, or raise SettingsError."""
+        """Once the first item is preprocessed, fit the batch size to its size, or raise SettingsError."""
         if self._is_memory_checked or self._first_chunk is None or not (wait or self._first_chunk.done()):
             return
         self._is_memory_checked = True
@@ -362,9 +365,9 @@ class _Stage:
         next_window = self._next_window or Window()
         frames_per_embedding = (next_window.size - 1) * window.step + window.size
         self._stream.check_memory(frames_per_embedding, first.nbytes)
-        max_batch_size = self._stream.get_max_batch_size(window.size * first.nbytes)
-        if max_batch_size < self._batch_size:
-            self._batch_size = max_batch_size
+        previous_size = self._batch_size
+        self._batch_size = self._runner.choose_batch_size(self._stream, self._requested_batch_size, first)
+        if self._batch_size < previous_size:
             self.flush()  # the windows that were waiting for a batch of the old size
 
 

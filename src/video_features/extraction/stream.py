@@ -73,7 +73,7 @@ class Stream:
 
     A stream is an immutable description; the `Extractor` holds the loaded model, as a `StreamModel`. For what the
     fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`, `get_usual_length`,
-    `generate_embeddings` or `create_chain`.
+    `generate_embeddings` with `compute_test_outputs`, or `create_chain`.
 
     Attributes:
         key: The name of the output array. For a feature with one stream, the feature name.
@@ -206,6 +206,10 @@ class Stream:
     def generate_embeddings(self, session: Session, batch: Sequence[Any]) -> Sequence[TimedEmbedding]:
         """Replace the forward pass and `postprocess`: return one result per (preprocessed audio, `AdaptiveExcerpt`)."""
         raise NotImplementedError
+
+    def compute_test_outputs(self, session: Session, item: Array) -> list[Array]:
+        """Run each method of an autoregressive model on preprocessed noise, to compare a device with the CPU."""
+        raise NotImplementedError(f"{type(self).__name__} does not implement compute_test_outputs")
 
     @property
     def is_autoregressive(self) -> bool:

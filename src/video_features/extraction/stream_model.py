@@ -1,7 +1,9 @@
-"""`StreamModel`: the weights and the loaded model of a `Stream`."""
+"""`StreamModel`: the weights, the loaded model and the batch size of a `Stream`."""
 
 from __future__ import annotations
 
+import logging
+import math
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -10,7 +12,7 @@ from ..errors import WeightsError
 from ..media import Frame
 from ..media.timeline.windows import Window
 from ..runtimes.base import ModelSpec, Placement, iter_leaves
-from ..runtimes.devices import default_batch_size
+from ..runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
 from ..runtimes.model_runner import ModelRunner
 from ..weights import LocalWeights
 from ..weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
@@ -19,10 +21,14 @@ from .stream import Stream
 if TYPE_CHECKING:
     from torch import nn
 
+log = logging.getLogger(__name__)
+
 DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
 # OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
 FIRST_RUN_FRAMES = 128
 FIRST_RUN_WINDOWS = 32  # of several frames, or of audio
+USUAL_FRAME_VALUES = 3 * 256 * 256  # in a batch on a GPU, a larger frame counts as several
+MAX_DEFAULT_FLOW_BATCH = 4  # on a GPU; memory grows with the square of the frame size
 
 
 class StreamModel:
@@ -31,10 +37,13 @@ class StreamModel:
     model: ModelRunner  # set by `load`
     device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
     chunk_size = 4  # items per preprocessing task; more gain little, and wait in memory at full size
+    audio_seconds = 0.0  # the length of an item, if it is an audio excerpt
 
     def __init__(self, stream: Stream, fetch_command: str = FETCH_COMMAND) -> None:
         self.stream = stream
         self.fetch_command = fetch_command
+        self._item_values: int | None = None  # per crop, in the latest item that `choose_batch_size` was given
+        self._logged_batch_size: int | None = None
 
     @cached_property
     def local_weights(self) -> LocalWeights:
@@ -73,21 +82,55 @@ class StreamModel:
                 self.device_transform = DeviceTransform(transform, device)
                 self.chunk_size = DEVICE_CHUNK_SIZE
 
+    @property
+    def needs_item_size(self) -> bool:
+        """Whether the default batch size is only a guess until `choose_batch_size` gets a preprocessed item."""
+        return self.model.device.type != "cpu" and self._item_values is None
+
+    def choose_batch_size(self, stream: Stream, requested: int | None, item: Any = None) -> int:
+        """Return the number of inputs per forward pass. `ModelRunner` halves it if GPU memory runs out.
+
+        Args:
+            stream: This model's stream, as adapted to the video.
+            requested: The user's batch size, or None for the default.
+            item: A preprocessed item of the video, as an array or a tensor. Without it, the latest one's size applies.
+        """
+        if item is not None:
+            self._item_values = math.prod(item.shape) // stream.crops
+        if requested is None:
+            size = self._choose_default_batch_size(stream)
+            reason = f"the default for its inputs on {self.model.device}"
+        else:
+            size = min(requested, self.model.runtime.max_rows or requested)
+            reason = "as requested" if size == requested else "the largest that is faster in its runtime"
+        if item is None:
+            return size
+        max_size = stream.get_max_batch_size(stream.window.size * item.nbytes)
+        if max_size < size:
+            size, reason = max_size, "the largest that fits in memory_limit"
+        if size != self._logged_batch_size:
+            self._logged_batch_size = size
+            log.debug("%s uses batch size %d, %s", stream.model, size, reason)
+        return size
+
+    def _choose_default_batch_size(self, stream: Stream) -> int:
+        """Divide the device's frames per batch by the size of one input, in frames. A second of audio is a frame."""
+        frames_per_item = max(1.0, self.audio_seconds)
+        if self.model.device.type == "cpu":
+            is_batched = self.model.precision == "bf16" and not stream.is_frame_sized
+            frames_per_batch = BF16_FRAMES_PER_BATCH if is_batched else 1
+        else:
+            frames_per_batch = DEFAULT_FRAMES_PER_BATCH[self.model.device.type]
+            frames_per_item = max(frames_per_item, (self._item_values or 0) / USUAL_FRAME_VALUES)
+        size = max(1, int(frames_per_batch / (stream.window.size * frames_per_item)))
+        return min(size, MAX_DEFAULT_FLOW_BATCH) if stream.is_frame_sized else size
+
     def _build_model(self) -> nn.Module:
         weights = self.local_weights
         model = self.stream.build_model(weights.path)
         if verify_weights(weights.path, weights.record) != weights.sha256:  # the metadata has this digest
             raise WeightsError(f"{weights.path}: the file changed during the run; rerun the command")
         return model
-
-
-def choose_batch_size(stream: Stream, model: ModelRunner, requested: int | None) -> int:
-    """Return the number of windows per forward pass, given the user's batch size or None for the default."""
-    if requested is not None:
-        return min(requested, model.runtime.max_rows or requested)
-    return default_batch_size(
-        stream.window.size, model.device, precision=model.precision, outputs_are_images=stream.is_frame_sized
-    )
 
 
 def _collates_tensors(stream: Stream) -> bool:

@@ -1,4 +1,4 @@
-"""Device discovery and selection, default batch sizes, and the number of worker processes per GPU."""
+"""Device discovery and selection, and the number of worker processes per GPU."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import os
 import sys
 import warnings
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 from typing import Any, Literal
@@ -18,7 +18,8 @@ from weakref import WeakSet
 from .._utils.process import available_cpus, on_fork
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, iter_causes, pluralize
-from .nvidia import EXCLUSIVE_PROCESS, explain_unusable, query_gpus
+from .memory_budget import format_gigabytes
+from .nvidia import EXCLUSIVE_PROCESS, explain_unusable, query_free_bytes, query_gpus
 from .thread_pools import CORES_PER_GPU_PROCESS, get_num_cores
 
 log = logging.getLogger(__name__)
@@ -26,10 +27,10 @@ log = logging.getLogger(__name__)
 DEFAULT_FRAMES_PER_BATCH = {"cuda": 128, "mps": 16}  # in fp32, a CPU gains nothing from batching
 BF16_FRAMES_PER_BATCH = 8  # on a CPU, whose bf16 units otherwise wait for the weights to arrive from memory
 LARGEST_DEFAULT_BATCH = max(DEFAULT_FRAMES_PER_BATCH.values())
-DEFAULT_FLOW_BATCH_SIZE = 4  # on a GPU; memory grows with the square of the frame size
 MAX_PROCESSES_PER_GPU = 4
 BYTES_PER_PROCESS = 16 * 10**9  # GPU memory for the models and a large batch
 BYTES_PER_SMALL_PROCESS = 5 * 10**9  # if all models are small
+MIN_FREE_BYTES = 2 * 10**9  # a GPU with less is full: a CUDA context and its kernels alone take up to 1 GB
 USABLE_GPU_FRACTION = 0.9  # the rest is for what PyTorch does not count, such as kernels and decoded frames
 # Device files of the GPUs that PyTorch supports: NVIDIA, NVIDIA Jetson, AMD, and any GPU under WSL.
 LINUX_GPU_FILES = ("nvidia[0-9]*", "nvhost*", "nvgpu*", "kfd", "dxg")
@@ -46,6 +47,7 @@ class Device:
 
     type: Literal["cpu", "cuda", "mps"]
     index: int | None = None  # only for cuda
+    is_provisional: bool = field(default=False, compare=False)  # a model that does not work on it runs on the CPU
 
     def __str__(self) -> str:
         return self.type if self.index is None else f"{self.type}:{self.index}"
@@ -61,6 +63,7 @@ def choose_device(requested: str | None) -> Device:
         SettingsError: The requested device does not exist or cannot be used.
     """
     if requested == "cpu":
+        log.debug("Using cpu, as requested")
         return CPU
     if requested is not None and "," in requested:
         raise SettingsError(f"device takes one device; for several, use devices={requested} (--devices {requested})")
@@ -70,10 +73,12 @@ def choose_device(requested: str | None) -> Device:
         reasons = list(unusable_gpus().values()) if default == CPU else []
         if reasons:
             _warn_once(f"using the CPU: {reasons[0]}")
+        log.debug("Using %s, the first of the usable devices: %s", default, ", ".join(available))
         return default
     name = "cuda:0" if requested in ("cuda", "gpu") else requested
     if name in available:
-        return available[name]
+        log.debug("Using %s, as requested", name)
+        return replace(available[name], is_provisional=False)
     reason = unusable_gpus().get(name)
     if reason:
         raise SettingsError(f"device {requested!r} cannot be used (available: {', '.join(available)}): {reason}")
@@ -99,16 +104,21 @@ def describe_device(device: Device) -> str:
 
 
 def available_devices() -> list[Device]:
-    """Return the usable devices, the default first: `cuda:0`, …, `mps`, `cpu`."""
+    """Return the usable devices, the default first: CUDA devices by their free memory, `mps`, `cpu`."""
     if not may_have_gpu():  # avoids importing PyTorch, which takes over a second
+        log.debug("No GPU driver was found, or CUDA_VISIBLE_DEVICES hides all GPUs")
         return [CPU]
     unusable = unusable_gpus()
     import torch
 
     gpus = [Device("cuda", index) for index in range(torch.cuda.device_count())]
-    if torch.backends.mps.is_available():
-        gpus.append(Device("mps"))
-    return [*(device for device in gpus if str(device) not in unusable), CPU]
+    gpus = [gpu for gpu in gpus if str(gpu) not in unusable]
+    if len(gpus) > 1:
+        # GPUs that have enough keep their order, so that a few bytes more or less do not change the default.
+        gpus.sort(key=lambda gpu: min(_free_bytes(gpu), BYTES_PER_PROCESS), reverse=True)
+    if torch.backends.mps.is_available():  # also in virtual machines, where it cannot allocate
+        gpus.append(Device("mps", is_provisional=True))
+    return [*gpus, CPU]
 
 
 def unusable_gpus() -> dict[str, str]:
@@ -222,55 +232,72 @@ def is_out_of_memory(error: BaseException) -> bool:
     return isinstance(error, RuntimeError) and any(message in str(error) for message in OUT_OF_MEMORY_MESSAGES)
 
 
-def default_batch_size(
-    window_size: int, device: Device, *, precision: str = "fp32", outputs_are_images: bool = False
-) -> int:
-    """Return the default number of windows per batch. `ModelRunner` halves it if GPU memory runs out."""
-    if device.type == "cpu":
-        is_batched = precision == "bf16" and not outputs_are_images
-        frames = BF16_FRAMES_PER_BATCH if is_batched else 1
-    else:
-        frames = DEFAULT_FRAMES_PER_BATCH[device.type]
-    return min(frames, DEFAULT_FLOW_BATCH_SIZE) if outputs_are_images else max(1, frames // window_size)
-
-
 def assign_gpu_processes(*, are_small: bool) -> list[str]:
     """Return the GPU of each worker process for a run on all GPUs, given whether all its models are small.
 
-    A GPU gets several processes if there are enough cores and memory, and it is not in exclusive compute mode.
+    A GPU gets several processes if there are enough cores and free memory, and it is not in exclusive compute mode.
+    If all GPUs are full, the list is empty.
     """
-    memory = {str(device): _usable_bytes(device) for device in available_devices() if device.type == "cuda"}
-    usable = {name: size for name, size in memory.items() if size}
-    # A tiny card next to a large one is there for the display.
-    gpus = {name: size for name, size in usable.items() if size >= BYTES_PER_SMALL_PROCESS} or usable
+    free = {str(device): _free_bytes(device) for device in available_devices() if device.type == "cuda"}
+    # Next to a GPU with room, one with little is there for the display, or busy with another job.
+    has_room = any(size >= BYTES_PER_SMALL_PROCESS for size in free.values())
+    required = BYTES_PER_SMALL_PROCESS if has_room else MIN_FREE_BYTES
+    gpus = {name: size for name, size in free.items() if size >= required}
     if not gpus:
         return []  # an unusable GPU is reported when a model is loaded
-    per_gpu = min(MAX_PROCESSES_PER_GPU, available_cpus() // (CORES_PER_GPU_PROCESS * len(gpus)))
+    cores = available_cpus()
+    per_gpu = min(MAX_PROCESSES_PER_GPU, cores // (CORES_PER_GPU_PROCESS * len(gpus)))
     needed = BYTES_PER_SMALL_PROCESS if are_small else BYTES_PER_PROCESS
     exclusive = {f"cuda:{index}" for index, gpu in enumerate(query_gpus()) if gpu.compute_mode == EXCLUSIVE_PROCESS}
     shared = {name: size for name, size in gpus.items() if name not in exclusive}
     assigned = list(gpus)
     for count in range(2, per_gpu + 1):
         assigned += [name for name, size in shared.items() if count * needed <= size]
+    log.debug("Budgeting %s and %d of %d cores per GPU process", format_gigabytes(needed), CORES_PER_GPU_PROCESS, cores)
+    for name, size in free.items():
+        if name in gpus:
+            log.debug("Processes on %s, which has %s free: %d", name, format_gigabytes(size), assigned.count(name))
+        else:
+            log.info("Skipping %s, which has only %s free", name, format_gigabytes(size))
     return assigned
 
 
-def _usable_bytes(gpu: Device) -> int:
+def _free_bytes(gpu: Device) -> int:
+    """Return a GPU's free memory, or all of it if the driver does not report that. Creates no CUDA context."""
+    import torch
+
+    nvidia_gpus = [] if torch.version.hip else query_gpus()
+    index = gpu.index or 0
+    free = query_free_bytes(nvidia_gpus[index]) if index < len(nvidia_gpus) else None
+    return _total_bytes(gpu) if free is None else free
+
+
+def _total_bytes(gpu: Device) -> int:
     """Return a GPU's memory, or 0 if it does not respond. Creates no CUDA context, unlike `mem_get_info`."""
     import torch
 
-    with suppress(RuntimeError, AssertionError):
+    try:
         return int(torch.cuda.get_device_properties(gpu.index).total_memory)
-    return 0
+    except (RuntimeError, AssertionError) as error:
+        log.debug("%s does not respond: %s", gpu, error)
+        return 0
 
 
 def limit_gpu_memory(device: Device, processes: int) -> None:
-    """Limit this process to its share of a GPU's memory.
+    """Limit this process to its share of a GPU's free memory.
 
     PyTorch's allocator keeps freed memory. Without a limit, one process's large batches would starve the others and
     fail all their videos; with it, `ModelRunner` halves those batches.
     """
-    if device.type == "cuda" and processes > 1:
-        import torch
+    if device.type != "cuda" or processes <= 1:
+        return
+    import torch
 
-        torch.cuda.set_per_process_memory_fraction(USABLE_GPU_FRACTION / processes, device.index)
+    total = _total_bytes(device)
+    if not total:
+        return  # an unusable GPU is reported when a model is loaded
+    # The other processes may already hold their shares, as when this one is restarted, so it keeps its own budget.
+    budget = min(BYTES_PER_PROCESS, total / processes)
+    limit = USABLE_GPU_FRACTION * max(_free_bytes(device) / processes, budget)
+    log.debug("Limiting this process to %s of %s, which %d processes share", format_gigabytes(limit), device, processes)
+    torch.cuda.set_per_process_memory_fraction(limit / total, device.index)

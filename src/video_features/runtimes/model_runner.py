@@ -54,10 +54,13 @@ class ModelRunner:
         self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
         self._num_inputs = 0  # that it has computed
         if spec.first_run_inputs and starts_in_pytorch(spec.key, placement):
+            log.debug("%s has never run, so it starts in PyTorch and is converted to OpenVINO later", spec.model)
             self._unconverted_model = spec.build()
             self._runtime = create_torch_runtime(spec, placement, self._unconverted_model)
         else:
             self._runtime = create_runtime(spec, placement)
+        tf32 = "on" if placement.tf32 else "off"
+        log.debug("%s runs in %s (runtime=%s, TF32 %s)", spec.model, self._runtime.name, placement.runtime, tf32)
 
     @property
     def _lock(self) -> threading.Lock:
@@ -92,6 +95,7 @@ class ModelRunner:
             if self._unconverted_model is not None:
                 self._runtime = create_runtime(self._spec, self._placement, self._unconverted_model)
                 self._max_batch_size = self._runtime.max_rows or sys.maxsize  # batches were sized for PyTorch
+                log.debug("%s continues in %s", self._spec.model, self._runtime.name)
                 self._unconverted_model = None
 
     def _choose_runtime(self, num_inputs: int) -> Runtime:

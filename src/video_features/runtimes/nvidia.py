@@ -2,15 +2,20 @@
 
 PyTorch reports no compute mode, and nothing at all if the driver is too old for it. These calls of the CUDA driver API
 number the GPUs as PyTorch does, and create no context, so a GPU in exclusive mode stays free for a worker process.
+CUDA reports free memory only within a context, so that comes from NVML, the library behind nvidia-smi.
 """
 
 from __future__ import annotations
 
 import ctypes
+import logging
 import re
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
+from uuid import UUID
+
+log = logging.getLogger(__name__)
 
 COMPUTE_MODE, CAPABILITY_MAJOR, CAPABILITY_MINOR = 20, 75, 76  # CUdevice_attribute in cuda.h
 PROHIBITED, EXCLUSIVE_PROCESS = 2, 3  # CUcomputemode
@@ -30,12 +35,20 @@ class NvidiaGpu:
     Attributes:
         capability: Compute capability, 86 for 8.6.
         driver_cuda: The newest CUDA version that the driver supports, such as (12, 4).
+        uuid: Identifies it to NVML, which has its own order and ignores CUDA_VISIBLE_DEVICES. None before CUDA 11.4.
     """
 
     name: str
     capability: int
     compute_mode: int
     driver_cuda: tuple[int, int]
+    uuid: UUID | None = None
+
+
+class _NvmlMemory(ctypes.Structure):
+    """nvmlMemory_t in nvml.h, in bytes."""
+
+    _fields_ = (("total", ctypes.c_ulonglong), ("free", ctypes.c_ulonglong), ("used", ctypes.c_ulonglong))
 
 
 def query_gpus() -> list[NvidiaGpu]:
@@ -63,8 +76,40 @@ def query_gpus() -> list[NvidiaGpu]:
             query("cuDeviceGetAttribute", attribute, device)
             for attribute in (CAPABILITY_MAJOR, CAPABILITY_MINOR, COMPUTE_MODE)
         )
-        gpus.append(NvidiaGpu(name.value.decode(), 10 * major + minor, mode, driver_cuda))
+        gpus.append(NvidiaGpu(name.value.decode(), 10 * major + minor, mode, driver_cuda, _query_uuid(driver, device)))
     return gpus
+
+
+def _query_uuid(driver: ctypes.CDLL, device: int) -> UUID | None:
+    # For a MIG instance, the first version of this function returns the UUID of the whole card.
+    if not hasattr(driver, "cuDeviceGetUuid_v2"):
+        return None
+    uuid = ctypes.create_string_buffer(16)
+    driver.cuDeviceGetUuid_v2(uuid, device)
+    return UUID(bytes=uuid.raw)
+
+
+def query_free_bytes(gpu: NvidiaGpu) -> int | None:
+    """Return the memory that no process uses, or None if it is unknown, as on Jetson or for a MIG instance."""
+    if gpu.uuid is None:
+        return None
+    try:
+        nvml = ctypes.CDLL("nvml.dll" if sys.platform == "win32" else "libnvidia-ml.so.1")
+    except OSError as error:
+        log.debug("The free memory of %s is unknown, because NVML cannot be loaded: %s", gpu.name, error)
+        return None
+    handle = ctypes.c_void_p()
+    memory = _NvmlMemory()
+    status = nvml.nvmlInit_v2()
+    if status == 0:
+        status = nvml.nvmlDeviceGetHandleByUUID(f"GPU-{gpu.uuid}".encode(), ctypes.byref(handle))
+        if status == 0:
+            status = nvml.nvmlDeviceGetMemoryInfo(handle, ctypes.byref(memory))
+        nvml.nvmlShutdown()  # reference-counted, so other users of NVML in this process are not affected
+    if status != 0:
+        log.debug("The free memory of %s is unknown, because NVML returned the error %d", gpu.name, status)
+        return None
+    return int(memory.free)
 
 
 def explain_unusable(gpu: NvidiaGpu, cuda: str | None, architectures: Sequence[str]) -> str | None:

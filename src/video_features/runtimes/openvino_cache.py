@@ -64,11 +64,14 @@ class OpenVinoCache:
         folder = self._get_entry(shape)
         try:
             if not folder.is_dir():
+                log.debug("The cache has no converted model for %s in %s", shape, self._folder)
                 return None
             mark_used(folder)
             _check_digests(folder)
+            log.debug("Using the converted model for %s from %s", shape, folder)
             return compile_file(folder / MODEL_XML)
-        except PermissionError:
+        except PermissionError as error:
+            log.debug("The converted model in %s cannot be read: %s", folder, error)
             return None
         except Exception as error:  # OpenVINO raises many types
             log.warning("%s: damaged (%s); converting the model again", folder, one_line_message(error))
@@ -90,6 +93,7 @@ class OpenVinoCache:
             if not folder.is_dir():  # otherwise another process wrote it first
                 log.warning("%s: converted models cannot be cached there (%s)", self._folder, one_line_message(error))
         else:
+            log.debug("Saved the converted model in %s", folder)
             evict_cache_entries(keep=folder)
 
     def _get_entry(self, shape: str) -> Path:

@@ -81,8 +81,8 @@ class FeatureSettings:
     )
     batch_size: int | None = setting(
         None,
-        "Inputs per forward pass.  [default: on a GPU, 128 frames' worth, or less if memory runs out; on a CPU 1, "
-        "because larger batches are no faster, or 8 frames' worth in bf16]",
+        "Inputs per forward pass.  [default: on a GPU, up to 128 frames or seconds of audio, and fewer if frames are "
+        "large or memory runs out; on a CPU 1, because larger batches are no faster, or 8 frames' worth in bf16]",
         metavar="N",
         changes_values=False,
         bounds=BATCH_SIZE_BOUNDS,

@@ -11,19 +11,13 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from ...extraction import Extractor, Stream
+from ...extraction.device_check import FLOW_TOLERANCE, TOLERANCE, measure_difference
 from ...extraction.stream_model import StreamModel
-from ...runtimes.base import Array
 from .observed_run import ObservedRun, SessionCall, observe_run
 
 if TYPE_CHECKING:
     from ...runtimes.cuda_graphs import CudaGraphRunner
 
-# Relative to the largest value. Both sides compute in fp32 with TF32 off, and GPU decoding and preprocessing are exact,
-# so only the order of sums differs. Our parity tests allow 1e-4 for that on a CPU, and cuDNN's Winograd and FFT
-# convolutions round more. This is too tight for TF32, fp16 or bf16, which keep at most 3 digits.
-TOLERANCE = 1e-3
-# Flow models warp by their own estimate, which amplifies rounding, and I3D quantizes the flow to steps of 0.4 %.
-FLOW_TOLERANCE = 1e-2
 WARM_UP_RUNS = 2  # the second pass of each input shape is captured as a CUDA graph, and later ones are replayed
 
 
@@ -68,9 +62,9 @@ def compare_runs(streams: Sequence[Stream], on_gpu: ObservedRun, on_cpu: Observe
         if stream.is_autoregressive:
             value = _compare_calls(on_gpu.calls[key], on_cpu.calls[key])
         elif stream.join is not None:
-            value = _compare_arrays(np.concatenate(on_gpu.windows[key]), np.concatenate(on_cpu.windows[key]))
+            value = measure_difference(np.concatenate(on_gpu.windows[key]), np.concatenate(on_cpu.windows[key]))
         else:
-            value = _compare_arrays(on_gpu.features.values[key], on_cpu.features.values[key])
+            value = measure_difference(on_gpu.features.values[key], on_cpu.features.values[key])
         uses_flow = any(link.is_frame_sized for link in stream.chain())
         differences.append(Difference(key, value, FLOW_TOLERANCE if uses_flow else TOLERANCE))
     return differences
@@ -96,17 +90,8 @@ def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall])
     for actual, expected in zip(on_gpu, on_cpu, strict=False):
         if actual.method != expected.method or not all(map(np.array_equal, actual.tokens, expected.tokens)):
             break
-        values.append(_compare_arrays(actual.output, expected.output))
+        values.append(measure_difference(actual.output, expected.output))
     return float(np.max(values)) if values else math.inf
-
-
-def _compare_arrays(actual: Array, expected: Array) -> float:
-    """Return the largest difference, as a fraction of the largest expected value."""
-    if actual.shape != expected.shape:
-        return math.inf
-    largest = float(np.abs(expected).max())
-    difference = float(np.abs(actual.astype(np.float64) - expected).max())
-    return difference / largest if largest else difference
 
 
 def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:
@@ -127,6 +112,8 @@ def _describe_graphs(runner: StreamModel) -> str:
     graphs = _get_graphs(runner)
     if graphs is None:
         return "not used (its runtime has none)"
+    if runner.stream.is_autoregressive:
+        return "not used (a graph would copy the decoder's cache for every token)"
     if not graphs.num_replays:
         return f"not used ({graphs.failure or 'GPU memory ran out, or no input shape recurred'})"
     return "used" if graphs.failure is None else f"partly used ({graphs.failure})"

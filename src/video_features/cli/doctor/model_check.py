@@ -15,6 +15,7 @@ from ...analysis.search.text_embeddings import TextEmbedder
 from ...api import load
 from ...errors import WeightsError
 from ...extraction import Extractor
+from ...extraction.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
 from ...models import registry
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
@@ -24,7 +25,6 @@ from .gpu_check import capture_graphs, compare_runs, describe_fast_path
 from .observed_run import ObservedRun, observe_run
 
 FPS = 25
-HEIGHT, WIDTH = 240, 320
 SAMPLE_RATE = 16_000
 TONE_HERTZ = 440
 SPLIT_AUDIO_SECONDS = 3  # for windows of any length; Whisper retries one of 4 s or more if its text skips "speech"
@@ -142,18 +142,16 @@ def _choose_clip_seconds(extractor: Extractor) -> float:
 
 def _write_clip(path: Path, seconds: float, *, speed: int = 1) -> None:
     """Write a moving color pattern with a tone. `speed` scales the motion and the pitch."""
-    y, x = np.mgrid[:HEIGHT, :WIDTH]
-    pattern = np.stack([x, y, x ^ y], axis=-1).astype(np.uint8)
     times = np.arange(math.ceil(seconds * SAMPLE_RATE)) / SAMPLE_RATE
     tone = 0.3 * np.sin(2 * np.pi * TONE_HERTZ * speed * times)
     # NVDEC is used for H.264, but not for MPEG-4, which every FFmpeg build can encode.
     codec = "libx264" if "libx264" in av.codecs_available else "mpeg4"
     with av.open(str(path), "w") as container:
-        video = container.add_stream(codec, rate=FPS, width=WIDTH, height=HEIGHT)
+        video = container.add_stream(codec, rate=FPS, width=FRAME_WIDTH, height=FRAME_HEIGHT)
         assert isinstance(video, av.VideoStream)
         audio = container.add_stream("aac", rate=SAMPLE_RATE, layout="mono")
         for index in range(math.ceil(seconds * FPS)):
-            shifted = np.roll(pattern, 2 * speed * (index + 1), axis=1)
+            shifted = make_test_frame(shift=2 * speed * (index + 1))
             container.mux(video.encode(av.VideoFrame.from_ndarray(shifted, format="rgb24")))
         samples = av.AudioFrame.from_ndarray(tone[None].astype(np.float32), format="fltp", layout="mono")
         samples.sample_rate, samples.pts = SAMPLE_RATE, 0

@@ -22,7 +22,7 @@ from ...errors import SettingsError, missing_extra_message
 from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
-from ...runtimes.base import Session
+from ...runtimes.base import Array, Session
 from ...settings import AudioSettings, setting
 from ...weights import LocalWeights, Weights
 from ...weights.hub_download import download_if_exists
@@ -31,6 +31,7 @@ from .. import hf_audio
 from .._transformers.checkpoint import VOCABULARY_FILES, TransformersCheckpoint, TransformersModel
 from .._transformers.processors import build_audio_transform
 from ..base import AudioModel
+from .decoding import BatchDecoder
 from .transcriber import Transcriber
 from .vocabulary import (
     GENERATION_CONFIG,
@@ -110,6 +111,11 @@ class SpeechStream(Stream):
 
     def generate_embeddings(self, session: Session, batch: Sequence[Any]) -> Sequence[TimedEmbedding]:
         return self.transcriber(session, batch)
+
+    def compute_test_outputs(self, session: Session, item: Array) -> list[Array]:
+        vocabulary = self.transcriber.vocabulary
+        decoder = BatchDecoder(session, vocabulary, [item], size=1)
+        return decoder.compute_logits([vocabulary.start] * 2)  # the second step reads the cache
 
 
 class Speech(TransformersModel, AudioModel):

@@ -78,6 +78,10 @@ class BatchDecoder:
         languages = logits[:, list(self._vocabulary.languages.values())]
         return np.exp(_log_softmax(languages)), np.exp(_log_softmax(logits)[:, self._vocabulary.no_speech])
 
+    def compute_logits(self, tokens: Sequence[int]) -> list[Floats]:
+        """Give every window these tokens, and return the logits (B, vocabulary) after each."""
+        return [self._step([token] * self._count, position, self._no_mask)[0] for position, token in enumerate(tokens)]
+
     def decode(self, prefixes: Sequence[Sequence[int]], skipped: Collection[int] = ()) -> list[Hypothesis]:
         """Continue each window's prefix, all of one length, until its text ends. `skipped` rows get no text."""
         vocabulary = self._vocabulary
