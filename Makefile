@@ -22,6 +22,10 @@ ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conver
 	tests/extraction/preprocessing/test_device_transform.py::test_matches_cpu_on_real_videos \
 	tests/models/test_sscd.py::test_features_match_original_code
 ACTIONLINT := .venv-actionlint
+# The oldest systems that docs/install.md names, and the oldest and newest Python that the workflows use.
+PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
+OLDEST_MACOS := 14.0
+PYTHON_VERSIONS := 3.10 3.13
 
 # tests/conftest.py says which tests go to the same test process, and in which order.
 # One process for each core, at most three: each may need 7 GB of memory.
@@ -82,9 +86,16 @@ test-lowest: | $(UV)
 	$(UV) pip install --python $(LOWEST) --constraint $(LOWEST)/lowest.txt --editable '.[dev]'
 	$(ONE_BLAS_THREAD) $(LOWEST)/bin/pytest $(PARALLEL) $(QUICK)
 
-# Fails if the extras cannot be installed together on the oldest Python.
+# Fails unless all extras can be installed together from wheels on each platform.
 resolve: | $(UV)
-	$(UV) pip compile --quiet --all-extras --python-version 3.10 --constraint constraints.txt pyproject.toml >/dev/null
+	$(MAKE) --jobs 4 $(foreach python,$(PYTHON_VERSIONS),$(PLATFORMS:%=resolve/$(python)/%))
+
+# resolve/PYTHON/PLATFORM. The first command picks the versions that a user gets. With --only-binary, it would
+# fall back to an older release that has a wheel, where pip and uv start to compile the newest.
+resolve/%: COMPILE = MACOSX_DEPLOYMENT_TARGET=$(OLDEST_MACOS) $(UV) pip compile --quiet --python-version $(*D) --python-platform $(*F)
+resolve/%:
+	versions=$$($(COMPILE) --all-extras --constraint constraints.txt pyproject.toml) \
+		&& echo "$$versions" | $(COMPILE) --no-deps --only-binary :all: - >/dev/null
 
 test-windows: smoke-windows
 	$(ONE_BLAS_THREAD) $(WINDOWS)/python -m pytest $(PARALLEL) $(QUICK)
