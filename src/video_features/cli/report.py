@@ -70,7 +70,8 @@ def run_and_report(
                             click.echo(json.dumps({"event": "outcome", **item.as_json()}), err=True)
                     else:
                         for item in _merge_failures(pending):
-                            item = replace(item, reason=suggester.annotate(item.reason, item.location))
+                            if item.status == "failed":
+                                item = replace(item, reason=suggester.annotate(item.reason, item.location))
                             print_outcome(item, quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
                 pending.clear()
     except KeyboardInterrupt:

@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path
 
 from ..errors import escape_unprintable
+from ..media.video_spec import TIME_RANGE_PATTERN
 from ..storage.locations import is_remote
 
 MAX_LOOKUPS = 10  # per run: more missing files than that are not typos
@@ -30,8 +31,12 @@ class FileSuggester:
         """Return `message`, with a suggestion if `location` is a missing local file and a similar one exists."""
         if self._num_lookups >= MAX_LOOKUPS or is_remote(location) or os.path.lexists(location):
             return message
+        time_range = TIME_RANGE_PATTERN.fullmatch(location)
+        path = location if time_range is None else time_range[1]
+        if os.path.lexists(path):
+            return message
         self._num_lookups += 1
-        similar = _find_similar_file(Path(location))
+        similar = _find_similar_file(Path(path))
         return message if similar is None else f"{message}; did you mean {escape_unprintable(str(similar))}?"
 
 

@@ -12,6 +12,7 @@ import numpy as np
 
 from ..errors import MediaError
 from ..storage.locations import is_http_url, is_remote, to_local_path
+from .checks.placeholders import describe_pointer
 from .identity import Identity, Source, as_source, identify
 from .image_folders import UNSUPPORTED_IMAGE_SUFFIXES
 from .parsers.tiff_pages import is_tiff
@@ -96,6 +97,8 @@ def _open_file(
     with suppress(OSError):  # FFmpeg reports it
         head = read_first_bytes(file, SNIFF_BYTES)
     _check_not_archive(head, identity.location)
+    if pointer := describe_pointer(head):
+        raise MediaError(f"{identity.location}: {pointer}")
     is_raw = location.lower().endswith(UNSUPPORTED_IMAGE_SUFFIXES)  # camera raw formats have a TIFF header
     if is_tiff(head) and not is_raw:
         from .formats.tiff import TiffStack

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from dataclasses import dataclass
 
 import numpy as np
@@ -13,6 +14,7 @@ from .identity import Source, as_source
 from .timeline.segments import Segment, make_segment
 
 EXPECTED_SOURCE = "the path or the URL of a video, or its frames as an array"
+TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ import numpy.typing as npt
 from PIL import Image, ImageOps
 
 from ...errors import MediaError, NotApplicableError, missing_extra_message, one_line_message, pluralize
+from ..checks.placeholders import describe_pointer_file
 from ..identity import Identity
 from ..image_folders import list_images
 from ..parsers.tiff_pages import is_multipage_tiff
@@ -182,7 +183,8 @@ class ImageFolder(Stills):
         except MediaError:
             raise
         except Exception as error:  # for damaged files, Pillow raises errors of any type
-            raise MediaError(f"{path}: not an image that Pillow can read ({one_line_message(error)})") from error
+            cause = describe_pointer_file(path) or f"not an image that Pillow can read ({one_line_message(error)})"
+            raise MediaError(f"{path}: {cause}") from error
 
     def _size(self, k: int) -> tuple[int, int] | None:
         try:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import IO, Any, NamedTuple
 
+SAMPLE_ENTRY_BYTES = 78  # the fixed fields of a visual sample entry, before its boxes
 MATROSKA_TRACKS = tuple(map(bytes.fromhex, ("18538067", "1654AE6B", "AE")))  # Segment, Tracks, TrackEntry
 
 
@@ -69,6 +70,13 @@ def find_mp4_track(file: IO[bytes], track_id: int) -> Element | None:
             if int.from_bytes(id_bytes, "big") == track_id:
                 return track
     return None
+
+
+def iter_sample_entry_boxes(file: IO[bytes], track: Element) -> Iterator[Element]:
+    """Yield the boxes inside a track's first sample description."""
+    for table in islice(find_boxes(file, b"mdia", b"minf", b"stbl", b"stsd", within=track), 1):
+        for entry in islice(iter_boxes(file, table.start + 8, table.end), 1):
+            yield from iter_boxes(file, entry.start + SAMPLE_ENTRY_BYTES, entry.end)
 
 
 def find_matroska_track(file: IO[bytes], index: int, *path: bytes) -> Element | None:

@@ -22,11 +22,11 @@ from ..parsers.container_elements import (
     find_mp4_track,
     iter_boxes,
     iter_elements,
+    iter_sample_entry_boxes,
     parse_ebml_element,
     unpack_at,
 )
 
-SAMPLE_ENTRY_BYTES = 78  # the fixed fields of a visual sample entry, before its boxes
 MATROSKA_VIDEO = b"\xe0"
 # PixelWidth, PixelHeight, PixelCropLeft, PixelCropTop, PixelCropRight, PixelCropBottom
 MATROSKA_FIELDS = [bytes.fromhex(name) for name in ("B0", "BA", "54CC", "54BB", "54DD", "54AA")]
@@ -88,7 +88,7 @@ def _read_matroska(file: IO[bytes], stream: Any) -> _Rectangle | None:
 def _read_mp4(file: IO[bytes], stream: Any) -> _Rectangle | None:
     """Return the area of the frames that an MP4 track or a HEIF item keeps."""
     track = find_mp4_track(file, stream.id)
-    children = _item_properties(file, stream.id) if track is None else _sample_entry_boxes(file, track)
+    children = _item_properties(file, stream.id) if track is None else iter_sample_entry_boxes(file, track)
     boxes = {box.name: box.start for box in children}
     width, height = stream.codec_context.width, stream.codec_context.height
     if b"ispe" in boxes:
@@ -99,13 +99,6 @@ def _read_mp4(file: IO[bytes], stream: Any) -> _Rectangle | None:
     crop_width, crop_height, x, y = (terms[k] / terms[k + 1] for k in range(0, 8, 2))
     left, top = int((width - crop_width) / 2 + x), int((height - crop_height) / 2 + y)
     return _Rectangle(left, top, round(crop_width), round(crop_height))
-
-
-def _sample_entry_boxes(file: IO[bytes], track: Element) -> Iterator[Element]:
-    """Yield the boxes inside a track's first sample description."""
-    for table in islice(find_boxes(file, b"mdia", b"minf", b"stbl", b"stsd", within=track), 1):
-        for entry in islice(iter_boxes(file, table.start + 8, table.end), 1):
-            yield from iter_boxes(file, entry.start + SAMPLE_ENTRY_BYTES, entry.end)
 
 
 def _item_properties(file: IO[bytes], item_id: int) -> Iterator[Element]:

@@ -16,6 +16,7 @@ from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
 from ..._utils.process import get_architecture
 from ...errors import MediaError
+from ..checks.dolby_vision import warn_about_dolby_vision
 from ..container import Container
 from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
@@ -44,6 +45,7 @@ class FrameConverter:
         self._renderer = Renderer(options, container.warnings)
         self._stream_tags = ColorTags(stream.codec_context.color_primaries, stream.codec_context.color_trc)
         self._renderer.needs_tone_mapping(self._stream_tags)  # warns in a dry run, too
+        warn_about_dolby_vision(container, stream)
         # A pool of idle reformatters. A shared one would serialize the threads. Thread-local ones would hang a forked
         # process, which frees the other threads' objects and then waits for FFmpeg workers that it does not have.
         self._reformatters: deque[VideoReformatter] = deque()

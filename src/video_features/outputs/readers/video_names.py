@@ -18,7 +18,6 @@ from __future__ import annotations
 import math
 import os
 import posixpath
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -31,6 +30,7 @@ from urllib.parse import unquote
 from ...errors import SettingsError
 from ...media.fingerprint import Fingerprint, may_be_same_content
 from ...media.timeline.segments import Segment
+from ...media.video_spec import TIME_RANGE_PATTERN
 from ...storage.locations import (
     URL_PREFIX,
     absolute_path,
@@ -44,7 +44,6 @@ from ...storage.locations import (
 from ..provenance import SourceMetadata
 from .saved_videos import SavedSource, SavedVideo, get_fingerprint, split_path
 
-TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
 VideosByName = dict[str, list[SavedVideo]]
 
 

@@ -1,0 +1,58 @@
+"""Detects Dolby Vision without a compatible base layer. PyAV does not expose a stream's configuration record.
+
+byte  0        1        2                  3                    4
+      major    minor    profile (7 bits)   level and 3 flags    compatibility (4 bits)
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import IO, Any
+
+from ..container import MATROSKA, MP4, Container
+from ..parsers.container_elements import (
+    find_matroska_track,
+    find_mp4_track,
+    iter_sample_entry_boxes,
+    unpack_at,
+)
+
+RECORD_BOXES = (b"dvcC", b"dvvC", b"dvwC")
+MATROSKA_RECORD = (b"\x41\xe4", b"\x41\xed")  # BlockAdditionMapping, BlockAddIDExtraData
+MATROSKA_RECORD_TYPE = (b"\x41\xe4", b"\x41\xe7")  # BlockAdditionMapping, BlockAddIDType
+IPT_PROFILES = (5, 10, 20)  # of HEVC, AV1 and MV-HEVC. With compatibility 0, they store IPT instead of YCbCr
+
+
+def warn_about_dolby_vision(container: Container, stream: Any) -> None:
+    """Warn if the colors of a stream are right only after Dolby's own processing."""
+    if container.format not in (MP4, MATROSKA) or stream.codec_context.name.startswith(("h264", "mpeg")):
+        return
+    try:
+        with container.open_binary() as file:
+            start = _find_mp4_record(file, stream) if container.format == MP4 else _find_matroska_record(file, stream)
+            if start is None:
+                return
+            profile_byte, compatibility_byte = unpack_at(file, start, "2xBxB")
+    except struct.error:  # FFmpeg ignores a malformed record, too
+        return
+    profile = profile_byte >> 1
+    if profile in IPT_PROFILES and compatibility_byte >> 4 == 0:
+        container.warnings.add(
+            f"Dolby Vision profile {profile} is read without its color transform, so frames have wrong colors, often "
+            "green or purple; use an HDR10 or SDR version, or convert it with FFmpeg's libplacebo filter"
+        )
+
+
+def _find_mp4_record(file: IO[bytes], stream: Any) -> int | None:
+    track = find_mp4_track(file, stream.id)
+    if track is None:
+        return None
+    return next((box.start for box in iter_sample_entry_boxes(file, track) if box.name in RECORD_BOXES), None)
+
+
+def _find_matroska_record(file: IO[bytes], stream: Any) -> int | None:
+    kind = find_matroska_track(file, stream.index, *MATROSKA_RECORD_TYPE)
+    if kind is None or unpack_at(file, kind.end - 4, "4s")[0] not in RECORD_BOXES:
+        return None
+    record = find_matroska_track(file, stream.index, *MATROSKA_RECORD)
+    return None if record is None else record.start

@@ -1,0 +1,25 @@
+"""Recognizes the text files that version control leaves in place of large files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+# {the start of the file: the cause and the next step}
+POINTERS = {
+    b"version https://git-lfs.github.com/": "a Git LFS pointer, not the file itself; run `git lfs pull` to get it",
+    b"/annex/objects/": "a git-annex pointer, not the file itself; run `git annex get` to get it",
+}
+
+
+def describe_pointer(head: bytes) -> str:
+    """Return a message if these first bytes are those of a pointer file, or else ""."""
+    return next((message for start, message in POINTERS.items() if head.startswith(start)), "")
+
+
+def describe_pointer_file(path: Path) -> str:
+    """Like `describe_pointer`, for a file that could not be decoded."""
+    try:
+        with path.open("rb") as file:
+            return describe_pointer(file.read(max(map(len, POINTERS))))
+    except OSError:  # the caller reports its own error
+        return ""
