@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
-from video_features import extract, status
+from video_features import Video, extract, status
 from video_features.cli.main import cli
 from video_features.errors import escape_unprintable
 from video_features.outputs.file_names import NameLimits
@@ -76,8 +76,8 @@ def test_deceptive_name_is_escaped_in_all_output(tmp_path: Path) -> None:
     assert saved.name == f"{DECEPTIVE}_timm.npy" and len(np.load(saved)) == 3
 
 
-def test_a_name_too_long_for_the_outputs_fails_before_any_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    video = write_video(tmp_path / f"{'n' * 245}.mp4", gray_frames(2))
+def test_an_id_too_long_for_the_outputs_fails_before_any_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    video = Video(write_video(tmp_path / "a.mp4", gray_frames(2)), id="n" * 245)
     settings = {"model_name": "tf_efficientnet_lite0", "device": "cpu", "output_path": tmp_path / "out"}
     monkeypatch.setattr("video_features.inputs.videos.open_source", None)
     (failed,) = extract(video, "timm", **settings)

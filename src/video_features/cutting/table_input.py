@@ -19,7 +19,7 @@ from pathlib import Path, PureWindowsPath
 from typing import Any
 
 from ..errors import SettingsError, escape_unprintable, pluralize, short_repr
-from ..inputs.folder_scan import walk_files
+from ..inputs.folder_walk import walk_files
 from ..inputs.segment_tables import read_segment_table
 from ..inputs.tables.cells import has_media_suffix, path_exists
 from ..inputs.tables.path_resolution import VideoRoot
@@ -132,7 +132,7 @@ def _list_videos(root: str) -> list[str]:
     def has_clips(folder: Path) -> bool:
         return folder != Path(root) and (folder / JOURNAL_NAME).exists()
 
-    files = walk_files(Path(root), None) if path_exists(root) else ()
+    files = walk_files(Path(root)) if path_exists(root) else ()
     return [str(file) for file in files if has_media_suffix(file.name) and not has_clips(file.parent)]
 
 

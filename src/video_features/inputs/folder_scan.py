@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -24,6 +24,8 @@ from ..media.image_folders import (
 from ..media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ..outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ..storage.locations import Location, absolute_path, is_system_file
+from .folder_walk import ANY_DEPTH, FolderWalk, Glob
+from .skip_rules import SkippedEntries, find_path_rule, find_rule
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +34,7 @@ ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")
 MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
 ARCHIVE_SUFFIXES = (".7z", ".bz2", ".gz", ".rar", ".tar", ".tgz", ".xz", ".zip")
 SINGLE_VIDEO_SUFFIXES = frozenset((*IMAGE_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES, *PLAYLIST_SUFFIXES))
-SOURCE_CODE_SUFFIXES = (".mod", ".ts")  # also go.mod and TypeScript
+MODULE_SUFFIX = ".mod"  # of camcorders, but also of music and of compiled Fortran
 MAX_EXAMPLES = 10  # skipped files that a warning names
 SIGNATURE_BYTES = 1024  # enough for four packets of a transport stream
 VIDEO_SIGNATURE = re.compile(
@@ -81,16 +83,14 @@ def expand_path(
             if not inputs or not inputs[0].is_dir():
                 _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
             return _without_outputs(path, inputs, output_path) if inputs else None
-        if recursive and not pattern.startswith("**"):
-            pattern = f"**/{pattern}"
-        inputs = _glob(path, pattern)
+        inputs = _glob(path, Glob(pattern, recursive=recursive))
         if not inputs:
             hint = "--recursive searches subfolders, too, and the pattern '**/' finds folders of frames"
             raise SettingsError(f"{path}: no file in it matches pattern={pattern} ({hint})")
         return _without_outputs(path, inputs, output_path)
     if is_glob and not os.path.lexists(path):
         folder = next((parent for parent in path.parents if parent.is_dir()), Path())
-        inputs = _glob(folder, str(path.relative_to(folder)))
+        inputs = _glob(folder, Glob(str(path.relative_to(folder))))
         return _without_outputs(folder, inputs, output_path) if inputs else None
     return None
 
@@ -102,17 +102,21 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
     """
     files: list[Path] = []
     folders: list[Path] = []
+    skipped = SkippedEntries()
     with suppress(OSError), os.scandir(folder) as entries:
         for entry in entries:
-            if is_system_file(entry.name):
-                continue
             path = folder / entry.name
+            skipped.note_names(folder, [entry.name])
             if entry.is_dir():
                 folders.append(path)
+            elif skipped.add_if_skipped(path, is_folder=False):
+                continue
             elif path.suffix.lower() in SINGLE_VIDEO_SUFFIXES and not _is_multiframe_image(path):
                 return []  # stop early, as there may be many thousands
             else:
                 files.append(path)
+    files = skipped.select_footage(files)
+    skipped.report(folder)
     videos = [path for path in files if path.suffix.lower() in VIDEO_SUFFIXES]
     audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
     if videos or not audio:  # in a folder of audio files, an animation is cover art
@@ -132,8 +136,10 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
 
 def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     """Return the videos at any depth or, if there are none, the audio files. Raises SettingsError without either."""
-    files = sorted(path for path in walk_files(root, output_path) if not _is_output(path))
-    videos = list(filter(_is_video_file, files))
+    walk = FolderWalk(root, Glob(None, recursive=True), output_path)
+    files = sorted(path for path in walk.files if not _is_output(path))
+    videos = walk.skipped.select_footage(list(filter(_is_video_file, files)))
+    walk.skipped.report(root)
     audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
     if not videos and not audio:
         raise SettingsError(f"{root}: has no videos, nor have its subfolders; --pattern '**/' finds folders of frames")
@@ -147,38 +153,18 @@ def _prefer_videos(folder: Path, videos: list[Path], audio: list[Path]) -> list[
     return videos or audio
 
 
-def walk_files(root: Path, output_path: Location | None) -> Iterator[Path]:
-    """Yield the files below a folder, without hidden ones. Links to folders are followed, to each folder once."""
-
-    def warn(error: OSError) -> None:
-        log.warning("%s: skipped, because it cannot be listed (%s)", error.filename, error.strerror)
-
-    real_root = root.resolve()
-    linked: set[Path] = set()
-    for parent, folders, names in os.walk(root, onerror=warn, followlinks=True):
-        for name in sorted(folders):
-            folder = Path(parent, name)
-            is_skipped = _is_ignored_folder(folder, output_path)
-            if folder.is_symlink():
-                target = folder.resolve()
-                is_skipped |= target in linked or target.is_relative_to(real_root) or real_root.is_relative_to(target)
-                linked.add(target)
-            if is_skipped:
-                folders.remove(name)
-        folders.sort()
-        yield from (Path(parent, name) for name in names if not name.startswith(".") and not is_system_file(name))
-
-
 def _is_video_file(path: Path) -> bool:
     """Decide by the suffix or, if that is unknown or has other uses, by the first bytes."""
     suffix = path.suffix.lower()
-    if suffix in VIDEO_SUFFIXES and suffix not in SOURCE_CODE_SUFFIXES:
+    if suffix in VIDEO_SUFFIXES and suffix != MODULE_SUFFIX:
         return True
     if suffix in ANIMATION_SUFFIXES:
         return _is_multiframe_image(path)
-    if suffix in SINGLE_VIDEO_SUFFIXES or suffix in AUDIO_SUFFIXES or suffix in IGNORED_SUFFIXES or not path.is_file():
+    if suffix in SINGLE_VIDEO_SUFFIXES or suffix in AUDIO_SUFFIXES or suffix in IGNORED_SUFFIXES:
         return False
     try:
+        if not path.is_file():
+            return False
         with path.open("rb") as file:
             return VIDEO_SIGNATURE.match(file.read(SIGNATURE_BYTES)) is not None
     except OSError:  # extracting it reports the cause
@@ -222,9 +208,9 @@ def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Locat
 
 
 def _is_ignored_folder(folder: Path, output_path: Location | None) -> bool:
-    """Return True for the output folder, hidden folders, and those that hold only system files."""
+    """Return True for the output folder, and for the folders that a scan skips."""
     is_output = isinstance(output_path, Path) and absolute_path(folder) == absolute_path(output_path)
-    return is_output or folder.name.startswith(".") or is_system_file(Path(folder.name, "frame"))
+    return is_output or find_rule(folder.name, is_folder=True) is not None
 
 
 def _first_subfolders(folder: Path) -> list[Path]:
@@ -244,11 +230,7 @@ def _warn_skipped_frame_folders(folder: Path, skipped: Iterable[Path], output_pa
 
 def _warn_skipped_files(folder: Path, files: Iterable[Path]) -> None:
     """Warn about files that may be videos, naming one for each extension."""
-    skipped = [
-        path
-        for path in sorted(files)
-        if path.suffix.lower() not in IGNORED_SUFFIXES and not path.name.startswith(".") and not _is_output(path)
-    ]
+    skipped = [path for path in sorted(files) if path.suffix.lower() not in IGNORED_SUFFIXES and not _is_output(path)]
     if not skipped:
         return
     examples = {path.suffix.lower(): escape_unprintable(path.name) for path in skipped}
@@ -267,27 +249,19 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
     with suppress(OSError):  # another user's subfolder may be unreadable
         for path in islice(walk_subfolders(root, outputs), MAX_SCANNED_ENTRIES):
             name, suffix = path.relative_to(root), path.suffix.lower()
-            if suffix in suffixes and path.is_file() and not is_system_file(name) and not _is_output(path):
+            if suffix in suffixes and path.is_file() and not find_path_rule(name) and not _is_output(path):
                 log.warning("%s: skipped subfolders, with %s; --recursive (-r) includes them", folder, name)
                 return
 
 
-def _glob(folder: Path, pattern: str) -> list[Path]:
+def _glob(folder: Path, pattern: Glob) -> list[Path]:
     """Return the matching files or, if none of them is a media file, the matching folders of frames."""
-
-    def ignore_case(suffix: re.Match[str]) -> str:  # cameras write A.MP4
-        return "".join(f"[{letter.lower()}{letter.upper()}]" if letter.isalpha() else letter for letter in suffix[0])
-
-    try:
-        matches = list(folder.glob(re.sub(r"(?<=\.)[A-Za-z0-9]+$", ignore_case, pattern)))
-    except (ValueError, NotImplementedError) as error:  # an absolute pattern, or `**` inside a name
-        raise SettingsError(f"pattern={pattern}: cannot be matched in a folder ({error})") from None
-    files = {path for path in matches if not path.is_dir() and not is_system_file(path.relative_to(folder))}
-    if pattern.endswith("/"):  # Python 3.10 also matches files
-        files = set()
-    folders = (path for path in matches if path.is_dir() and not is_system_file(path.relative_to(folder) / "frame"))
+    walk = FolderWalk(folder, pattern)
+    files = walk.skipped.select_footage(walk.files)
+    folders = walk.folders
+    walk.skipped.report(folder)
     if any(path.suffix.lower() in MEDIA_SUFFIXES for path in files):  # next to videos, images may be thumbnails
-        if "**" not in pattern:
+        if ANY_DEPTH not in pattern.parts:
             _warn_skipped_frame_folders(folder, sorted(folders))
         return sorted(files)
     frame_folders = sorted(filter(_contains_frames, folders))

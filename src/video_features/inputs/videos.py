@@ -16,9 +16,11 @@ from ..media.fingerprint import Fingerprint
 from ..media.identity import Frames
 from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ..media.video_spec import EXPECTED_SOURCE, Video
-from ..outputs.file_names import get_colliding_names
+from ..outputs.file_names import get_colliding_names, is_too_long, shorten_stem
+from ..outputs.formats import find_format
 from ..outputs.provenance import SourceMetadata
 from ..outputs.segments import SegmentRow
+from ..outputs.sink_factory import DEFAULT_FORMAT
 from ..results import Change, Outcome
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
@@ -38,6 +40,7 @@ from ..storage.locations import (
     to_local_path,
 )
 from .folder_scan import expand_path
+from .skip_rules import SkippedEntries
 
 VideoInputs = Source | Frames | Video | Iterable[Source | Frames | Video | SegmentRow] | Mapping[str, Source | Frames]
 
@@ -132,12 +135,28 @@ def _expand_input(
         raise SettingsError(EMPTY_PATH_MESSAGE)
     location = os.fspath(item)
     if is_glob(location):
-        return [Video(url) for url in glob_urls(location, error=SettingsError)]
+        return _glob_remote(location)
     if recursive and _is_remote_folder(location):
-        urls = glob_urls(f"{location.rstrip('/')}/**/{pattern or '*'}", error=SettingsError)
-        return [Video(url) for url in urls if pattern or url.lower().endswith(VIDEO_SUFFIXES)]
+        videos = _glob_remote(f"{location.rstrip('/')}/**/{pattern or '*'}")
+        return [video for video in videos if pattern or video.path.lower().endswith(VIDEO_SUFFIXES)]
     files = None if URL_PREFIX.match(location) else expand_path(Path(item), pattern, output_path, recursive=recursive)
     return [Video(item)] if files is None else [Video(path) for path in files]
+
+
+def _glob_remote(url_pattern: str) -> list[Video]:
+    """Return the footage among the matching URLs. It is recognized by its names, without a request per file."""
+    folder = url_pattern.partition("*")[0].rpartition("/")[0]
+    depth = len(PurePosixPath(folder).parts)
+    skipped = SkippedEntries(PurePosixPath(url_pattern).parts[depth:])
+    urls = {}
+    for url in glob_urls(url_pattern, error=SettingsError):
+        path = PurePosixPath(*PurePosixPath(url).parts[depth:])
+        is_in_skipped_folder = any(skipped.add_if_skipped(parent, is_folder=True) for parent in reversed(path.parents))
+        if not is_in_skipped_folder and not skipped.add_if_skipped(path, is_folder=False):
+            urls[path] = url
+    footage = skipped.select_footage(list(urls))
+    skipped.report(folder)
+    return [Video(urls[path]) for path in footage]
 
 
 def _is_remote_folder(location: str) -> bool:
@@ -218,7 +237,10 @@ def _create_task(index: int, video: Video, run: RunSettings, folders: Sequence[L
         identity = identify(video.source, array_name=video.id or "array")
         if folders and identity.modified_ns is not None:  # a local file or folder
             identity = replace(identity, address=local_address(to_local_path(video.path), folders))
-        return Task(video, index, get_output_name(video, identity, run.input_root), identity)
+        name = get_output_name(video, identity, run.input_root)
+        if run.writes_files and is_too_long(PurePosixPath(name).name, find_format(run.on_extraction or DEFAULT_FORMAT)):
+            name = get_output_name(video, replace(identity, name=shorten_stem(identity.name)), run.input_root)
+        return Task(video, index, name, identity)
     except Exception as error:  # any error fails this video only
         return Task(video, index, "", error=error)
 

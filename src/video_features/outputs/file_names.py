@@ -8,14 +8,17 @@ import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
-from pathlib import Path
+from pathlib import Path, PureWindowsPath
 
 from ..errors import LongNameError, OutputError
 from ..storage import Storage
-from ..storage.atomic_write import temporary_path
+from ..storage.atomic_write import short_hash, temporary_path
 from ..storage.locations import Location, display_location
-from .formats import SIDECAR_SUFFIX, DatasetFormat, Format, list_array_formats
+from .formats import SIDECAR_SUFFIX, UNPACKED_FORMAT, DatasetFormat, Format, list_array_formats
 from .provenance import OutputMetadata, Provenance
+
+SHORTENED_STEM_BYTES = 150  # leaves room for a digest, a time range and the longest suffix
+DIGEST_DIGITS = 8
 
 
 @dataclass(frozen=True)
@@ -67,7 +70,7 @@ class OutputPaths:
             if length > limit:
                 raise LongNameError(
                     f"the {noun} of the outputs would be up to {length} bytes long, and the file system allows "
-                    f"{limit}; rename the video or give it a short id (a CSV with the columns path and id)"
+                    f"{limit}; give the video a short id (a CSV with the columns path and id)"
                 )
 
     def array(self, key: str, format: Format | DatasetFormat) -> str:
@@ -115,6 +118,28 @@ def _get_suffix_lengths(feature: str, format: Format | DatasetFormat, extras: Ex
     paths = OutputPaths("", "", feature)
     names = (paths.array("end_timestamps_ms", format), paths.sidecar, *paths.list_extras(extras))
     return max(map(len, names)), len(temporary_path(Path(paths.sidecar)).name)
+
+
+def is_too_long(name: str, format: Format | DatasetFormat) -> bool:
+    """Return whether the files of an output name would exceed the limit of common file systems."""
+    file_format = UNPACKED_FORMAT if isinstance(format, DatasetFormat) else format
+    suffix_length, _ = _get_suffix_lengths("", file_format, ExtraFiles())
+    return len(os.fsencode(name)) + suffix_length > NameLimits.name
+
+
+def shorten_stem(stem: str) -> str:
+    """Return the start of a stem, in whole characters, and a digest that keeps it unique."""
+    start = stem
+    while len(os.fsencode(start)) > SHORTENED_STEM_BYTES:
+        start = start[:-1]
+    return f"{start}-{short_hash(stem, DIGEST_DIGITS)}"
+
+
+def list_qualified_names(name: str, address: str) -> list[str]:
+    """Return `a`, `day1/a`, `2024/day1/a` and a name with a digest, for a video whose name may be taken."""
+    folders = [folder.lstrip(".") or "_" for folder in PureWindowsPath(address).parts[1:-1]]  # with both separators
+    qualified = [posixpath.join(*folders[-depth:], name) for depth in (1, 2) if depth <= len(folders)]
+    return [name, *qualified, f"{name}-{short_hash(address, DIGEST_DIGITS)}"]
 
 
 def get_colliding_names(name: str) -> list[str]:

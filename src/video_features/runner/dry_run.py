@@ -132,7 +132,8 @@ class DryRun:
         if has_several_videos(self._videos):
             match_labels_by_stem(self._extractors)
         has_folder = self._run.writes_files and self._run.output_path is not None
-        self._known = KnownVideos(self._run, self._features, self._folders) if has_folder else None
+        is_list = request.list_file is not None
+        self._known = KnownVideos(self._run, self._features, self._folders, is_list=is_list) if has_folder else None
         self._unprocessed: list[Fingerprint] = []  # failing videos, whose outputs a run would not prune
         self._found_paths = set[str]()  # where the moved videos were
         self._updated_paths = set[str]()  # of those that keep their output name

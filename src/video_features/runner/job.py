@@ -152,7 +152,8 @@ class Job:
         self._processor = VideoProcessor(self._checker, run)
         self.total: int | None = None
         self._has_outcomes = False
-        self._known = None if self.root is None else KnownVideos(run, self.features, self._folders)
+        is_list = self._request.list_file is not None
+        self._known = None if self.root is None else KnownVideos(run, self.features, self._folders, is_list=is_list)
         if run.streams_list and not run.retry_failed:
             inputs = self._list_videos() if run.prune else self._request.videos
             self.videos: Iterable[Video] = _reject_arrays(

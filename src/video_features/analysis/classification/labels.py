@@ -23,7 +23,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError, pluralize
-from ...inputs.folder_scan import walk_files
+from ...inputs.folder_walk import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
 from ...outputs.readers.base import SavedOutput
@@ -342,7 +342,7 @@ def _find_links(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVideo, li
             by_target[canonical_location(video.path)].append(video)
     links = defaultdict[SavedVideo, list[str]](list)
     if by_target:
-        for file in walk_files(root, None):
+        for file in walk_files(root):
             if file.parent != root:
                 for video in by_target.get(canonical_location(str(file)), ()):
                     links[video].append(str(file))
@@ -355,7 +355,7 @@ def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVid
     if not gone:
         return {}
     by_size = defaultdict[int | None, list[str]](list)
-    for file in walk_files(root, None):
+    for file in walk_files(root):
         with suppress(OSError):
             by_size[file.stat().st_size].append(str(file))
     moved = {}

@@ -5,19 +5,22 @@ Blank content is recognized by its similarity to the embeddings of solid colors 
 
 from __future__ import annotations
 
+import heapq
 import os
 import tempfile
 import wave
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError
 from ...extraction import Extractor
+from ...inputs.skip_rules import HIDDEN, find_proxies, find_rule
 from ...models.loading import build_extractor, load_extractor
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
@@ -33,6 +36,10 @@ from .neighbor_search import Indices
 
 BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank one is ignored
 MIN_DRIFT = 0.005  # accumulated cosine distance between consecutive embeddings that starts a new key row
+# Encoders and editors add or drop a few frames, and a sample may fall on either side of a fade to black.
+LENGTH_TOLERANCE_SECONDS = 1.0
+MAX_LENGTH_TOLERANCE = 0.2  # as a share of the length, for short clips
+LocationRank = tuple[bool, int, bool]
 
 GRAYS = [(level, level, level) for level in (0, 8, 16, 32, 64, 128, 192, 255)]
 BLANK_COLORS = [*GRAYS, (255, 0, 0), (0, 255, 0), (0, 0, 255)]
@@ -61,7 +68,17 @@ class StoredVideo:
     @property
     def length(self) -> int:
         """Whole seconds of content, or the number of embeddings if the duration is unknown."""
-        return len(self.times) if np.isnan(self.seconds) else round(self.seconds * self.coverage)
+        return round(self.content_length)
+
+    @property
+    def content_length(self) -> float:
+        """`length` without rounding."""
+        return len(self.times) if np.isnan(self.seconds) else self.seconds * self.coverage
+
+    @property
+    def length_tolerance(self) -> float:
+        """How much shorter a copy may be, and still count as complete."""
+        return min(LENGTH_TOLERANCE_SECONDS, MAX_LENGTH_TOLERANCE * self.content_length)
 
     @property
     def coverage(self) -> float:
@@ -108,7 +125,7 @@ def store_embeddings(
         file.flush()
         shape = count, blanks.shape[1]
         mapped = np.memmap(file, np.float32, "r", shape=shape) if count else np.empty(shape, np.float32)
-    return np.asarray(mapped), sorted(videos, key=lambda video: _keep_priority(video, ranks.get(video.output, 0)))
+    return np.asarray(mapped), _sort_by_keep_priority(videos, ranks)
 
 
 def split_into_shots(video: StoredVideo) -> Iterator[StoredVideo]:
@@ -131,13 +148,58 @@ def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
     return l2_normalize(np.concatenate([to_vectors(features, key, slice(1)) for features in blanks]))
 
 
-def _keep_priority(video: StoredVideo, folder_rank: int) -> tuple[bool, int, int, int, int, str, str]:
-    """Prefer files that still exist, then preferred folders, more content, more pixels, and the larger file."""
+def _rank_by_location(
+    outputs: Sequence[SavedOutput], folder_ranks: Mapping[SavedOutput, int]
+) -> dict[SavedOutput, LocationRank]:
+    """Prefer files that still exist, then preferred folders, then footage to what a scan skips."""
+    paths = {output: PurePosixPath(output.source.replace("\\", "/")) for output in outputs}
+    proxies = find_proxies(list(paths.values()))
+    ranks = {}
+    for output, path in paths.items():
+        is_missing = not is_remote(output.source) and not os.path.exists(output.source)  # noqa: PTH110
+        # A hidden folder, such as ~/.cache, may hold a whole dataset.
+        rules = {find_rule(folder, is_folder=True) for folder in path.parent.parts}
+        rules.add(find_rule(path.name, is_folder=False))
+        is_disposable = path in proxies or bool(rules - {None, HIDDEN})
+        ranks[output] = is_missing, folder_ranks.get(output, 0), is_disposable
+    return ranks
+
+
+def _get_quality_rank(video: StoredVideo) -> tuple[int, int, bool, str, str]:
+    """Prefer more pixels, then the larger file, then a file to a link, which would break without its target."""
     output = video.output
     source = output.metadata.source
-    is_missing = not is_remote(output.source) and not os.path.exists(output.source)  # noqa: PTH110
     pixels = (source.width or 0) * (source.height or 0)
-    return is_missing, folder_rank, -video.length, -pixels, -(source.size_bytes or 0), output.source, output.name
+    is_link = source.is_local and os.path.realpath(output.source) != output.source
+    return -pixels, -(source.size_bytes or 0), is_link, output.source, output.name
+
+
+def _sort_by_keep_priority(videos: Sequence[StoredVideo], folder_ranks: Mapping[SavedOutput, int]) -> list[StoredVideo]:
+    """Sort by location, then by length, and by quality among videos of about the same length.
+
+    The next video is always the best of those that are nearly as long as the longest remaining one. Rounding the
+    lengths would separate two copies that differ by one frame.
+    """
+    ranks = _rank_by_location([video.output for video in videos], folder_ranks)
+    by_location = defaultdict[LocationRank, list[StoredVideo]](list)
+    for video in videos:
+        by_location[ranks[video.output]].append(video)
+    ordered = []
+    for rank in sorted(by_location):
+        group = sorted(by_location[rank], key=lambda video: -video.content_length)
+        candidates: list[tuple[tuple[int, int, bool, str, str], int]] = []  # a heap of quality ranks and indices
+        taken = set[int]()
+        num_candidates = 0
+        for index, longest in enumerate(group):
+            min_length = longest.content_length - longest.length_tolerance
+            while num_candidates < len(group) and group[num_candidates].content_length >= min_length:
+                heapq.heappush(candidates, (_get_quality_rank(group[num_candidates]), num_candidates))
+                num_candidates += 1
+            while index not in taken:
+                _, best = heapq.heappop(candidates)
+                taken.add(best)
+                ordered.append(group[best])
+    return ordered
 
 
 def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Features:

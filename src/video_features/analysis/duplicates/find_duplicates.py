@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections import defaultdict
+import os
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
@@ -15,6 +16,7 @@ import numpy as np
 
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
+from ...outputs.file_names import SHORTENED_STEM_BYTES, shorten_stem
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
@@ -256,22 +258,27 @@ def _list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo])
     for duplicate in duplicates:
         dropped[duplicate.output].add(tuple(duplicate.times[0]))
     by_shot = any(duplicate.is_shot for duplicate in duplicates)
+    name_counts = Counter(PurePosixPath(output.name).name.casefold() for output in videos)
     for output in videos:
+        entry = _to_list_entry(output, name_counts)
         if output not in dropped:
-            yield _to_list_entry(output)
+            yield entry
         elif by_shot:
             features = output.load()
-            entry = _to_list_entry(output)
             for start, end in zip(features.start_seconds.tolist(), features.end_seconds.tolist(), strict=True):
                 if (start, end) not in dropped[output]:
                     shot = Video(entry.source, round(start, 6), round(end, 6))
                     yield replace(shot, id=shot.named(entry.id)) if entry.id else shot
 
 
-def _to_list_entry(output: SavedOutput) -> Video:
-    """Return a `Video` that resolves to the same output name when it is extracted again."""
+def _to_list_entry(output: SavedOutput, name_counts: Counter[str]) -> Video:
+    """Return a `Video` that gets the same output name again. A name that repeats starts with its folders."""
     path = output.source or output.name
     name = PurePosixPath(output.name).name
+    if name_counts[name.casefold()] > 1:
+        name = output.name.replace("/", "_")
+        if len(os.fsencode(name)) > SHORTENED_STEM_BYTES:
+            name = shorten_stem(name)
     segment = output.metadata.source.segment
     start = end = None
     if segment:

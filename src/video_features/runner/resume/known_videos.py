@@ -15,7 +15,7 @@ from ...inputs.videos import Task
 from ...media.fingerprint import is_same_content
 from ...media.timeline.segments import Segment
 from ...models import registry
-from ...outputs.file_names import get_colliding_names
+from ...outputs.file_names import get_colliding_names, list_qualified_names
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.catalog import list_outputs
 from ...outputs.readers.discovery import is_folder
@@ -23,7 +23,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.atomic_write import short_hash
-from ...storage.locations import Location, canonical_location, relative_parent, split_location
+from ...storage.locations import Location, canonical_location, is_http_url, relative_parent, split_location
 
 log = logging.getLogger(__name__)
 
@@ -57,12 +57,20 @@ class KnownVideos:
     Args:
         folders: The folders among the run's inputs.
         index: The listing, if the caller already has one.
+        is_list: Whether the videos come from a list file, in which file names may repeat across folders.
     """
 
     def __init__(
-        self, run: RunSettings, features: Sequence[str], folders: Sequence[Location], index: OutputIndex | None = None
+        self,
+        run: RunSettings,
+        features: Sequence[str],
+        folders: Sequence[Location],
+        index: OutputIndex | None = None,
+        *,
+        is_list: bool = False,
     ) -> None:
         self._run = run
+        self._is_list = is_list and not run.streams_list and run.input_root is None
         self._index = index
         self._features = features
         self._folders = folders
@@ -91,8 +99,8 @@ class KnownVideos:
             return OutputIndex(self._run.output_path, [])
 
     def choose_name(self, task: Task) -> Task:
-        """With `recursive`, give a video in one of the folders an output name that no other video has."""
-        if not self._run.recursive or task.identity is None or task.video.id is not None:
+        """Give a video of a list or, with `recursive`, of a folder an output name that no other video has."""
+        if not (self._run.recursive or self._is_list) or task.identity is None or task.video.id is not None:
             return task
         candidates = self._list_candidate_names(task)
         if not candidates:
@@ -135,6 +143,8 @@ class KnownVideos:
                 name = PurePosixPath(prefix, parent, name).as_posix()
             with_suffix = name + posixpath.splitext(task.video.shown)[1]
             return [name, with_suffix, f"{with_suffix}-{short_hash(task.identity.address, 8)}"]
+        if self._is_list and not is_http_url(task.identity.address):  # the address of such a URL lacks its query
+            return list_qualified_names(task.name, task.identity.address)
         return []
 
     def _is_free(self, name: str, task: Task) -> bool:

@@ -1,0 +1,234 @@
+"""What a folder scan skips, because it is not footage. The table in docs/runs.md lists the same rules."""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase, translate
+from functools import cached_property
+from pathlib import Path, PurePath
+from typing import TypeVar
+
+from ..errors import escape_unprintable
+from ..media.checks.placeholders import describe_pointer
+from ..media.image_folders import VIDEO_SUFFIXES
+from ..storage.locations import SYSTEM_FOLDERS, Location, display_location, is_system_file
+
+log = logging.getLogger(__name__)
+
+PathT = TypeVar("PathT", bound=PurePath)
+
+
+@dataclass(frozen=True)
+class SkipRule:
+    """One kind of files and folders.
+
+    Attributes:
+        folders: Globs for the names of folders, in lowercase.
+        files: Globs for the names of files, in lowercase.
+        is_routine: Whether nearly every disk has them, so that they are not worth a warning.
+    """
+
+    kind: str
+    folders: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    is_routine: bool = False
+
+    def matches(self, name: str, *, is_folder: bool) -> bool:
+        regex = self._folder_regex if is_folder else self._file_regex
+        return bool(name) and regex.fullmatch(name.lower()) is not None
+
+    @cached_property
+    def _folder_regex(self) -> re.Pattern[str]:
+        return re.compile("|".join(map(translate, self.folders)))
+
+    @cached_property
+    def _file_regex(self) -> re.Pattern[str]:
+        return re.compile("|".join(map(translate, self.files)))
+
+
+RECYCLE_BINS = SkipRule(
+    "recycle bins",
+    folders=(
+        *("$recycle.bin", "recycler"),  # Windows
+        *(".trash", ".trashes", ".trash-*", "network trash folder"),  # macOS and Linux
+        *("#recycle", "@recycle", ".recycle"),  # Synology, QNAP and Samba
+    ),
+)
+SNAPSHOTS = SkipRule(
+    "snapshots and recovered files",
+    folders=("#snapshot", "@recently-snapshot", "~snapshot", "system volume information", "lost+found", "found.00?"),
+)
+SYSTEM_DATA = SkipRule(
+    "NAS and system folders",
+    folders=(*SYSTEM_FOLDERS, "@tmp", "@sharebin", "@synologydrive*", "@transcode", "@__thumb", "temporary items"),
+    is_routine=True,
+)
+EDITOR_CACHES = SkipRule(
+    "editors' caches",
+    folders=(
+        *("render files", "transcoded media", "analysis files", "__trash", "*.fcpcache"),  # Final Cut Pro and iMovie
+        *("final cut optimized media", "final cut proxy media"),
+        *("adobe premiere pro * previews", "adobe premiere pro preview files", "*.prv", "media cache*"),
+        *("cacheclip", "optimizedmedia", "proxymedia"),  # DaVinci Resolve
+        *("avid mediafiles", "omfi mediafiles"),
+    ),
+)
+DOWNLOADS = SkipRule(
+    "unfinished downloads",
+    folders=("*.download",),  # Safari
+    files=(
+        *("*.crdownload", "*.download", "*.opdownload", "*.part", "*.partial"),  # browsers; `.part` is used by many
+        *("*.part-frag*", "*.temp.*", "*.f[0-9][0-9][0-9].*", "*.fhls-*", "*.fdash-*"),  # yt-dlp, before it merges
+        *("*.!qb", "*.!ut", "*.!bt", "*.bc!"),  # torrent clients
+        *("*.!sync", "*.filepart", "*.incomplete", "*.tmp"),  # Resilio Sync, WinSCP, the Hub and others
+    ),
+)
+HIDDEN = SkipRule("hidden files and folders", folders=(".*",), files=(".*",), is_routine=True)
+PROXIES = SkipRule("proxies")  # see PROXY_NAMES
+TEXT_FILES = SkipRule("text files")  # see SHARED_SUFFIXES
+NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS)
+
+# {the end of a proxy's path: the paths of its original, without the suffix}, in lowercase
+PROXY_NAMES = {
+    r"([^/]+)\.lr[fv]": (r"\1",),  # DJI, and GoPro's older and 360° cameras
+    r"gl(\w{6})\.lrv": (r"gh\1", r"gx\1", r"gs\1"),  # GoPro
+    r"(pro_)?lrv_(\d+_\d+)_\d\d_(\d+)\.\w+": (r"\1vid_\2_00_\3", r"\1vid_\2_10_\3"),  # Insta360
+    r"sub/([^/]+)s0\d\.mp4": (r"clip/\1",),  # Sony
+    r"([^/]+\d)s03\.mp4": (r"\1",),  # the same, copied into one folder
+    r"prox(?:y|ies)/([^/]+?)(?:[_ .-]proxy)?\.\w+": (r"\1", r"video/\1"),  # Blackmagic, Premiere Pro, Panasonic P2
+    r"([^/]+)[_ .-]proxy\.\w+": (r"\1",),
+}
+PROXY_REGEXES = {re.compile(f"(?:^|(?<=/)){proxy}$"): originals for proxy, originals in PROXY_NAMES.items()}
+ORIGINAL_SUFFIXES = (*VIDEO_SUFFIXES, ".360", ".insv", ".osv")  # with 360° video of GoPro, Insta360 and DJI
+MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # spares most files the search above
+
+# TypeScript and Qt's translations, go.mod, Squirrel. Other files are not opened, as there may be millions.
+SHARED_SUFFIXES = (".mod", ".mts", ".nut", ".ts")
+TEXT = re.compile(rb"(\xff\xfe|\xfe\xff)([\t-\r -~]\0|\0[\t-\r -~]){4}.*|[^\0-\x08\x0e-\x1a]+", re.DOTALL)
+TEXT_SAMPLE_BYTES = 1024
+
+
+def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> SkipRule | None:
+    """Return the rule that skips a file or folder by its name, unless one of the parts of a `pattern` asks for it.
+
+    `#recycle/*.mp4` asks for that folder, and `*.part` for those files. `*/*.mp4` asks for neither.
+    """
+    rule = next((rule for rule in NAME_RULES if rule.matches(name, is_folder=is_folder)), None)
+    if rule is None:
+        return None
+    for part in pattern:
+        is_specific = bool(part.strip("*?")) and not part.lower().endswith(VIDEO_SUFFIXES)
+        names_it = rule.matches(part, is_folder=is_folder) or (is_folder and is_specific)
+        if names_it and fnmatchcase(name.lower(), part.lower()):
+            return None
+    return rule
+
+
+def find_path_rule(path: PurePath, pattern: Sequence[str] = ()) -> SkipRule | None:
+    """Return the rule that skips a file, or one of its folders, by its name."""
+    for folder in path.parent.parts:
+        if rule := find_rule(folder, is_folder=True, pattern=pattern):
+            return rule
+    return find_rule(path.name, is_folder=False, pattern=pattern)
+
+
+def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
+    """Return the proxies whose originals are among the paths, too."""
+    originals_by_proxy = {path: originals for path in paths if (originals := list(_iter_originals(path)))}
+    if not originals_by_proxy:
+        return set()
+    others = (path for path in paths if path not in originals_by_proxy and path.suffix.lower() in ORIGINAL_SUFFIXES)
+    stems = {os.path.splitext(path.as_posix().lower())[0] for path in others}  # noqa: PTH122
+    return {proxy for proxy, originals in originals_by_proxy.items() if not stems.isdisjoint(originals)}
+
+
+def _iter_originals(proxy: PurePath) -> Iterator[str]:
+    text = proxy.as_posix().lower()
+    if MAYBE_PROXY.search(text):
+        for regex, originals in PROXY_REGEXES.items():
+            if match := regex.search(text):
+                yield from (text[: match.start()] + match.expand(original) for original in originals)
+
+
+def _is_text_file(path: Path) -> bool:
+    """A pointer file stands for a video, which is reported as missing."""
+    if path.suffix.lower() not in SHARED_SUFFIXES or not os.path.isfile(path):  # noqa: PTH113  # never raises
+        return False
+    try:
+        with path.open("rb") as file:
+            head = file.read(TEXT_SAMPLE_BYTES)
+    except OSError:  # extracting it reports the cause
+        return False
+    is_empty_module = not head and path.suffix == ".ts"
+    return (is_empty_module or TEXT.fullmatch(head) is not None) and not describe_pointer(head)
+
+
+class SkippedEntries:
+    """Applies the rules during one scan, and counts what they skip.
+
+    Args:
+        pattern: The parts of the scan's glob. See `find_rule`.
+    """
+
+    def __init__(self, pattern: Sequence[str] = ()) -> None:
+        self._pattern = pattern
+        self._paths = defaultdict[SkipRule, set[PurePath]](set)
+        self._unfinished = set[PurePath]()
+
+    def add_if_skipped(self, path: PurePath, *, is_folder: bool) -> bool:
+        """Return whether a file or folder is skipped by its name."""
+        if not is_folder and is_system_file(path.name):  # even if a pattern asks for hidden files
+            return True
+        rule = find_rule(path.name, is_folder=is_folder, pattern=self._pattern)
+        if rule is not None and (rule is not HIDDEN or is_folder or path.suffix.lower() in VIDEO_SUFFIXES):
+            self._paths[rule].add(path)
+        return rule is not None
+
+    def note_names(self, folder: Path, names: Iterable[str]) -> None:
+        """Note the files of a folder that mark another one as unfinished."""
+        for name in names:
+            if name.endswith(".aria2"):  # aria2 writes to the final name, beside this control file
+                self._unfinished.add(folder / name.removesuffix(".aria2"))
+            elif name.endswith(".part"):  # Firefox reserves the final name with an empty file
+                path = folder / name.removesuffix(".part")
+                if _is_empty(path) and not _is_empty(folder / name):
+                    self._unfinished.add(path)
+
+    def select_footage(self, videos: Sequence[PathT]) -> list[PathT]:
+        """Return the videos without those that are skipped for their content, or for a file beside them."""
+        footage = []
+        for path in videos:
+            if path in self._unfinished:
+                self._paths[DOWNLOADS].add(path)
+            elif isinstance(path, Path) and _is_text_file(path):
+                self._paths[TEXT_FILES].add(path)
+            else:
+                footage.append(path)
+        proxies = find_proxies(footage)
+        self._paths[PROXIES].update(proxies)
+        return [path for path in footage if path not in proxies] if proxies else footage
+
+    def report(self, folder: Location) -> None:
+        """Log one line with the number and an example of each kind."""
+        found = {rule: paths for rule, paths in self._paths.items() if paths}
+        if not found:
+            return
+        kinds = []
+        for rule, paths in found.items():
+            more = ", …" if len(paths) > 1 else ""
+            kinds.append(f"{rule.kind}: {len(paths)} ({escape_unprintable(min(paths).name)}{more})")
+        level = logging.INFO if all(rule.is_routine for rule in found) else logging.WARNING
+        text = "%s: skipped what is not footage: %s; to read one of them, give its path"
+        log.log(level, text, display_location(folder), ", ".join(kinds))
+
+
+def _is_empty(path: Path) -> bool:
+    try:
+        return path.stat().st_size == 0
+    except OSError:  # usually, there is no such file
+        return False
