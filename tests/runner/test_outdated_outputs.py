@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,8 @@ from video_features.extraction import ImageTransform
 from video_features.extraction.sampling import change_filter
 from video_features.models import registry
 from video_features.models.base import FrameModel
+from video_features.models.i3d import I3D
+from video_features.runner.resume.legacy_defects import list_missing_corrections
 from video_features.settings import FrameSettings, ResizeSettings
 from video_features.weights import Weights
 
@@ -53,15 +56,26 @@ def run(videos: list[Path], feature: str, **settings: Any) -> list[Any]:
     return list(extract(videos, feature, output_path=videos[0].parent / "out", runtime="torch", **settings))
 
 
-def check_outdated(videos: list[Path], expected: list[bool], feature: str, **settings: Any) -> None:
-    """Make the outputs look like those of an older release that has skipped them before, and run again."""
-    root = videos[0].parent / "out"
-    for sidecar in (root / feature).rglob("*.json"):
+def backdate(root: Path, *, computed_by: int = 1, skipped_by: int = 1) -> None:
+    """Make the outputs look as if older revisions had computed and then skipped them. The first has no number."""
+    for sidecar in root.glob("*/**/*.json"):
+        if sidecar.is_relative_to(root / ".video_features"):
+            continue
         metadata = json.loads(sidecar.read_text())
         del metadata["versions"]["video_features_revision"]
+        if computed_by > 1:
+            metadata["versions"]["video_features_revision"] = str(computed_by)
         sidecar.write_text(json.dumps(metadata))
+    skipped = '"range_rule": 2, "status": "skipped"'
+    if skipped_by > 1:
+        skipped += f', "revision": {skipped_by}'
     log = root / "outcomes.jsonl"
-    log.write_text(log.read_text().replace('"status": "done"', '"range_rule": 2, "status": "skipped"'))
+    log.write_text(log.read_text().replace('"status": "done"', skipped))
+
+
+def check_outdated(videos: list[Path], expected: list[bool], feature: str, revision: int = 1, **settings: Any) -> None:
+    """Backdate the outputs to a revision, and run again."""
+    backdate(videos[0].parent / "out", computed_by=revision, skipped_by=revision)
     assert ["outdated" in str(outcome.warnings) for outcome in run(videos, feature, **settings)] == expected
     assert {(outcome.status, outcome.warnings) for outcome in run(videos, feature, **settings)} == {("skipped", ())}
     for recomputed in (expected, [False, False]):
@@ -77,6 +91,34 @@ def test_crops(videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: An
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     run(videos, "wide", **settings)
     check_outdated(videos, [is_outdated] * 2, "wide", **settings)
+
+
+def test_later_revision_does_not_repeat_a_report(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
+    run(videos, "wide")
+    backdate(videos[0].parent / "out", computed_by=1, skipped_by=2)
+    assert {(outcome.status, outcome.warnings) for outcome in run(videos, "wide")} == {("skipped", ())}
+
+
+def test_pwc(videos: list[Path], synthetic_checkpoint: Callable[[str, str], Path]) -> None:
+    settings = {"weights": synthetic_checkpoint("pwc", "pwc"), "extraction_total": 2}
+    run(videos, "pwc", **settings)
+    check_outdated(videos, [True, True], "pwc", revision=2, **settings)
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_outdated"),
+    [
+        ({"flow_type": "pwc"}, True),
+        ({"flow_type": "pwc", "streams": "rgb"}, False),
+        ({"flow_type": "pwc", "preprocessing": "ffmpeg"}, False),  # BMT's recipe has always aligned corners
+        ({"flow_type": "raft"}, False),
+    ],
+)
+def test_i3d_with_pwc(settings: Any, is_outdated: bool) -> None:
+    extractor = I3D.build(I3D.Settings(**settings), predict=False)
+    metadata = {"weights": {"rgb": {}}, "versions": {"video_features_revision": "2"}}
+    assert bool(list_missing_corrections(extractor, metadata)) == is_outdated
 
 
 @pytest.mark.parametrize("dtype", ["float32", "float16", "int8"])

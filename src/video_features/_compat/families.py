@@ -47,7 +47,7 @@ def adapt_pwc(pwc: Any) -> None:
         resize: tuple[int, ...],
         longest: float | None = None,
         *,
-        align_corners: bool = False,
+        align_corners: bool = True,
         **fields: Any,
     ) -> Stream:
         model = pwc.PwcNet(pwc.Settings(weights=custom_weights), resize)

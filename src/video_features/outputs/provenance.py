@@ -9,7 +9,7 @@ import importlib.metadata
 import json
 import os
 import platform
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
@@ -46,8 +46,9 @@ OPTIONAL_SOURCE_FIELDS = (
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # likewise, for the rule that assigns frames to time ranges
-REVISION = 2  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
+REVISION = 3  # likewise, for preprocessing, models and pooling; see `runner.resume.legacy_defects`
 FIRST_REVISION = 1
+PWC_WARP_REVISION = 3  # the first in which PWC-Net always aligns corners
 REVISION_KEY = "video_features_revision"  # among the versions
 ARCHITECTURE_KEY = "architecture"  # likewise. FFmpeg's conversion to RGB rounds differently on x86 and ARM
 
@@ -356,6 +357,11 @@ def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
     """Whether FIRST_REVISION gave wrong features: TensorFlow pads differently where a stride leaves a remainder."""
     is_tfhub = feature == "i3d" and settings.get("checkpoint") == "tfhub" and settings.get("streams") != "flow"
     return is_tfhub and settings["stack_size"] % 4 != 0
+
+
+def has_legacy_pwc_warp(stream_keys: Collection[str], settings: Mapping[str, Any]) -> bool:
+    """Whether revisions before PWC_WARP_REVISION gave wrong flow. They aligned corners only for I3D with FFmpeg."""
+    return "pwc" in stream_keys and settings.get("preprocessing") != "ffmpeg"
 
 
 def get_revision(versions: Mapping[str, str]) -> int:

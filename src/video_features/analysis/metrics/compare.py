@@ -12,7 +12,7 @@ from os import PathLike, fspath
 import numpy as np
 
 from ...errors import SettingsError, pluralize
-from ...outputs.provenance import FIRST_REVISION, has_legacy_i3d_padding
+from ...outputs.provenance import FIRST_REVISION, PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...results.time_ranges import has_uneven_steps
@@ -249,6 +249,12 @@ def _iter_caveats(
             yield (
                 f"{side.metadata.location}: outdated features, so these results are wrong: an older release did not "
                 "pad clips of this length as TensorFlow does. Recompute them with `video-features extract --overwrite`"
+            )
+        legacy = (provenance for provenance in side.metadata.made_by if provenance.revision < PWC_WARP_REVISION)
+        if any(has_legacy_pwc_warp(provenance.weights, provenance.settings) for provenance in legacy):
+            yield (
+                f"{side.metadata.location}: outdated flow features: in an older release, PWC-Net warped without "
+                "align_corners. Recompute them with `video-features extract --overwrite`"
             )
     if any(has_uneven_steps(provenance.settings) for side in sets for provenance in side.metadata.made_by):
         yield (

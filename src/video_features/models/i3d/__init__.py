@@ -124,8 +124,7 @@ class Settings(SizeSettings, FirstClipSettings):
     preprocessing: Literal["pil", "ffmpeg", "torch"] = setting(
         "pil",
         "How frames are resized: pil, as in the reference tool; ffmpeg, as in its first version, which produced BMT's "
-        "ActivityNet Captions features (PWC-Net then also warps as in that version); or torch, bilinear without "
-        "antialiasing, as for FVD (only with streams=rgb).",
+        "ActivityNet Captions features; or torch, bilinear without antialiasing, as for FVD (only with streams=rgb).",
         is_recorded_by_default=False,
     )
     stack_size: int = setting(64, f"Frames per clip, at least {MIN_FRAMES}. Flow needs one extra frame.", metavar="N")
@@ -244,9 +243,8 @@ class I3D(ClipModel):
         if settings.flow_type == "raft":
             (flow,) = raft.Raft(raft.Settings(weights=file), resize).get_streams()
             return flow.changed(postprocess=identity)  # the center crop is taken from the padded flow
-        model = pwc.PwcNet(pwc.Settings(weights=file), resize)
-        model.align_corners = settings.preprocessing == "ffmpeg"  # the reference tool first ran on PyTorch 1.2
-        return model.get_streams()[0]
+        (flow,) = pwc.PwcNet(pwc.Settings(weights=file), resize).get_streams()
+        return flow
 
 
 def get_rgb_window(settings: Settings) -> Window:

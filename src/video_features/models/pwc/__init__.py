@@ -70,7 +70,7 @@ class PwcNet(FlowModel):
     card = CARD
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False
-    align_corners = False  # see `modeling_pwc.warp`
+    align_corners = True  # see `modeling_pwc.warp`
     Settings = Settings
 
     def get_stream_fields(self) -> dict[str, Any]:

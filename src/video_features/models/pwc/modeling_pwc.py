@@ -172,9 +172,9 @@ def correlation(first: Tensor, second: Tensor) -> Tensor:
 def warp(maps: Tensor, flow: Tensor, align_corners: bool) -> Tensor:
     """Warp maps (B, D, h, w) with flow (B, 2, h, w): each pixel is sampled at the position that its flow points to.
 
-    Pixels whose position is not fully inside the maps are zero. The grid is built for `align_corners=True`, the
-    behavior of PyTorch up to 1.2, for which the original was written. The reference tool runs it with False, the
-    default of all later versions.
+    Pixels whose position is not fully inside the maps are zero. The grid is built for `align_corners=True`, the only
+    behavior of PyTorch 1.2, which the reference tool pins for this model. False, the default of later versions, shifts
+    the samples by up to half a pixel.
     """
     batch, _, height, width = maps.shape
     x = torch.linspace(-1, 1, width, device=maps.device).view(1, 1, width).expand(batch, height, width)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from ...errors import escape_unprintable
 from ...inputs.videos import Task
-from ...outputs.provenance import RANGE_RULE_VERSION, REVISION
+from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION
 from ...outputs.run_log import RunLog
 from ...results import Outcome
 from .checker import ResumeChecker
@@ -49,15 +49,17 @@ class LegacyOutputAudit:
             return False
         metadata = outcome.features.record
         model = self._checker.provenance[outcome.extractor_name].model_name
-        lacks_corrections = bool(list_missing_corrections(self._extractors[outcome.extractor_name], metadata))
+        corrections = list_missing_corrections(self._extractors[outcome.extractor_name], metadata)
         may_have_defect = may_have_decoding_defect(task, metadata)
-        if not lacks_corrections and not may_have_defect:
+        if not corrections and not may_have_defect:
             return False
         logged = self._run_log.get_latest_outcome(outcome.feature, model, task.video)
         last_audit = logged if logged is not None and logged.status == "skipped" else None
         # A release cannot have audited what it still got wrong itself.
-        knew_corrections = last_audit is not None and last_audit.revision == REVISION
-        if lacks_corrections and not knew_corrections:
+        audited_revision = FIRST_REVISION
+        if last_audit is not None and last_audit.revision is not None:
+            audited_revision = last_audit.revision
+        if any(correction.revision > audited_revision for correction in corrections):
             return True
         if not may_have_defect:
             return False

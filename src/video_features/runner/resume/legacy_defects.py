@@ -35,7 +35,14 @@ from ...media.timeline.segments import Segment, make_segment
 from ...media.timestamps import FrameTimes
 from ...models import registry
 from ...models.base import ModelFamily
-from ...outputs.provenance import DECODER_VERSION, RANGE_RULE_VERSION, get_revision, has_legacy_i3d_padding
+from ...outputs.provenance import (
+    DECODER_VERSION,
+    PWC_WARP_REVISION,
+    RANGE_RULE_VERSION,
+    get_revision,
+    has_legacy_i3d_padding,
+    has_legacy_pwc_warp,
+)
 from ...results import Features
 from ...results.vectors import SHOTS
 from ...settings import ResizeSettings, SizeSettings
@@ -99,6 +106,10 @@ def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) 
 
 def _had_reference_padding(extractor: Extractor) -> bool:
     return has_legacy_i3d_padding(extractor.feature, vars(extractor.settings))
+
+
+def _had_unaligned_warp(extractor: Extractor) -> bool:
+    return has_legacy_pwc_warp([stream.key for stream in extractor.all_streams()], vars(extractor.settings))
 
 
 def _had_padded_crop(extractor: Extractor) -> bool:
@@ -237,6 +248,7 @@ CORRECTIONS = (
     Correction(2, "it did not normalize the pooled embeddings", _pools_unit_vectors, _lacks_unit_length),
     Correction(2, "min_change skipped frames with small edits", _compares_pixels, _skipped_changed_frames),
     Correction(2, "it ignored the language or task of the checkpoint", _takes_task_from_checkpoint, _had_other_task),
+    Correction(PWC_WARP_REVISION, "PWC-Net warped without align_corners", _had_unaligned_warp),
 )
 
 
