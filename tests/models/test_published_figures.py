@@ -236,4 +236,4 @@ def test_command_exits_with_1_if_nothing_can_be_downloaded(repository: Repositor
         check=False,
     )
     assert result.returncode == 1, result.stderr
-    assert "Failed: i3d, r21d, s3d, resnet, clip, vggish, clip, timm" in result.stdout
+    assert "Failed: i3d, i3d with pwc, i3d with raft, r21d, s3d, resnet, clip, vggish, clip, timm" in result.stdout

@@ -76,12 +76,20 @@ class FeaturesCase:
         video = self.video.download(repository_url)
         with mock.patch.object(ImageTransform, "centre", _round_crop_up) if self.rounds_crop_up else nullcontext():
             actual = load(self.feature, device="cpu", **self.settings).extract(video).embeddings
+        label = _describe(self)
         if actual.shape != expected.shape:
-            print(f"{self.feature}: shape {actual.shape}, published {expected.shape}")
+            print(f"{label}: shape {actual.shape}, published {expected.shape}")
             return False
         error = (np.linalg.norm(actual - expected, axis=1) / np.linalg.norm(expected, axis=1)).max()
-        print(f"{self.feature}: shape {actual.shape}, largest relative error {error:.2g}, tolerance {self.tolerance}")
+        print(f"{label}: shape {actual.shape}, largest relative error {error:.2g}, tolerance {self.tolerance}")
         return bool(error <= self.tolerance)
+
+
+def _describe(case: FeaturesCase | LogitsCase) -> str:
+    """Name a case by its feature and, for I3D's flow stream, its flow model."""
+    if "flow_type" in case.settings:
+        return f"{case.feature} with {case.settings['flow_type']}"
+    return case.feature
 
 
 def _round_crop_up(_: ImageTransform, size: tuple[int, int], crop: tuple[int, int]) -> tuple[int, int]:
@@ -123,14 +131,28 @@ def _saved_output(feature: str, name: str, git_blob: str) -> PinnedFile:
 
 
 # The smallest model of each family at the video's own frame rate, where the reference has such an output: re-encoding
-# moves CLIP's embeddings by up to 0.27, which would hide bugs. I3D's flow stream is left out: RAFT is too slow on a
-# CPU, and the saved PWC-Net flow was warped as in PyTorch 1.2 (see `modeling_pwc.warp`).
+# moves CLIP's embeddings by up to 0.27, which would hide bugs. The flow models are compared through I3D's flow stream,
+# because the reference saved their own outputs only at 1 fps, or not at all.
 CASES: tuple[FeaturesCase | LogitsCase, ...] = (
     FeaturesCase(
         "i3d",
         {"streams": "rgb"},
         LIFTING_VIDEO,
         _saved_output("i3d", "rgb_raft_None_None_None_rgb", "9051f5169682f1e5c9594f2cad835e6804a46edd"),
+        SAME_INPUT_TOLERANCE,
+    ),
+    FeaturesCase(
+        "i3d",
+        {"streams": "flow", "flow_type": "pwc"},
+        LIFTING_VIDEO,
+        _saved_output("i3d", "flow_pwc_None_None_None_flow", "2f5c7d4e9567d547c127439755bbc1bd56cd455a"),
+        SAME_INPUT_TOLERANCE,
+    ),
+    FeaturesCase(
+        "i3d",
+        {"streams": "flow", "flow_type": "raft"},
+        LIFTING_VIDEO,
+        _saved_output("i3d", "flow_raft_None_None_None_flow", "3488ccb92a97a45d0bd4e618d823716c8c014915"),
         SAME_INPUT_TOLERANCE,
     ),
     FeaturesCase(
@@ -202,10 +224,10 @@ def main(arguments: Sequence[str], cases: Sequence[FeaturesCase | LogitsCase] = 
         try:
             agrees = case.compare(options.repository_url.rstrip("/"))
         except (VideoFeaturesError, pickle.UnpicklingError) as error:
-            print(f"{case.feature}: {error}")
+            print(f"{_describe(case)}: {error}")
             agrees = False
         if not agrees:
-            failed.append(case.feature)
+            failed.append(_describe(case))
     print(f"{len(cases) - len(failed)} of {len(cases)} comparisons passed")
     if failed:
         print(f"Failed: {', '.join(failed)}")
