@@ -25,7 +25,7 @@ from support.simulated_bf16 import simulated_bf16_cpu
 
 MODELS = (
     *("google/siglip-base-patch16-224", "google/siglip2-base-patch16-224", "facebook/dinov2-small"),
-    *("google/vit-base-patch16-224", "resnet18.a1_in1k", "resnet50.a1_in1k", "tf_efficientnet_lite0"),
+    *("google/vit-base-patch16-224", "clip", "resnet18.a1_in1k", "resnet50.a1_in1k", "tf_efficientnet_lite0"),
 )
 FOOTAGE = ("bikes.mp4", "bigbuckbunny.mp4", "carphone_pristine.mp4")
 # Uncut takes: the video, the first frame and the number of frames.

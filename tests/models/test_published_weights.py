@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import logging
 from pathlib import Path
 from typing import Any
@@ -10,13 +11,15 @@ import av
 import huggingface_hub
 import numpy as np
 import numpy.typing as npt
+import open_clip
 import pytest
 import timm
 import torch
 from PIL import Image
 
 from support.media_files import tones, write_audio
-from video_features import Video, extract
+from support.simulated_bf16 import simulated_bf16_cpu
+from video_features import Video, embed_text, extract, load
 from video_features.weights.connectivity import check_reachable
 
 transformers = pytest.importorskip("transformers")
@@ -24,17 +27,22 @@ transformers = pytest.importorskip("transformers")
 pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 FRAMES = 4
 RESNET, DINO, WHISPER = "resnet18.a1_in1k", "facebook/dinov2-small", "openai/whisper-tiny"
+CLIP, X_CLIP = "timm/vit_base_patch32_clip_224.openai", "microsoft/xclip-base-patch32"
+TEXTS = ["a rabbit in a meadow", "people riding bicycles"]
+
+
+def download_or_skip(*repositories: str) -> None:
+    try:
+        check_reachable("https://huggingface.co", with_socks=True)
+        for repository in repositories:
+            huggingface_hub.snapshot_download(repository, allow_patterns=["*.json", "*.txt", "*model.safetensors"])
+    except Exception as error:  # the library raises errors of many types
+        pytest.skip(f"needs the Hugging Face Hub ({error})")
 
 
 @pytest.fixture(scope="module", autouse=True)
 def hub() -> None:
-    """Download what `test_timm_resnet18` does not, or skip these tests."""
-    try:
-        check_reachable("https://huggingface.co", with_socks=True)
-        for repository in (DINO, WHISPER):
-            huggingface_hub.snapshot_download(repository, allow_patterns=["*.json", "*.txt", "model.safetensors"])
-    except Exception as error:  # the library raises errors of many types
-        pytest.skip(f"needs the Hugging Face Hub ({error})")
+    download_or_skip(DINO, WHISPER)
 
 
 @pytest.fixture(scope="module")
@@ -81,6 +89,38 @@ def test_dinov2(bigbuckbunny: Path, images: list[Any]) -> None:
         expected = model(**processor(images, return_tensors="pt")).last_hidden_state[:, 0]
     actual = extract_values(Video(bigbuckbunny, end_seconds=FRAMES / 25), "hf_image", DINO)
     assert largest_error(actual, expected) < 1e-5
+
+
+def test_clip(bigbuckbunny: Path, images: list[Any]) -> None:
+    download_or_skip(CLIP)
+    model, _, transform = open_clip.create_model_and_transforms("ViT-B-32-quickgelu", pretrained="openai")
+    with torch.inference_mode():
+        expected = model.eval().encode_image(torch.stack([transform(image) for image in images]))
+        expected_texts = model.encode_text(open_clip.tokenize(TEXTS))
+    video = Video(bigbuckbunny, end_seconds=FRAMES / 25)
+    assert largest_error(extract_values(video, "clip", "ViT-B/32"), expected) < 1e-5
+    assert largest_error(embed_text("clip", TEXTS), expected_texts) < 1e-5
+
+    with simulated_bf16_cpu():
+        fast = load("clip", fast=True, device="cpu", runtime="torch").extract(video)
+    assert fast.record["settings"]["precision"] == "bf16"
+    assert torch.cosine_similarity(torch.tensor(fast.embeddings), expected).min() > 0.999
+
+
+def test_xclip(bigbuckbunny: Path) -> None:
+    download_or_skip(X_CLIP)
+    with av.open(str(bigbuckbunny)) as container:  # eight frames, far enough apart that their order matters
+        frames = itertools.islice(container.decode(video=0), 0, 64, 8)
+        clip = np.stack([frame.to_ndarray(format="rgb24") for frame in frames])
+    processor = transformers.AutoImageProcessor.from_pretrained(X_CLIP, backend="pil")
+    tokens = transformers.AutoTokenizer.from_pretrained(X_CLIP)(TEXTS, padding=True, return_tensors="pt")
+    with torch.inference_mode():
+        model = transformers.AutoModel.from_pretrained(X_CLIP).eval()
+        expected = model.get_video_features(**processor(list(clip), return_tensors="pt")).pooler_output
+        expected_texts = model.get_text_features(**tokens).pooler_output
+    actual = load("xclip", device="cpu").extract(clip, source_fps=0.8).embeddings
+    assert largest_error(actual, expected) < 1e-5
+    assert largest_error(embed_text("xclip", TEXTS), expected_texts) < 1e-5
 
 
 def test_whisper(tmp_path: Path) -> None:

@@ -68,6 +68,7 @@ OPEN_CLIP = Paper(
 )
 CUSTOM = "custom"
 HERO_SIDES = {"ViT-B/32": 224, "RN50x4": 288}  # input sizes of the models that HERO supports
+BF16_MODELS = ("ViT-B/32",)  # measured with the published weights by benchmarks/fast.py
 CARD = ModelCard(
     embedding="One frame: its embedding in the joint image-text space, not normalized.",
     papers=(PAPER, OPEN_CLIP),
@@ -139,6 +140,7 @@ class Clip(FrameModel):
             self.dimension = self.info["embedding_size"]
         else:
             self.dimension = _infer_patch_shape(name, settings.pool, settings.layer, weights)
+        self.tolerates_bf16 = name in BF16_MODELS and not self.is_custom and settings.pool is None
 
     @staticmethod
     @disk_cached("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
