@@ -102,14 +102,16 @@ NON_COMMERCIAL = "cc-by-nc-4.0"
 class EncoderTraits:
     """Properties of an architecture that its config does not declare."""
 
-    fps: Callable[[int], float] | None = None  # clip length → the rate at which the authors sample Kinetics-400
+    fps: Callable[[int], float] | None = None  # clip length → the authors' sampling rate, usually for Kinetics-400
     space_first: bool = False  # whether tokens are ordered (h', w', T') instead of (T', h', w')
     has_text_encoder: bool = False
 
 
 # By the config's `model_type`. The comments name the source of each rate.
 ENCODER_TRAITS = {
-    "vjepa2": EncoderTraits(lambda frames: 15),  # every 2nd frame at 30 fps (vjepa2, notebooks/vjepa2_demo.py)
+    # Every 2nd frame at 30 fps, as in the demo (vjepa2, notebooks/vjepa2_demo.py). The evaluation on Kinetics-400 takes
+    # 16 frames at a step of 4 (configs/eval/vitl/k400.yaml).
+    "vjepa2": EncoderTraits(lambda frames: 15),
     "videomae": EncoderTraits(lambda frames: 7.5),  # every 4th at 30 fps (VideoMAE, scripts/kinetics/…/finetune.sh)
     # From the first to the last of 256 frames at 30 fps (TimeSformer, configs/Kinetics, datasets/decoder.py)
     "timesformer": EncoderTraits(lambda frames: (frames - 1) * 30 / 255, space_first=True),

@@ -16,4 +16,4 @@ compared: >-
 differs: >-
   cd-fvd's folder loaders pick a random clip and crop it to a square first; this recipe matches cd-fvd on frame arrays.
   The batch norm epsilon is 0.00001, as in cd-fvd, but 0.001 in TF-Hub's graph (--epsilon 0.001); with synthetic
-  weights, this changes FVD by 2 %.
+  weights, this changes FVD by 2 %. Frames are resized with half-pixel centers, as in cd-fvd, but not in the original.
