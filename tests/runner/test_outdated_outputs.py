@@ -13,7 +13,7 @@ from torch import nn
 
 from plugins import colour
 from support.media_files import write_video
-from video_features import extract
+from video_features import compare, extract
 from video_features.extraction import ImageTransform
 from video_features.extraction.sampling import change_filter
 from video_features.models import registry
@@ -104,6 +104,19 @@ def test_pwc(videos: list[Path], synthetic_checkpoint: Callable[[str, str], Path
     settings = {"weights": synthetic_checkpoint("pwc", "pwc"), "extraction_total": 2}
     run(videos, "pwc", **settings)
     check_outdated(videos, [True, True], "pwc", revision=2, **settings)
+
+
+def test_compare_reports_legacy_pwc(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
+    run(videos, "wide")
+    root = videos[0].parent / "out"
+    for sidecar in (root / "wide").rglob("*.json"):  # list PWC-Net among the weights, as I3D's flow stream does
+        metadata = json.loads(sidecar.read_text())
+        metadata["weights"]["pwc"] = metadata["weights"]["wide"]
+        sidecar.write_text(json.dumps(metadata))
+    assert "outdated" not in str(compare(root, root).warnings)
+    backdate(root, computed_by=2)
+    assert "outdated flow features" in str(compare(root, root).warnings)
 
 
 @pytest.mark.parametrize(
