@@ -28,10 +28,10 @@ OLDEST_MACOS := 14.0
 PYTHON_VERSIONS := 3.10 3.13
 
 # tests/conftest.py says which tests go to the same test process, and in which order.
-# One process for each core, at most three: each may need 7 GB of memory.
+# One process for each core, at most three: each may need 3 GB of memory, and with the slow tests 7 GB.
 PARALLEL := --dist loadscope --numprocesses logical --maxprocesses 3
 PYTEST := $(BIN)/pytest $(PARALLEL)
-QUICK := -m "not processes and not slow"
+QUICK := -m "not slow and not downloads"
 # On Windows and in older NumPy, idle threads of OpenBLAS spin, and starve the other test processes.
 ONE_BLAS_THREAD := OPENBLAS_NUM_THREADS=1
 # Waiting threads of PyTorch sleep instead of spinning, so that the other test process can use the core.
@@ -43,24 +43,27 @@ export GLIBC_TUNABLES := glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_
 # The scripts call uv.
 export PATH := $(PATH):$(CURDIR)/$(BIN)
 
-.PHONY: demo lint check test test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
+.PHONY: demo test test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
 .PHONY: test-images smoke-image lint-workflows doctor test-published docs dist clean
 
 demo: $(DEMO)
 	$(BIN)/video-features demo
+
+test: $(READY)
+	$(PYTEST) $(QUICK)
+
+# The tests that `make test` leaves out.
+test-slow: $(READY)
+	$(PYTEST) -m "slow or downloads"
+
+test-all: lint
+	$(PYTEST)
 
 lint: $(READY)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
-
-# Run after every edit.
-check: lint
-	$(PYTEST) $(QUICK)
-
-test: lint
-	$(PYTEST)
 
 test-offline: $(READY)
 	scripts/loopback_only.sh $(PYTEST) -m "not downloads"

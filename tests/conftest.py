@@ -109,11 +109,11 @@ def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """With `make check`, skip files of which it runs no test: the libraries that they import take seconds."""
-    if collection_path.suffix != ".py" or config.option.markexpr != "not processes and not slow":
+    """With `make test`, skip files of which it runs no test: the libraries that they import take seconds."""
+    if collection_path.suffix != ".py" or config.option.markexpr != "not slow and not downloads":
         return None
     marks = re.search(r"^pytestmark = .*", collection_path.read_text(encoding="utf-8"), re.MULTILINE)
-    return True if marks and re.search(r"mark\.(slow|processes)\b", marks[0]) else None
+    return True if marks and re.search(r"mark\.(slow|downloads)\b", marks[0]) else None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

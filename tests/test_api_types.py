@@ -141,7 +141,6 @@ def test_a_keyword_that_the_feature_lacks_is_refused(installed_families: None) -
 
 
 @pytest.mark.slow
-@pytest.mark.processes
 def test_mypy_rejects_exactly_the_wrong_lines(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT)
     # Skipping the large libraries, which no public signature uses, saves most of the time.

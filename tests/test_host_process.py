@@ -155,7 +155,6 @@ def run_script(folder: Path, text: str, *arguments: object) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.processes
 @pytest.mark.skipif(sys.platform != "linux", reason="forking is safe only on Linux")
 @pytest.mark.parametrize("choice", ["torch", "auto"])
 def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_path: Path) -> None:
@@ -165,14 +164,12 @@ def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.processes
 @pytest.mark.skipif(sys.platform != "linux", reason="forking is safe only on Linux")
 def test_forked_worker_does_not_use_the_compiler_of_its_parent(weights: Path, tmp_path: Path) -> None:
     run_script(tmp_path, COMPILED, weights)
 
 
 @pytest.mark.slow
-@pytest.mark.processes
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no signal masks")
 def test_global_state_is_unchanged(weights: Path, tmp_path: Path, bigbuckbunny: Path) -> None:
     pytest.importorskip("openvino")

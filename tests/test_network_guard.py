@@ -25,7 +25,6 @@ def test_hosts_beyond_loopback_are_recognized(event, arguments, host):
     assert find_outside_host(event, arguments) == host
 
 
-@pytest.mark.processes
 def test_child_process_is_refused_and_logged(tmp_path):
     log = tmp_path / "attempts.log"
     code = "import sys; sys.audit('socket.getaddrinfo', 'a.invalid', 80)"

@@ -19,7 +19,7 @@ import pytest
 from video_features import __version__
 from video_features.models import registry
 
-pytestmark = [pytest.mark.processes, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[1]
 

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[1]
 WORKFLOWS = sorted(ROOT.glob(".github/workflows/*.yml"))
 INSTALLERS = ("python -m pip install ", "uv pip install ", "scripts/debian.sh ")
 
-pytestmark = [pytest.mark.processes, pytest.mark.skipif(not WORKFLOWS, reason="the sdist has no workflows")]
+pytestmark = pytest.mark.skipif(not WORKFLOWS, reason="the sdist has no workflows")
 needs_make = pytest.mark.skipif(not shutil.which("make"), reason="needs make")
 
 

@@ -45,7 +45,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: python -m pip install uv
       - run: scripts/debian.sh ffmpeg
-      - run: make test
+      - run: make test test-slow
 
   # The Makefile assumes POSIX. `make test-windows` runs the same tests under Wine.
   desktop:
@@ -63,7 +63,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: python -m pip install uv
       - run: uv pip install --system --editable ".[demo,dev]"
-      - run: pytest --dist loadscope --numprocesses 2 -m "not processes and not slow"
+      - run: pytest --dist loadscope --numprocesses 2 -m "not slow and not downloads"
       - run: pytest tests/platforms
 
   lowest:

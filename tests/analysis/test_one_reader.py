@@ -69,7 +69,6 @@ def absolute(*names):
     return sorted(str(Path("archive", name).resolve()) for name in names)
 
 
-@pytest.mark.processes
 @pytest.mark.parametrize("format", ["save_numpy", "save_parquet"])
 def test_all_commands_agree(format, caplog):
     for number, name in enumerate(["day1/a.mp4", "day2/a.mp4", "day1/b.mp4", "day1/c.mp4", "day2/deleted.mp4"]):

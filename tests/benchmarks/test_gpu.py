@@ -94,7 +94,6 @@ def create_offline_python(folder: Path) -> Path:
     return folder / "bin/python"
 
 
-@pytest.mark.processes
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the folder is for Linux")
 def test_packed_folder_runs_offline(tmp_path: Path) -> None:
@@ -137,7 +136,7 @@ def test_model_time_assumes_full_batches(monkeypatch: pytest.MonkeyPatch) -> Non
     assert workload.seconds(passes=3) == 5 * (2 + 10) + 2 * (2 + 3)
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_results_are_saved_and_resumed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -206,7 +205,7 @@ def test_wrong_embeddings_are_an_error(difference: float, tmp_path: Path, monkey
     assert gpu_parts.BOUNDS.keys() == gpu_parts.MODES.keys()
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_wheels_are_installed_or_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu, "WHEELS", tmp_path)
     monkeypatch.setattr(gpu, "PACKAGES", tmp_path / "packages")

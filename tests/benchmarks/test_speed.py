@@ -29,7 +29,7 @@ def test_slides_and_cuts_are_counted_once() -> None:
     assert speed.count_shared_cuts([], [30]) == 0
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
 def test_peak_memory_includes_orphaned_workers() -> None:
     worker = "import os; os.fork() or b'x' * (200 << 20)"  # the parent does not wait for the child

@@ -123,7 +123,7 @@ echo "${COMPREPLY[@]}"
 """
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("bash") is None, reason="needs bash")
 def test_bash_completion_imports_no_model_libraries(tmp_path: Path) -> None:
     command = tmp_path / "video-features"

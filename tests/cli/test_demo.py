@@ -148,7 +148,6 @@ def test_another_file_in_place_of_the_figure_is_kept(tmp_path: Path) -> None:
     assert (tmp_path / "demo.png").read_text() == "my own image"
 
 
-@pytest.mark.processes
 def test_demo_module_imports_no_heavy_libraries() -> None:
     code = "import sys, video_features.cli.demo.demo_runner; print(*sys.modules)"
     modules = set(

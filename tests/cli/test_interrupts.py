@@ -30,7 +30,7 @@ SCRIPT = "from video_features.__main__ import main; main()"
 MAIN = f"runpy.run_path({str(ROOT / 'main.py')!r}, run_name='__main__')"
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such signals")
 @pytest.mark.parametrize(
     ("module", "start", "words"),
@@ -54,7 +54,7 @@ def test_an_interrupt_during_an_import_is_one_line(start: str, words: list[str],
     assert not list(folder.iterdir())
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such signals")
 def test_interrupt_is_json_with_log_json(tmp_path: Path) -> None:
     words = ["video-features", "extract", "timm", "missing.mp4", "--log-json"]

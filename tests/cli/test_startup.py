@@ -29,7 +29,6 @@ def imported(*arguments: str) -> set[str]:
     return set(names)
 
 
-@pytest.mark.processes
 def test_package_and_help_import_no_model_libraries() -> None:
     package = imported("-c", "import video_features")
     assert "video_features" in package and not package & {*HEAVY, "numpy"}
@@ -46,7 +45,6 @@ LIGHT = (
 RARE = {"yaml", "tqdm", "fsspec", "aiohttp", "soxr", "safetensors", "asyncio", "ssl"}
 
 
-@pytest.mark.processes
 def test_lower_layers_import_libraries_lazily() -> None:
     modules = ", ".join(f"video_features.{module}" for module in LIGHT.split(", "))
     code = f"import sys, {modules}; print(*sys.modules)"  # without click, which imports more
@@ -100,7 +98,6 @@ USAGE_ERRORS = {
 }
 
 
-@pytest.mark.processes
 def test_help_and_usage_errors_import_no_model_libraries() -> None:
     commands = {**dict.fromkeys(HELP, 0), **dict.fromkeys(USAGE_ERRORS, 2)}
     given = json.dumps([command.split() for command in commands]), json.dumps(sorted(HEAVY))
@@ -120,7 +117,7 @@ sys.addaudithook(record)
 """
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_pytorch_is_imported_once_by_the_first_command_and_never_later(tmp_path: Path, carphone: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(RECORD_IMPORTS)
     imports = tmp_path / "imports.txt"

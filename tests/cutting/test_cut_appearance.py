@@ -244,7 +244,6 @@ PLAY = """async () => {
 }"""
 
 
-@pytest.mark.processes
 @pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")
 def test_chromium_plays_the_clips(tmp_path: Path) -> None:
     playwright = pytest.importorskip("playwright.sync_api")

@@ -91,7 +91,7 @@ def outcomes(corpus_items: dict[str, Items], outputs: Path) -> Outcomes:
     return {group: [line for line in lines if line["group"] == group] for group in GROUPS}
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.parametrize("group", GROUPS)
 def test_every_file_gives_complete_features_or_a_reason(
     corpus_items: dict[str, Items], outcomes: Outcomes, outputs: Path, group: str
@@ -112,7 +112,7 @@ def test_every_file_gives_complete_features_or_a_reason(
     assert written == {file for outcome in ended for file in outcome["files"]}, "partial or temporary files are left"
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.parametrize("group", GROUPS)
 def test_dry_run_gives_one_line_reasons(corpus_items: dict[str, Items], outcomes: Outcomes, group: str) -> None:
     planned = [line for line in outcomes[group] if "planned" in line]

@@ -31,7 +31,7 @@ from torch.utils.dlpack import from_dlpack
 
 from support.media_files import gray_frames, write_video
 
-pytestmark = pytest.mark.processes
+pytestmark = pytest.mark.slow
 
 DRIVER = Path(__file__).with_name("nvidia_driver.c")
 DRAW = ctypes.CFUNCTYPE(c_int, c_void_p, c_int, c_void_p, c_int, c_int)

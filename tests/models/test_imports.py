@@ -17,7 +17,7 @@ from torchvision.models.video import R2Plus1D_18_Weights
 from video_features import models
 from video_features.models import r21d, raft
 
-pytestmark = pytest.mark.processes
+pytestmark = pytest.mark.slow
 
 LIBRARIES = {"torch", "torchvision", "timm", "open_clip"}
 BUILT = {

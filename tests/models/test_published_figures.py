@@ -222,7 +222,6 @@ def test_unknown_feature_is_an_error_and_not_an_empty_pass(repository: Repositor
         main(["--repository-url", repository.url, "resent"])
 
 
-@pytest.mark.processes
 def test_command_exits_with_1_if_nothing_can_be_downloaded(repository: Repository) -> None:
     result = subprocess.run(
         [sys.executable, "-m", "support.published_figures", "--repository-url", repository.url],

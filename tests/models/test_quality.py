@@ -240,7 +240,6 @@ def test_missing_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None
         load("quality")
 
 
-@pytest.mark.processes
 def test_pytorch_is_not_imported(tmp_path: Path) -> None:
     path = write_tone(tmp_path / "a.mov", "sine=d=2")
     code = (

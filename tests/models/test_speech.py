@@ -465,7 +465,6 @@ def test_dry_run_estimates_the_words(tmp_path: Path) -> None:
     assert planned.shapes["speech"]["speech"] == (pytest.approx(len(recording.words), rel=0.25), 1)
 
 
-@pytest.mark.processes
 def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording], tmp_path: Path) -> None:
     pytest.importorskip("openvino")
     command = [sys.executable, "-m", "video_features", "extract", "speech", *talks, "--model", TINY]

@@ -29,7 +29,7 @@ from video_features.models.loading import build_extractor
 
 transformers = pytest.importorskip("transformers")
 
-pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]
 
 LIBRARIES = ("torch", "torchvision", "transformers", "timm", "open_clip")
 TRANSFORMERS_MODELS: dict[str, dict[str, Any]] = {

@@ -41,7 +41,7 @@ pytestmark = pytest.mark.usefixtures("installed_families")
 
 LOCAL_AND_S3 = pytest.mark.parametrize(
     ("output", "format"),
-    [*(("folder", format) for format in SUFFIXES), pytest.param("store", "parquet", marks=pytest.mark.processes)],
+    [*(("folder", format) for format in SUFFIXES), pytest.param("store", "parquet", marks=pytest.mark.slow)],
     indirect=["output"],
 )
 
@@ -271,14 +271,14 @@ def test_unsupported_feature_is_refused_before_extraction(tmp_path: Path) -> Non
         extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_hdf5", preview=True, device="cpu")
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_command_exits_cleanly_with_an_open_hdf5_shard(tmp_path: Path) -> None:
     """The HDF5 library crashes the interpreter at exit unless its files are collected first."""
     extracted(videos(2), tmp_path, "hdf5")
     assert subprocess.run(command("status", tmp_path, "--verify")).returncode == 0
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_shards_are_closed_without_a_warning(format: str, tmp_path: Path) -> None:
     """Covers a reader that is dropped, and one that is still in use at exit."""

@@ -55,7 +55,7 @@ def environment(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPa
     monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
 
 
-@pytest.fixture(params=["disk", pytest.param("s3", marks=pytest.mark.processes)])
+@pytest.fixture(params=["disk", pytest.param("s3", marks=pytest.mark.slow)])
 def root(request: pytest.FixtureRequest, tmp_path: Path) -> Path | str:
     if request.param == "disk":
         return tmp_path / "out"
@@ -360,7 +360,7 @@ def test_verify_on_the_command_line(way: str, tmp_path: Path) -> None:
     assert run(cli, ["status", str(out), "--verify"]).exit_code == 0
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.parametrize(("format", "before"), list(zip(FORMATS, [12, 12, 14, 14, 14, 16, 14], strict=True)))
 def test_only_verify_adds_requests_to_object_storage(format: str, before: int, s3: str, tmp_path: Path) -> None:
     """`before` counts the requests of the same rerun at commit 99bda59, which had no checksums."""

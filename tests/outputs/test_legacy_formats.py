@@ -14,7 +14,7 @@ from support.s3_server import put, s3
 from video_features import Features, convert, extract, iter_features, load_features, status
 
 __all__ = ["s3"]
-pytestmark = [pytest.mark.usefixtures("installed_families"), pytest.mark.processes]
+pytestmark = [pytest.mark.usefixtures("installed_families"), pytest.mark.slow]
 
 
 @pytest.fixture

@@ -130,7 +130,7 @@ def bucket(s3: str, request: pytest.FixtureRequest) -> str:
     return f"{s3}/{request.node.originalname}"
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.parametrize("how", FORMATS)
 def test_every_family_loads_from_object_storage(bucket: str, how: str) -> None:
     root = f"{bucket}/{how}"
@@ -170,7 +170,7 @@ def check_downloads(folder: str, flow: str) -> None:
         load_features(flow).values["raft"]
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_missing_object_is_reported(bucket: str, tmp_path: Path) -> None:
     with pytest.raises(OutputError, match=r"nowhere: no such file or folder"):
         load_features(f"{bucket}/nowhere")

@@ -30,7 +30,7 @@ from video_features.results import Outcome
 __all__ = ["s3"]
 
 
-pytestmark = [pytest.mark.usefixtures("installed_families"), pytest.mark.processes]
+pytestmark = [pytest.mark.usefixtures("installed_families"), pytest.mark.slow]
 
 
 @pytest.fixture

@@ -32,7 +32,7 @@ def videos(names: list[str], start: int) -> dict[str, npt.NDArray[np.uint8]]:
     ("place", "format"),
     [
         *(("folder", format) for format in FORMATS),
-        *(pytest.param("store", format, marks=pytest.mark.processes) for format in ("numpy", "parquet")),
+        *(pytest.param("store", format, marks=pytest.mark.slow) for format in ("numpy", "parquet")),
     ],
 )
 def test_every_video_keeps_its_own_features(

@@ -159,7 +159,7 @@ def test_replies_of_a_ray_worker_have_the_words(
     assert [outcome.features.texts for (outcome,) in reply.outcomes] == list(WORDS.values())
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_worker_processes_save_the_words(recordings: list[Path], tmp_path: Path) -> None:
     words = command("extract", "speech", *recordings, "-o", tmp_path / "out", "--format", "parquet", "--device", "cpu")
     result = subprocess.run(words, env=install_dictation(tmp_path / "site"), capture_output=True, text=True)

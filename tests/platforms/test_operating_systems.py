@@ -19,7 +19,7 @@ from support.media_files import write_video
 from support.waiting import wait_until
 from video_features import cut, extract, iter_features, load_features, status
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("installed_families")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
 on_windows = pytest.mark.skipif(sys.platform != "win32", reason="only Windows has drives and UNC paths")
 GOLDEN = Path(__file__).parents[1] / "golden"
 TIMEOUT_SECONDS = 300

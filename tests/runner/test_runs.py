@@ -91,7 +91,7 @@ def test_each_outcome_is_logged_as_one_line(
     assert (failed["reason"], failed["error"]) == ("missing.mp4: no such file", "MediaError")
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_concurrent_appends_are_atomic_and_a_torn_line_is_ignored(tmp_path: Path) -> None:
     code = (
         "import sys, pathlib\nfrom video_features.outputs.run_log import RunLog\n"
@@ -319,7 +319,7 @@ def test_failure_in_a_concurrent_process_is_not_retried(videos: list[Path], tmp_
     assert [line["status"] for line in lines] == ["failed", "done", "done"]
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_video_with_the_same_name_does_not_release_the_first_claim(videos: list[Path], tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     other = write_video(tmp_path / "other" / "a.mp4", gray_frames(4))

@@ -115,7 +115,6 @@ assert "torch" not in sys.modules
 """
 
 
-@pytest.mark.processes
 @pytest.mark.skipif(sys.platform not in ("linux", "win32"), reason="PyTorch is asked")
 def test_without_a_gpu_pytorch_is_not_imported() -> None:
     path = str(Path(video_features.__file__).parents[1])

@@ -66,7 +66,6 @@ def test_batch_that_was_sized_for_pytorch_is_split():
 
 
 @pytest.mark.slow
-@pytest.mark.processes
 def test_command_converts_in_the_background(carphone, tmp_path):
     def run(folder):
         arguments = ["extract", "tf_efficientnet_lite0", carphone, "--fps", "1", "-o", tmp_path / folder]

@@ -339,7 +339,7 @@ def test_outputs_near_zero_may_differ(runtime: str, monkeypatch: pytest.MonkeyPa
     assert "openvino" in run.runtime.name
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere nothing is forked")
 def test_a_conversion_starts_no_process(tmp_path: Path) -> None:
     # `openvino.convert_model` forks a process that sends usage data over the network.
@@ -468,7 +468,6 @@ def test_precision_changes_the_numbers_a_little_and_is_recorded(runtime: str, pr
 
 
 @NEEDS_BF16
-@pytest.mark.processes
 @pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_every_process_computes_in_bf16(runtime: str, tmp_path: Path) -> None:

@@ -28,7 +28,6 @@ print(found, torch.get_num_threads())
 """
 
 
-@pytest.mark.processes
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("taskset") is None, reason="taskset is not installed")
 def test_core_count_matches_pytorch() -> None:

@@ -201,7 +201,7 @@ def test_no_file_is_written_where_nothing_runs(video: Path, tmp_path: Path) -> N
     assert not (tmp_path / "out" / "configs").exists()
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_snapshot_in_object_storage_has_no_secrets(video: Path, s3: str) -> None:
     out = f"{s3}/test_configs"
     for _ in range(2):

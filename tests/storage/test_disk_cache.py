@@ -172,7 +172,6 @@ def test_cache_without_write_permission_is_bypassed(package: Package, unwritable
     assert list(unwritable.iterdir()) == []
 
 
-@pytest.mark.processes
 def test_processes_share_the_cache(package: Package) -> None:
     command = [sys.executable, "-c", "import counted; print(counted.square(3)['square'])"]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(SOURCE), str(package.folder)])}

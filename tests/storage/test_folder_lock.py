@@ -12,7 +12,7 @@ from support.s3_server import objects, put, s3
 from video_features.storage import folder_lock, open_storage
 
 __all__ = ["s3"]
-pytestmark = pytest.mark.processes
+pytestmark = pytest.mark.slow
 
 
 def try_lock(root: str, folder: str) -> AbstractContextManager[bool]:

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.usefixtures("installed_families")
 NAMES = ["a[1]", "a1", "b*", "bc", "c?", "cd", "d #1", "50% + 1", "e&f", "é ü", "x::y", "::z", "_u", "__v", ".w"]
 
 
-@pytest.fixture(params=["disk", pytest.param("store", marks=pytest.mark.processes)])
+@pytest.fixture(params=["disk", "store"])
 def storage(request: pytest.FixtureRequest, tmp_path: Path) -> Storage:
     if request.param == "disk":
         return open_storage(tmp_path / ("a [b]" if IS_WINDOWS else "a [b] * ::c"))
@@ -96,7 +96,7 @@ def test_special_characters_in_names_are_literal(storage: Storage) -> None:
     assert storage.stat_files("") == {}
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_listing_is_paginated(s3: str) -> None:
     storage, names = open_storage(f"{s3}/large"), [f"f/{number}" for number in range(1100)]
     put_all(f"{s3}/large", dict.fromkeys(names, b"x"))
@@ -105,7 +105,6 @@ def test_listing_is_paginated(s3: str) -> None:
     assert not objects(f"{s3}/large")
 
 
-@pytest.mark.processes
 @pytest.mark.slow
 def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None:
     """Each video costs one request, for its sidecar, and a listing returns up to 1,000 files."""

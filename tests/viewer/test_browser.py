@@ -25,7 +25,7 @@ from video_features.viewer.static_export import export_viewer
 __all__ = ["address", "dictation", "run", "text_encoder"]
 playwright = pytest.importorskip("playwright.sync_api")
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
-pytestmark = [pytest.mark.processes, pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")]
 SIZES = {"desktop": {"width": 1280, "height": 800}, "phone": {"width": 390, "height": 800}}
 HERE = ("http://127.0.0.1", "blob:", "file:", "data:")
 AXE = Path(pytest.importorskip("axe_core_python").__file__).parent / "axe.min.js"

@@ -16,7 +16,7 @@ from video_features.viewer.catalog import Catalog
 from video_features.viewer.payloads import ViewerApi
 from video_features.viewer.static_export import export_viewer
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("installed_families")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
 COLORS = {"day1/red.mp4": (200, 20, 20), "day2/blue.mp4": (20, 20, 200)}
 OUT = Path("project/out")
 

@@ -14,7 +14,7 @@ from support.waiting import wait_until
 from video_features.storage.local_storage import LocalStorage
 
 __all__ = ["text_encoder"]
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("text_encoder")]
+pytestmark = pytest.mark.usefixtures("text_encoder")
 ROWS = np.random.default_rng(0).standard_normal((12, 300, 32), np.float32)
 SEARCH = "api/features/0/search?text=5"
 

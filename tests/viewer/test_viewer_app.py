@@ -39,7 +39,6 @@ from video_features.viewer.static_export import export_viewer
 from video_features.viewer.transcoding import write_preview
 
 __all__ = ["address", "run", "text_encoder"]
-pytestmark = pytest.mark.processes
 
 # Restore the default signal handlers, which are ignored if the tests run in the background or under `nohup`.
 WITH_SIGNALS = """

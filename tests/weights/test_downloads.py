@@ -234,7 +234,7 @@ print(local.path.read_bytes() == bytes(range(256)) * 4000)
 """
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_process_waits_for_another_that_is_downloading_the_same_file(
     server: Server, cache: Path, tmp_path: Path
 ) -> None:

@@ -131,7 +131,6 @@ def test_cache_folder_agrees_with_huggingface_hub(
     assert repository_folder("org/net") == Path(again.HF_HUB_CACHE) / "models--org--net"
 
 
-@pytest.mark.processes
 def test_cache_hit_does_not_import_huggingface_hub(tmp_path: Path) -> None:
     folder = write(tmp_path / "hub", f"refs/main={NEW}", f"snapshots/{NEW}/{NAMES[0]}")
     code = (

@@ -94,7 +94,7 @@ print(resolve_weights(weights, model="net").path)
 """
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_first_available_hub_file_is_cached_and_verified(served: tuple[Path, str], tmp_path: Path) -> None:
     folder, address = served
     (folder / "org" / "net").mkdir(parents=True)

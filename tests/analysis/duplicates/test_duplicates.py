@@ -174,7 +174,7 @@ def test_command_shows_samples_without_a_threshold() -> None:
     assert "recognizing them needs the model" in find_duplicates("out").warnings[0]
 
 
-@pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.processes)])
+@pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.slow)])
 def test_parquet_report_inside_a_dataset_folder(place: str, request: pytest.FixtureRequest) -> None:
     parquet = pytest.importorskip("pyarrow.parquet")
     root = "packed" if place == "disk" else f"{request.getfixturevalue('s3')}/twice"

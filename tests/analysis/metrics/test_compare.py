@@ -92,7 +92,7 @@ def test_folder_with_several_models_or_settings() -> None:
         compare("real", "made")
 
 
-@pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.processes)])
+@pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.slow)])
 def test_other_formats_and_summaries_give_equal_results(place: str, request: pytest.FixtureRequest) -> None:
     root = "." if place == "disk" else f"{request.getfixturevalue('s3')}/scores"
     for format in ("parquet", "npy"):  # each video is there twice

@@ -192,7 +192,6 @@ def test_deviations_from_the_standard_are_listed(
     assert (found and (found.name, found.ddof, *found.deviations)) == expected
 
 
-@pytest.mark.processes
 def test_standards_do_not_import_torch() -> None:
     code = """
 import sys

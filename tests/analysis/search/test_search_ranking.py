@@ -120,7 +120,6 @@ def test_a_moment_has_the_time_steps_with_their_midpoint_in_it(time: str, steps:
     assert [hit.score for hit in hits] == pytest.approx([len(steps) ** -0.5] * len(steps), abs=1e-6)
 
 
-@pytest.mark.processes
 def test_a_selection_in_the_viewer_has_the_same_time_steps_as_a_moment() -> None:
     write("a", np.eye(32)[:5])
     with serving(Path("out")) as address:
@@ -168,7 +167,6 @@ def test_object_storage_is_read_incrementally(s3: str, monkeypatch: pytest.Monke
     assert {name.partition("_")[0] for name in names} == {"clip/1"}
 
 
-@pytest.mark.processes
 def test_the_viewer_has_the_same_hits() -> None:
     write_all(RANDOM)
     with serving(Path("out")) as address:

@@ -20,7 +20,7 @@ from video_features import WeightsError, extract, search
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
 
-pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.downloads]
+pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 
 # Each video is two seconds of one shot, or less: the footage and its range of frames.
 SHOTS = {

@@ -17,7 +17,7 @@ from video_features.models import registry
 __all__ = ["s3"]  # a fixture
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("format", "place", "count", "kills"),
     [("numpy", "folder", 24, 6), ("parquet", "folder", 24, 6), ("parquet", "store", 16, 4)],

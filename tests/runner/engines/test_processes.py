@@ -24,7 +24,7 @@ from video_features.models import registry
 from video_features.results import Outcome
 from video_features.runner.engines.worker_loop import TaskDone, _send
 
-pytestmark = pytest.mark.processes
+pytestmark = pytest.mark.slow
 TIMEOUT_SECONDS = 300
 
 

@@ -159,7 +159,7 @@ def check(outcomes: list[Outcome], expected: dict[str, Any]) -> None:
         np.testing.assert_array_equal(outcome.features.end_seconds, other.end_seconds)
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_streamed_list_survives_the_replacement_of_a_node(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, s3: str
 ) -> None:
@@ -187,7 +187,7 @@ def test_streamed_list_survives_the_replacement_of_a_node(
     assert (state.videos, state.done, state.left) == (60, 60, 0)
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     white = [np.full((16, 16, 3), 255, np.uint8)] * 5
     killer = write_video(tmp_path / "killer.avi", white, codec="rawvideo", pix_fmt="bgr24")
@@ -204,7 +204,7 @@ def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], clu
     assert sorted(first_statuses) == ["done", "skipped"] and not list(tmp_path.rglob("*.tmp"))
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
     frames = [np.full((16, 16, 3), (200, 120, 40), np.uint8)] * 5
     video = write_video(tmp_path / "a.avi", frames, codec="rawvideo", pix_fmt="bgr24")
@@ -214,7 +214,7 @@ def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
     assert means == {"red_1": 200, "Org/blue-1.5": 40}
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_with_isolate_a_crash_does_not_kill_the_actor(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     white = [np.full((16, 16, 3), 255, np.uint8)] * 5
     killer = write_video(tmp_path / "killer.avi", white, codec="rawvideo", pix_fmt="bgr24")
@@ -259,7 +259,7 @@ def test_bf16_support_is_checked_on_the_worker_not_the_driver(
         worker.ready()
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_workers_that_cannot_start_stop_the_run(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     weights = tmp_path / "weights.pth"
     weights.write_bytes(b"mine")
@@ -276,7 +276,7 @@ def test_workers_that_cannot_start_stop_the_run(videos: list[Path], cluster: Clu
         list(job.outcomes())
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     weights = tmp_path / "weights.pth"
     weights.write_text("crash")
@@ -285,7 +285,7 @@ def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], clus
     assert len(list(tmp_path.glob("loaded_*"))) == 3
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_worker_warnings_are_logged_once(
     videos: list[Path], cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -297,7 +297,7 @@ def test_worker_warnings_are_logged_once(
     assert caplog.messages.count("these weights are 100 % mine, loaded together") == 1
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_through_ray_client(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, client_address: str, tmp_path: Path
 ) -> None:
@@ -306,7 +306,7 @@ def test_through_ray_client(
     check(outcomes, dict(list(expected.items())[:12]))
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_command_starts_a_local_cluster(videos: list[Path], environment: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "list.txt").write_text("".join(f"{path}\n" for path in videos[:5]) + f"{tmp_path}/missing.mp4\n")
     args = ["extract", "trouble", "--file-with-video-paths", tmp_path / "list.txt", "--output-path", tmp_path / "out"]
@@ -337,7 +337,7 @@ def documented(environment: dict[str, str], tmp_path: Path) -> Iterator[dict[str
             head.wait()
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_documented_cluster_requires_its_token(videos: list[Path], documented: dict[str, str], tmp_path: Path) -> None:
     def run_command(video: Path, *options: str, **changed: str) -> tuple[int, str]:
         args = ["extract", "trouble", video, "--output-path", tmp_path / "out", "--engine", "ray", *options]
@@ -361,7 +361,7 @@ def test_a_cluster_that_does_not_answer_is_not_replaced_silently(caplog: pytest.
     assert "Failed to connect to Ray cluster at 127.0.0.1:1; starting one on this machine" in caplog.text
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
     """KubeRay pastes the entry point into a shell command, and `ray job submit` rejoins it for another shell."""
     text = (DOCS / "cluster" / "kuberay.yaml").read_text(encoding="utf-8")
@@ -389,7 +389,7 @@ def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
     assert results == [0, 0, 1], "failed videos must not fail the job, but an error must"
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_an_interrupted_command_leaves_nothing_half_written(
     videos: list[Path],
     cluster: Cluster,
@@ -493,7 +493,7 @@ def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
     assert split_words(" ".join(load_features(out).texts)) == recording.words
 
 
-@pytest.mark.processes
+@pytest.mark.slow
 def test_folder_follows_its_videos(cluster: Cluster, s3: str, tmp_path: Path) -> None:
     def update() -> list[tuple[str, str]]:
         outcomes = run(tmp_path, f"{s3}/following", cluster, recursive=True, prune=True)
