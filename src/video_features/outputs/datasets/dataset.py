@@ -9,6 +9,7 @@ import re
 import struct
 import threading
 import uuid
+import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, replace
@@ -198,6 +199,9 @@ class ShardFiles:
         self._indexes: dict[str, ShardIndex] = {}  # sorted by shard number
         self._videos: dict[str, ShardVideo] = {}
         self._readers: dict[str, ShardReader] = {}  # by file, the most recently used last
+        # Shards stay open between reads, and the public readers have no `close`. `__del__` would not do: in a reference
+        # cycle or at exit, the files may be finalized first, with a ResourceWarning.
+        weakref.finalize(self, _close_readers, self._readers)
         self._read_lock = threading.Lock()
         self.lookup_lock = threading.Lock()
         self.verify_lock = threading.Lock()
@@ -309,11 +313,12 @@ class ShardFiles:
         return reader
 
     def close(self) -> None:
-        while self._readers:
-            self._readers.popitem()[1].close()
+        _close_readers(self._readers)
 
-    def __del__(self) -> None:
-        self.close()  # shards stay open between reads, and the public readers have no `close`
+
+def _close_readers(readers: dict[str, ShardReader]) -> None:
+    while readers:
+        readers.popitem()[1].close()
 
 
 def open_shard(storage: Storage, file: str, format: DatasetFormat) -> ShardReader:
