@@ -136,7 +136,7 @@ def check_features(outcome: dict[str, Any], item: Item) -> None:
     where, embeddings, seconds = outcome["location"], np.array(outcome["rows"]), np.array(outcome["seconds"])
     assert len(embeddings) and np.isfinite(embeddings).all(), where
     assert (np.diff(seconds) >= 0).all() and (np.array(outcome["end_seconds"]) >= seconds).all(), where
-    files = {path.name.removeprefix(f"{path_stem(where)}_"): path for path in map(Path, outcome["files"])}
+    files = {strip_output_name(path.name, where): path for path in map(Path, outcome["files"])}
     feature = outcome["feature"]
     record = json.loads(files[f"{feature}.json"].read_text(encoding="utf-8"))
     assert set(files) == {f"{key}.npy" for key in record["arrays"]} | {f"{feature}.json"}, where
@@ -179,5 +179,8 @@ def check_line(reason: str, location: str) -> None:
     assert not re.search(r"\b[A-Z]\w*(Error|Exception)\b", rest), reason
 
 
-def path_stem(location: str) -> str:
-    return Path(location).stem
+def strip_output_name(file_name: str, location: str) -> str:
+    """Return `colour.npy` for `a_colour.npy`. A stem that is too long is cut to 150 bytes, and gets a digest."""
+    stem = Path(location).stem
+    pattern = re.escape(stem) if len(stem) < 240 else re.escape(stem[:150]) + "-[0-9a-f]{8}"
+    return re.sub(f"^{pattern}_", "", file_name)

@@ -170,7 +170,7 @@ def names(folder: Path) -> Items:
         items[broken] = INCOMPLETE
     long = folder / f"{'n' * 246}.mp4"
     long.write_bytes(whole)
-    items[long] = unreadable("the names of the outputs would be up to 268 bytes")
+    items[long] = FIVE  # its outputs get a shorter name
     items[folder / f"{'n' * 300}.mp4"] = unreadable("File name too long")
     items[folder / "null\0byte.mp4"] = unreadable("null byte|null character")
     return items
