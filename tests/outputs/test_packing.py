@@ -2,22 +2,32 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import shutil
 import sys
+import threading
+import warnings
 from collections import namedtuple
+from concurrent.futures import Future
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pytest
+import s3fs
 
 from support.packed_datasets import SUFFIXES, check, extracted, files, videos
-from video_features import SettingsError, extract, iter_features, load_features
+from support.s3_server import objects, put, s3
+from video_features import SettingsError, convert, extract, iter_features, load_features, open_index
+from video_features._utils.signals import wait_for_result
 from video_features.outputs.datasets import packer, shard_index
 from video_features.storage.atomic_write import temporary_path
 from video_features.storage.claims import claim_path
 from video_features.storage.local_storage import LocalStorage
+from video_features.storage.object_storage import ObjectStorage
 
+__all__ = ["s3"]  # a fixture
 pytestmark = pytest.mark.usefixtures("installed_families")
 
 
@@ -229,6 +239,69 @@ def test_local_files_are_removed_only_if_unchanged(tmp_path: Path) -> None:
     assert [path.name for path in folder.iterdir()] == ["b"]
 
 
+def test_object_that_is_rewritten_after_the_last_listing_is_kept(
+    s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = f"{s3}/{tmp_path.name}"
+    for name in ("a*", "ab", "c"):
+        put(f"{url}/files/{name}", b"old")
+    storage = ObjectStorage(url)
+    stats = storage.stat_files("files")
+    find = storage._fs.find
+
+    def find_then_rewrite(*arguments: Any, **options: Any) -> Any:
+        found = find(*arguments, **options)
+        put(f"{url}/files/ab", b"newer")
+        return found
+
+    monkeypatch.setattr(storage._fs, "find", find_then_rewrite)
+    storage.remove_unchanged(stats)
+    assert objects(url) == {"files/ab": 5}
+
+
+def test_unchanged_objects_are_removed_by_a_server_without_conditional_deletes(
+    s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*arguments: Any, **options: Any) -> None:
+        raise s3fs.errors.ERROR_CODE_TO_EXCEPTION["NotImplemented"]("the server answered 501")
+
+    url = f"{s3}/{tmp_path.name}"
+    for name in ("a", "b"):
+        put(f"{url}/files/{name}", b"old")
+    storage = ObjectStorage(url)
+    stats = storage.stat_files("files")
+    put(f"{url}/files/b", b"newer")
+    monkeypatch.setattr(storage._fs, "call_s3", refuse)
+    storage.remove_unchanged(stats)
+    assert objects(url) == {"files/b": 5}
+
+
+@pytest.mark.parametrize("command", ["extract", "convert"])
+def test_closed_run_stops_packing(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A packer that outlived its run would hold the lock, and remove files while the next run rewrites them."""
+    is_packing = threading.Event()
+
+    def pack_until_stopped(self: packer.Packer, *, everything: bool) -> None:
+        is_packing.set()
+        wait_for_result(Future())
+
+    given, output = videos(3), tmp_path / "out"
+    with monkeypatch.context() as patch:
+        patch.setattr(packer, "MAX_SHARD_VIDEOS", 2)
+        patch.setattr(packer.Packer, "pack", pack_until_stopped)
+        if command == "extract":
+            run = extract(given, "colour", output_path=output, on_extraction="parquet", source_fps=25, device="cpu")
+        else:
+            extracted(given, tmp_path / "arrays", "numpy")
+            run = convert(tmp_path / "arrays", "parquet", output)
+        assert [next(run).status for _ in given] == ["done"] * 3
+        assert is_packing.wait(60)
+        run.close()
+    assert "packing" not in [thread.name for thread in threading.enumerate()]
+    assert set(extracted(given, output, "parquet").values()) == {"already extracted"}
+    assert files(output) == ["colour/colour-00000.parquet"]
+
+
 def test_videos_stay_unpacked_if_their_shard_cannot_be_read_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -243,6 +316,26 @@ def test_videos_stay_unpacked_if_their_shard_cannot_be_read_back(
     assert set(extracted(given, tmp_path, "safetensors").values()) == {"already extracted"}
     assert files(tmp_path) == ["colour/colour-00000.safetensors"]
     check(iter_features(tmp_path), given)
+
+
+@pytest.mark.parametrize("format", SUFFIXES)
+def test_reader_in_a_reference_cycle_closes_its_shards(format: str, tmp_path: Path) -> None:
+    """The garbage collector finalizes the objects of a cycle in any order, and an open file then warns."""
+    extracted(videos(2), tmp_path, format)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", ResourceWarning)
+        gc.disable()
+        try:
+            index = open_index(tmp_path)
+            cycle: list[object] = [index, index.videos]
+            gc.collect(0)  # the files will be in a younger generation than the reader, and so are finalized first
+            assert len(index.load(index.videos[0]).embeddings)
+            cycle.append(cycle)
+            del index, cycle
+            gc.collect()
+        finally:
+            gc.enable()
+    assert [str(warning.message) for warning in caught if tmp_path.name in str(warning.message)] == []
 
 
 def test_large_arrays_are_memory_mapped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

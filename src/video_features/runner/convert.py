@@ -100,19 +100,26 @@ def _is_inside(inner: Location, outer: Location) -> bool:
 
 def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -> Iterator[Outcome]:
     packers: dict[str, BackgroundPacker | None] = {}
-    for output in outputs:
-        metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
-        outcome = _convert_output(output, metadata, sink, run.overwrite).with_name(output.name)
-        model = metadata.provenance.model_label
-        if model not in packers:
-            packers[model] = create_background_packer(sink, [metadata.provenance], run.claim_seconds)
-        packer = packers[model]
-        if packer is not None:
-            packer.add(outcome)
-        yield outcome
-    for packer in packers.values():
-        if packer is not None:
-            packer.finish()
+    try:
+        for output in outputs:
+            metadata = OutputMetadata.from_json(
+                {"weights": {}, "shapes": {}, **output.metadata_json}
+            )  # reads no arrays
+            outcome = _convert_output(output, metadata, sink, run.overwrite).with_name(output.name)
+            model = metadata.provenance.model_label
+            if model not in packers:
+                packers[model] = create_background_packer(sink, [metadata.provenance], run.claim_seconds)
+            packer = packers[model]
+            if packer is not None:
+                packer.add(outcome)
+            yield outcome
+        for packer in packers.values():
+            if packer is not None:
+                packer.finish()
+    finally:
+        for packer in packers.values():
+            if packer is not None:
+                packer.close()
 
 
 def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, overwrite: bool) -> Outcome:

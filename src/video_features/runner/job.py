@@ -6,7 +6,7 @@ import glob
 import logging
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
 from functools import cache, partial
 from itertools import takewhile, tee
@@ -217,20 +217,23 @@ class Job:
         tasks = iter_tasks(self.videos, run, choose_name, self._folders)
         has_saved_settings = False
         failed_paths: list[str] = []
-        for outcome in scheduler.outcomes(tasks):
-            self._has_outcomes = True
-            if not has_saved_settings and outcome.error != OutputError.__name__:  # a refused run has changed nothing
-                has_saved_settings = True
-                self._save_settings()
-            if run.prune and outcome.status == "failed":
-                failed_paths.append(outcome.location)
-            if run.on_extraction == "print" and outcome.features:
-                _print_features(outcome.features)
+        with nullcontext() if packer is None else closing(packer):
+            for outcome in scheduler.outcomes(tasks):
+                self._has_outcomes = True
+                if (
+                    not has_saved_settings and outcome.error != OutputError.__name__
+                ):  # a refused run has changed nothing
+                    has_saved_settings = True
+                    self._save_settings()
+                if run.prune and outcome.status == "failed":
+                    failed_paths.append(outcome.location)
+                if run.on_extraction == "print" and outcome.features:
+                    _print_features(outcome.features)
+                if packer is not None:
+                    packer.add(outcome)
+                yield outcome
             if packer is not None:
-                packer.add(outcome)
-            yield outcome
-        if packer is not None:
-            packer.finish()
+                packer.finish()
         if run.prune:
             self._prune(failed_paths)
         self._write_benchmark_files()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import logging
 import os
 import posixpath
 import socket
@@ -21,6 +23,9 @@ from .filesystems import OBJECT_STORAGE_CONCURRENCY, describe_url_error, open_fi
 from .locations import display_location
 from .temporary_download import create_temporary_folder
 
+log = logging.getLogger(__name__)
+
+MAX_S3_DELETE_KEYS = 1000  # per request
 GLOB_CHARACTERS = frozenset("[]*?")  # fsspec's bulk operations expand these, so such names are handled one at a time
 MTIME_KEYS = ("LastModified", "last_modified", "mtime", "updated", "modified", "created")  # varies by backend
 
@@ -154,9 +159,41 @@ class ObjectStorage(Storage):
             list(self.map(remove, paths))
 
     def remove_unchanged(self, stats: Mapping[str, FileStat]) -> None:
-        if stats:
-            current = self.stat_files(posixpath.commonpath([posixpath.dirname(name) for name in stats]))
-            self.remove(name for name, stat in stats.items() if current.get(name) == stat)
+        if not stats:
+            return
+        entries = self._list(posixpath.commonpath([posixpath.dirname(name) for name in stats]), self._fs.find)
+        unchanged = [name for name, stat in stats.items() if name in entries and _to_stat(entries[name]) == stat]
+        # Another process may rewrite a file right after the listing. Only a condition in the request rules that out.
+        for start in range(0, len(unchanged), MAX_S3_DELETE_KEYS):
+            etags = {name: entries[name].get("ETag") for name in unchanged[start : start + MAX_S3_DELETE_KEYS]}
+            with self._translate_errors("", "removed", WriteError):
+                unsupported = self._remove_if_match(etags)
+            self.remove(unsupported)
+
+    def _remove_if_match(self, etags: Mapping[str, str | None]) -> list[str]:
+        """Remove the files that still have these ETags. Return those for which the backend has no such request."""
+        if not hasattr(self._fs, "call_s3") or not all(etags.values()):
+            return list(etags)
+        from botocore.exceptions import ParamValidationError
+
+        bucket = self._base.partition("/")[0]
+        names = {self._address(name).partition("/")[2]: name for name in etags}  # by key
+        objects = [{"Key": key, "ETag": etags[name]} for key, name in names.items()]
+        try:
+            response = self._fs.call_s3("delete_objects", Bucket=bucket, Delete={"Objects": objects, "Quiet": True})
+        except (ParamValidationError, OSError) as error:  # an old botocore, or an S3-compatible server
+            if isinstance(error, OSError) and error.errno not in (errno.ENOSYS, errno.EINVAL):
+                raise
+            log.debug("%s has no conditional deletes: %s", display_location(self.root), error)
+            return list(etags)
+        codes = {names[failure["Key"]]: failure["Code"] for failure in response.get("Errors", ())}
+        for name in etags:
+            self._fs.invalidate_cache(self._address(name))
+            if name in codes:
+                log.debug("%s was not removed: %s", display_location(self.location(name)), codes[name])
+            else:
+                self._update_listing(name, None)
+        return [name for name, code in codes.items() if code == "NotImplemented"]
 
     @contextmanager
     def _translate_errors(self, name: str, verb: str = "read", cls: type[OutputError] = OutputError) -> Iterator[None]:

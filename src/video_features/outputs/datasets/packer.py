@@ -5,11 +5,13 @@ from __future__ import annotations
 import logging
 import math
 import posixpath
+import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
+from ..._utils.signals import raise_if_stopped, set_stop_condition
 from ...errors import DamagedError, OutputError, VideoFeaturesError, WriteError, format_exception, pluralize
 from ...results import Features, Outcome
 from ...storage import FileStat
@@ -106,6 +108,7 @@ class Packer:
         files = sorted(stats)
         already_packed = set()
         for file, entry in zip(files, self._dataset.read_entries(files), strict=True):
+            raise_if_stopped()
             if entry is None:
                 continue
             if entry.id in packed_ids:
@@ -175,6 +178,7 @@ class Packer:
 
     def _iter_arrays(self, videos: Sequence[ShardVideo]) -> Iterator[VideoArrays]:
         for video in videos:
+            raise_if_stopped()
             try:
                 features = self._shards.read(video) if video.is_packed else self._read_unpacked(video)
                 yield video.entry.to_video_arrays(features)
@@ -241,6 +245,7 @@ class BackgroundPacker:
         }
         self._pending_videos = self._pending_bytes = 0
         self._thread: threading.Thread | None = None
+        self._closed = threading.Event()
 
     def add(self, outcome: Outcome) -> None:
         is_written = outcome.status == "done" or outcome.change == "moved"
@@ -251,7 +256,7 @@ class BackgroundPacker:
         is_busy = self._thread is not None and self._thread.is_alive()
         if not is_busy and (self._pending_videos >= MAX_SHARD_VIDEOS or self._pending_bytes >= MAX_SHARD_BYTES):
             self._pending_videos = self._pending_bytes = 0
-            self._thread = threading.Thread(target=self._pack, name="packing", daemon=True)
+            self._thread = threading.Thread(target=self._pack_in_background, name="packing", daemon=True)
             self._thread.start()
 
     def finish(self) -> None:
@@ -260,7 +265,19 @@ class BackgroundPacker:
             self._thread.join()
         self._pack(everything=True)
 
-    def _pack(self, *, everything: bool = False) -> None:
+    def close(self) -> None:
+        """Stop packing, and wait until the folder is unlocked. The next run packs what remains."""
+        self._closed.set()
+        # The garbage collector may close an abandoned run, in any thread or when Python exits.
+        if self._thread is not None and self._thread is not threading.current_thread() and not sys.is_finalizing():
+            self._thread.join()
+
+    def _pack_in_background(self) -> None:
+        set_stop_condition(self._closed.is_set)
+        with suppress(KeyboardInterrupt):  # from `close`
+            self._pack(everything=False)
+
+    def _pack(self, *, everything: bool) -> None:
         for folder, packer in self._packers.items():
             try:
                 self._pack_folder(packer, folder, everything=everything)
