@@ -102,9 +102,8 @@ def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -
     packers: dict[str, BackgroundPacker | None] = {}
     try:
         for output in outputs:
-            metadata = OutputMetadata.from_json(
-                {"weights": {}, "shapes": {}, **output.metadata_json}
-            )  # reads no arrays
+            # This reads no arrays.
+            metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})
             outcome = _convert_output(output, metadata, sink, run.overwrite).with_name(output.name)
             model = metadata.provenance.model_label
             if model not in packers:

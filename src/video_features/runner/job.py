@@ -220,9 +220,7 @@ class Job:
         with nullcontext() if packer is None else closing(packer):
             for outcome in scheduler.outcomes(tasks):
                 self._has_outcomes = True
-                if (
-                    not has_saved_settings and outcome.error != OutputError.__name__
-                ):  # a refused run has changed nothing
+                if not has_saved_settings and outcome.error != OutputError.__name__:  # a refused run changes nothing
                     has_saved_settings = True
                     self._save_settings()
                 if run.prune and outcome.status == "failed":
