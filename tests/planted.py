@@ -434,9 +434,9 @@ FAULTS = [
     ),
     Fault(
         "the videos of a dead process are lost",
-        "runner/engines/process_executor.py",
-        "self._waiting.extend(retried)",
-        "self._waiting.extend(retried[1:])",
+        "runner/engines/worker_pool.py",
+        "self._retries.extend(retried)",
+        "self._retries.extend(retried[1:])",
         "runner/engines/test_processes.py",
     ),
     Fault(

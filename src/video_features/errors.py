@@ -3,9 +3,13 @@
 import re
 import unicodedata
 from collections.abc import Iterator
+from typing import Literal
 
 MAX_MESSAGE_CHARACTERS = 300  # of another library's error
 MAX_REPR_CHARACTERS = 100
+TRACEBACK_HINT = "; --verbose shows the traceback"
+
+Fault = Literal["", "video", "storage", "model"]
 
 
 class VideoFeaturesError(Exception):
@@ -90,6 +94,16 @@ def iter_causes(error: BaseException | None) -> Iterator[BaseException]:
         yield error
         seen.add(id(error))
         error = error.__cause__ or error.__context__
+
+
+def classify_fault(error: BaseException) -> Fault:
+    """Return where the cause of a video's failure may lie. Only a verdict on the video or its settings is final."""
+    causes = list(iter_causes(error))
+    if any(isinstance(cause, (MemoryError, FloatingPointError)) for cause in causes):
+        return "model"
+    if any(isinstance(cause, (OSError, WriteError)) for cause in causes):
+        return "storage"
+    return "video" if isinstance(error, (MediaError, OutputError, SettingsError)) else "model"
 
 
 def format_exception(error: BaseException) -> str:

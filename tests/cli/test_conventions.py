@@ -45,7 +45,7 @@ WITHOUT_OUTPUT = {"models", "weights", "cache", "doctor", "recipes", "status", "
 WITH_FOLDER = ["convert", "push", "status", "view", "search", "table", "classify", "duplicates"]
 WITH_JSON = ["search", "table", "classify", "compare", "duplicates", "status"]
 
-PRINTING_OPTIONS = {"--json", "--quiet", "--log-json", "--profile"}
+PRINTING_OPTIONS = {"--json", "--quiet", "--log-json", "--profile", "--verbose"}
 # Options that are another function in Python: `plan`, `read_list`, or the caller's own reading of a file.
 OTHER_FUNCTIONS = {"extract": {"--dry-run", "--from-list", "--video-root", "--config"}, "embed_text": {"--queries"}}
 

@@ -3,7 +3,10 @@
 A white picture crashes the process, and a black picture hangs the process. A weights file other than the default causes
 a warning with the text of the file, and leaves an empty file `loaded_PROCESS` beside the weights. If the text is
 `crash`, loading the weights then crashes the process. If the text ends in `together`, loading waits, for at most a
-minute, until another process loads the weights too. Environment variables:
+minute, until another process loads the weights too. If the text starts with `sick`, the first
+process to load the weights runs out of memory on every frame. Any process does so on a pure red frame.
+
+Environment variables:
 TROUBLE_SECONDS: the time that every other picture takes
 TROUBLE_TRACE: a file that gets a line for each other picture: the process ID, red (the video) and green (the frame)
 """
@@ -15,6 +18,7 @@ import logging
 import os
 import sys
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -32,6 +36,7 @@ if TYPE_CHECKING:
     from torch import nn
 
 log = logging.getLogger(__name__)
+is_sick = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,7 +61,12 @@ def build(settings: Settings, *, predict: bool) -> Extractor:
 
 
 def network(path: Path) -> nn.Module:
+    global is_sick
     if path.suffix != ".py":
+        if path.read_text().startswith("sick"):
+            with suppress(FileExistsError):
+                (path.parent / "sick").touch(exist_ok=False)
+                is_sick = True
         log.warning("these weights are %s", path.read_text())
         (path.parent / f"loaded_{os.getpid()}").touch()
         if path.read_text() == "crash":
@@ -78,6 +88,8 @@ def crash() -> None:
 def mean(rgb: RGB) -> npt.NDArray[np.float32]:
     if rgb.min() > 250:
         crash()
+    if is_sick or (rgb == (255, 0, 0)).all():
+        raise MemoryError("Unable to allocate 20.0 MiB")
     if rgb.max() < 5:
         time.sleep(3600)
     if trace := os.environ.get("TROUBLE_TRACE"):

@@ -6,6 +6,7 @@ import json
 import logging
 import re
 import shutil
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -99,6 +100,18 @@ def test_signature_appears_in_no_file_or_output(server: str, tmp_path: Path, cap
     check_no_secret(output, withheld, caplog)
     reason = "the URL had a query or credentials, which are not stored; pass the full URL again"
     assert withheld.stderr.count(f"failed: timm: {host}/text.mp4: {reason}") == 1
+
+
+@pytest.mark.usefixtures("installed_families")
+def test_tracebacks_expose_no_secret(server: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG, "video_features")
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        refusing = f"http://me:S3CR3T@127.0.0.1:{closed.getsockname()[1]}"
+        urls = [f"{server}/{name}.mp4?{QUERY}" for name in ("good", "text", "busy")] + [f"{refusing}/a.mp4?{QUERY}"]
+        result = CliRunner().invoke(cli, ["extract", "colour", *urls, "-o", str(tmp_path), "--device", "cpu", "-v"])
+    assert "1 done, 0 skipped, 3 failed" in result.stderr and caplog.text.count("colour failed:\nTraceback") == 3
+    assert not SECRET.search(result.output + caplog.text)
 
 
 @pytest.mark.slow

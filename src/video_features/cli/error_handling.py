@@ -15,14 +15,25 @@ from typing import Any
 import click
 
 from .._utils.hints import CommandOptions, fit_hints, running_command, shell_quote
+from .._utils.logs import PACKAGE, is_verbose, log_traceback, route_hub_logs
 from .._utils.option_names import ALIASES
 from .._utils.signals import EXIT_INTERRUPTED
-from ..errors import SettingsError, VideoFeaturesError, escape_unprintable, redact_urls
+from ..errors import (
+    TRACEBACK_HINT,
+    SettingsError,
+    VideoFeaturesError,
+    escape_unprintable,
+    format_exception,
+    redact_urls,
+)
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
 from .option_groups import POSITIONS
 
+log = logging.getLogger(__name__)
+
+VERBOSE_FLAGS = ("-v", "--verbose")
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 MAX_NAMED_FEATURES = 3  # in the message about a setting of other features
 # Options of similar tools, for which the closest spelling would be the wrong advice.
@@ -33,36 +44,74 @@ FOREIGN_OPTIONS = {
 }
 
 
-def sanitize_message(message: str) -> str:
+def sanitize_message(message: str, *, fits_hints: bool = True) -> str:
     """Fit hints to the running command, redact URLs, and escape unprintable characters except for line breaks."""
-    return "\n".join(escape_unprintable(line) for line in fit_hints(redact_urls(message)).split("\n"))
+    text = fit_hints(redact_urls(message)) if fits_hints else redact_urls(message)
+    return "\n".join(escape_unprintable(line) for line in text.split("\n"))
 
 
 @contextmanager
 def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[None]:
-    """Set up logging, and turn this package's errors and Ctrl-C into a one-line message and an exit status."""
+    """Set up logging, and turn errors and Ctrl-C into a one-line message and an exit status."""
     to_stderr = logging.StreamHandler()
     to_stderr.setFormatter(_TextFormatter())
     logging.basicConfig(level=logging.WARNING, handlers=[to_stderr])
-    logging.getLogger(__package__.partition(".")[0]).setLevel(logging.WARNING if quiet else logging.INFO)
+    if logging.getLogger(PACKAGE).level != logging.DEBUG:  # set by `--verbose`
+        logging.getLogger(PACKAGE).setLevel(logging.WARNING if quiet else logging.INFO)
+    route_hub_logs()
     if as_json:
         for handler in logging.getLogger().handlers:
             handler.setFormatter(_JsonFormatter())
     _configure_standard_streams()
     try:
         yield
-    except VideoFeaturesError as error:
-        if as_json:
-            click.echo(json.dumps({"event": "error", "message": fit_hints(str(error))}), err=True)
-        else:
-            click.secho(sanitize_message(f"Error: {error}"), fg="red", err=True)
-        sys.exit(EXIT_USAGE if isinstance(error, SettingsError) else EXIT_FAILED)
+    except (click.ClickException, click.Abort, click.exceptions.Exit):  # `RootGroup.main` handles them
+        raise
     except KeyboardInterrupt:
         click.echo(json.dumps({"event": "interrupted"}) if as_json else "interrupted", err=True)
         sys.exit(EXIT_INTERRUPTED)
     except BrokenPipeError:  # standard output was closed, as by `head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(EXIT_FAILED)
+    except Exception as error:
+        _print_error(error, as_json=as_json)
+        sys.exit(EXIT_USAGE if isinstance(error, SettingsError) else EXIT_FAILED)
+
+
+def _print_error(error: Exception, *, as_json: bool) -> None:
+    log_traceback(log, "The command failed", error)
+    message = str(error)
+    if not isinstance(error, VideoFeaturesError):
+        message = f"unexpected {format_exception(error)}{TRACEBACK_HINT}"
+    if is_verbose():
+        message = message.replace(TRACEBACK_HINT, "")
+    if as_json:
+        click.echo(json.dumps({"event": "error", "message": fit_hints(message)}), err=True)
+    else:
+        click.secho(sanitize_message(f"Error: {message}"), fg="red", err=True)
+
+
+def enable_verbose_logging() -> None:
+    logging.getLogger(PACKAGE).setLevel(logging.DEBUG)
+
+
+def add_verbose_option(command: click.Command) -> click.Command:
+    """Give a command and its subcommands `--verbose`, except for the spellings that a plug-in's setting has taken."""
+
+    def enable(context: click.Context, option: click.Parameter, is_given: bool) -> None:
+        if is_given:
+            enable_verbose_logging()
+
+    taken = {name for param in command.params for name in param.opts}
+    flags = [flag for flag in VERBOSE_FLAGS if flag not in taken]
+    help = "Also print tracebacks, and the reason for each decision."
+    command.params.append(
+        click.Option(flags, is_flag=True, is_eager=True, expose_value=False, callback=enable, help=help)
+    )
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            add_verbose_option(subcommand)
+    return command
 
 
 class RootGroup(click.Group):
@@ -85,6 +134,7 @@ class RootGroup(click.Group):
         raise SettingsError(lookup.explain_unknown_name("command or feature", name, known, see=see))
 
     def main(self, *arguments: Any, **options: Any) -> Any:
+        logging.getLogger(PACKAGE).setLevel(logging.NOTSET)  # a program may run several commands
         with handle_errors(as_json="--log-json" in sys.argv):
             try:
                 sys.exit(super().main(*arguments, **{**options, "standalone_mode": False}))
@@ -122,8 +172,9 @@ def check_not_a_path(word: str) -> None:
 
 class _TextFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        prefix = "" if record.levelno < logging.WARNING else f"{record.levelname.capitalize()}: "
-        return sanitize_message(f"{prefix}{super().format(record)}")
+        prefix = "" if record.levelno == logging.INFO else f"{record.levelname.capitalize()}: "
+        text = prefix + super().format(record).removeprefix(prefix)  # the Hub's warnings have it already
+        return sanitize_message(text, fits_hints=record.levelno > logging.DEBUG)
 
 
 class _JsonFormatter(logging.Formatter):

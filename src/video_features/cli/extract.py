@@ -28,7 +28,7 @@ from ..settings.validation import list_choices
 from ..settings.visual_settings import has_small_footprint
 from . import completion
 from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
-from .error_handling import check_not_a_path, handle_errors
+from .error_handling import add_verbose_option, check_not_a_path, handle_errors
 from .hidden_aliases import AliasedOption
 from .option_groups import GroupedCommand
 from .report import report_dry_run, run_and_report
@@ -114,7 +114,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
     run_fields = dataclasses.fields(RunSettings)
     taken = _setting_names(features.values())
     epilog = "--SETTING applies to all features that have it, --FEATURE.SETTING to one." if len(features) > 1 else None
-    return GroupedCommand(
+    command = GroupedCommand(
         ",".join(features),
         callback=run,
         params=[
@@ -147,6 +147,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
         epilog=epilog,
         context_settings=CONTEXT_SETTINGS,
     )
+    return add_verbose_option(command)
 
 
 def _describe_selection(feature: str, model: str | None) -> str:

@@ -25,7 +25,7 @@ from .cut import cut
 from .doctor import doctor
 from .duplicates import duplicates
 from .embed_text import embed_text
-from .error_handling import RootGroup
+from .error_handling import RootGroup, add_verbose_option
 from .export import convert, push
 from .extract import CONTEXT_SETTINGS, extract
 from .hidden_aliases import AliasedOption
@@ -179,6 +179,9 @@ def demo(output: str) -> None:
     from .demo import run_demo
 
     sys.exit(run_demo(Path(output)))
+
+
+add_verbose_option(cli)
 
 
 def main() -> None:

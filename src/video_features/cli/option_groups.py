@@ -15,7 +15,7 @@ GROUPS = {
     "step_size hop_seconds tail first_clip segments per resize crop_size crops side_size resize_to_smaller_edge "
     "preprocessing",
     "Input": "pattern video_root source_fps config recipe",
-    "Output": "dtype flow_dtype preview layout input_root verify quiet log_json profile",
+    "Output": "dtype flow_dtype preview layout input_root verify quiet verbose log_json profile",
     "Devices and speed": "devices batch_size precision tf32 runtime decoder batch_across_videos memory_limit",
     "Large runs and clusters": "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds engine "
     "address workers cpus_per_worker gpus_per_worker",

@@ -37,7 +37,7 @@ from .config import (
     read_config_values,
     to_string_tuple,
 )
-from .error_handling import EXIT_OK, handle_errors
+from .error_handling import EXIT_OK, VERBOSE_FLAGS, enable_verbose_logging, handle_errors
 from .report import report_dry_run, run_and_report
 
 log = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ python main.py feature_type=FEATURE video_paths=PATH [key=value …]
   python main.py feature_type=timm model_name=resnet50.a1_in1k file_with_video_paths=list.txt device=cpu
   python main.py config=resnet.yml video_paths=a.mp4
 
-config=FILE reads the same keys from a YAML file. Keys on the command line take precedence.
+config=FILE reads the same keys from a YAML file. Keys on the command line take precedence. --verbose adds tracebacks.
 This is the syntax of the reference tool. See `video-features --help` for the native syntax and all settings.
 feature_type is one of: """
 
@@ -69,7 +69,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         click.echo(USAGE + ", ".join(registry.names()))
         return EXIT_OK
     with handle_errors():
-        values = parse_dotlist(words)
+        if any(word in VERBOSE_FLAGS for word in words):
+            enable_verbose_logging()
+        values = parse_dotlist([word for word in words if word not in VERBOSE_FLAGS])
         dry_run = coerce("dry_run", values.pop("dry_run", False), bool)
         request = dotlist_to_request(values)
         return report_dry_run(request) if dry_run else run_and_report(request, with_logits=True)

@@ -7,16 +7,17 @@ import re
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, cast
 
 import click
 
 from .._utils.hints import fit_hints
+from .._utils.logs import is_verbose
 from .._utils.signals import EXIT_INTERRUPTED
-from ..errors import VideoFeaturesError, escape_unprintable, failure_category, pluralize
+from ..errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable, failure_category, pluralize
 from ..inputs.similar_files import FileSuggester
 from ..results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
 from ..runner.request import Request
@@ -52,7 +53,7 @@ def run_and_report(
 
     summary = RunSummary(job.total, len(job.names), began, job.root)
     observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
-    suggester = FileSuggester()
+    printer = OutcomePrinter(quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
     extracted: dict[str, Outcome] = {}
     try:
         with logging_redirect_tqdm(tqdm_class=tqdm):
@@ -69,12 +70,10 @@ def run_and_report(
                         for item in pending:
                             click.echo(json.dumps({"event": "outcome", **item.as_json()}), err=True)
                     else:
-                        for item in _merge_failures(pending):
-                            if item.status == "failed":
-                                item = replace(item, reason=suggester.annotate(item.reason, item.location))
-                            print_outcome(item, quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
+                        printer.add(pending)
                 pending.clear()
     except KeyboardInterrupt:
+        printer.flush()
         how_to_continue = "no file is half-written. Rerun the same command to continue; unfinished videos start over"
         text = f"interrupted: {summary.counts()}, {summary.left()}; {how_to_continue}"
         _print_summary(text, summary, as_json, "interrupted")
@@ -83,6 +82,7 @@ def run_and_report(
         if as_json or summary.has_outcomes:
             _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
         raise
+    printer.flush()
     job.convert_in_background(extracted)
     summary.finish(job.num_missing, job.num_pruned)
     if as_json or (summary.has_news and not quiet):
@@ -90,6 +90,43 @@ def run_and_report(
     if profile:
         _print_profile(observer.seconds, as_json)
     return EXIT_FAILED if summary.has_failures else EXIT_OK
+
+
+@dataclass
+class OutcomePrinter:
+    """Prints the outcomes of one video after another. See `print_outcome` for the attributes.
+
+    If a run begins with a model's failure, its repeats are held back: one error replaces them if the run stops early.
+    """
+
+    quiet: bool
+    with_speed: bool
+    with_logits: bool
+    _suggester: FileSuggester = field(default_factory=FileSuggester)
+    _held_back: list[Outcome] = field(default_factory=list)
+    _first_failures: set[str] = field(default_factory=set)  # their categories
+    _has_extracted: bool = False
+
+    def add(self, outcomes: Sequence[Outcome]) -> None:
+        self._has_extracted |= any(outcome.status == "done" for outcome in outcomes)
+        categories = {failure_category(outcome.reason, outcome.location) for outcome in outcomes}
+        is_repeat = all(outcome.fault == "model" for outcome in outcomes) and categories <= self._first_failures
+        self._held_back += _merge_failures(outcomes)
+        if self._has_extracted or not is_repeat:
+            self.flush()
+        if not self._has_extracted and any(outcome.fault == "model" for outcome in outcomes):
+            self._first_failures |= categories
+
+    def flush(self) -> None:
+        for outcome in self._held_back:
+            reason = outcome.reason
+            if outcome.status == "failed":
+                reason = self._suggester.annotate(reason, outcome.location)
+            if outcome.fault == "model" and not is_verbose():
+                reason += TRACEBACK_HINT
+            shown = replace(outcome, reason=reason)
+            print_outcome(shown, quiet=self.quiet, with_speed=self.with_speed, with_logits=self.with_logits)
+        self._held_back.clear()
 
 
 def report_dry_run(request: Request) -> int:

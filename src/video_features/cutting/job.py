@@ -14,6 +14,7 @@ from typing import Any, Literal
 
 from av.error import FFmpegError
 
+from .._utils.logs import log_traceback
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
 from ..inputs.videos import Task
@@ -352,6 +353,7 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> 
             if isinstance(identity, Exception):
                 raise identity
         except Exception as error:
+            log_traceback(log, f"Row {index + 1} failed", error)
             failed[index] = Clip(row, "failed", reason=failure_reason(error, display_location(str(row.path))))
             continue
         id_cell = _to_cells(row).get("id")

@@ -158,7 +158,9 @@ class FeaturePipeline:
         self.cancel()
         self.is_done = True
         if isinstance(error, MediaError):
-            error = MediaError(failure_reason(error, self._source.location))
+            located = MediaError(failure_reason(error, self._source.location))
+            located.__cause__ = error
+            error = located
         self.error = error
         return error
 
@@ -275,13 +277,13 @@ class FiniteCheck:
         self._bad.append((index, float(embedding.span.seconds)))
         self._is_overflow &= bool(np.isfinite(extremes).all() and np.isfinite(scores).all())
         if len(self._bad) == MAX_REPORTED_EMBEDDINGS:
-            raise self._error(" and perhaps more")
+            raise self._error(" and perhaps more") from FloatingPointError()
         return False
 
     def finish(self) -> None:
         """Raise MediaError if any embedding was not finite."""
         if self._bad:
-            raise self._error()
+            raise self._error() from FloatingPointError()  # the device may be at fault
 
     def _error(self, more: str = "") -> MediaError:
         steps = ", ".join(str(index) for index, _ in self._bad)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -10,7 +11,16 @@ from pathlib import Path, PurePosixPath
 
 import numpy as np
 
-from ..errors import MediaError, OutputError, SettingsError, escape_unprintable, failure_reason, short_repr
+from .._utils.logs import log_traceback
+from ..errors import (
+    MediaError,
+    OutputError,
+    SettingsError,
+    classify_fault,
+    escape_unprintable,
+    failure_reason,
+    short_repr,
+)
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
 from ..media.fingerprint import Fingerprint
 from ..media.identity import Frames
@@ -41,6 +51,8 @@ from ..storage.locations import (
 )
 from .folder_scan import expand_path
 from .skip_rules import SkippedEntries
+
+log = logging.getLogger(__name__)
 
 VideoInputs = Source | Frames | Video | Iterable[Source | Frames | Video | SegmentRow] | Mapping[str, Source | Frames]
 
@@ -86,8 +98,15 @@ class Task:
         reason = failure_reason(error, self.video.shown)
         if self.video.is_part:  # name the segment, not only the file
             reason = escape_unprintable(self.location) + reason.removeprefix(escape_unprintable(self.video.shown))
+        log_traceback(log, f"{self.location}: {extractor_name or feature} failed", error)
         return Outcome(
-            self.location, feature, "failed", reason, error=type(error).__name__, extractor_name=extractor_name
+            self.location,
+            feature,
+            "failed",
+            reason,
+            error=type(error).__name__,
+            extractor_name=extractor_name,
+            fault=classify_fault(error),
         )
 
 

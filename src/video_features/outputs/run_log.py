@@ -67,6 +67,7 @@ class LoggedOutcome:
     is_new: bool
     range_rule: int | None = None
     revision: int | None = None
+    fault: str = ""
 
 
 class RunLog:
@@ -216,6 +217,7 @@ class RunLog:
                     is_new=is_new,
                     range_rule=line.get("range_rule"),
                     revision=line.get("revision"),
+                    fault=line.get("fault", ""),
                 )
                 self._latest[line["feature"], line["model_name"], key] = outcome
 

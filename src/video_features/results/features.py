@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, SupportsIndex, overload
 import numpy as np
 import numpy.typing as npt
 
-from ..errors import OutputError, SettingsError, short_repr
+from ..errors import Fault, OutputError, SettingsError, short_repr
 from ..storage.locations import Location, display_location
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
@@ -344,6 +344,8 @@ class Outcome:
         change: What has happened to the video since the output folder last saw it: "new", "moved" (also renamed),
             "changed", or "" for nothing. A moved video and a copy of another one need no model; `reason` says so.
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
+        fault: Where the cause of a failure lies: in the "video" or its settings, in this machine's access to "storage",
+            or in the "model" and its device. In the last two cases, another machine may succeed.
     """
 
     location: str
@@ -358,6 +360,7 @@ class Outcome:
     warnings: tuple[str, ...] = ()
     change: Change = ""
     extractor_name: str = field(default="", kw_only=True)
+    fault: Fault = field(default="", kw_only=True)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "extractor_name", self.extractor_name or self.feature)
@@ -385,6 +388,7 @@ class Outcome:
             "location": self.location,
             "reason": self.reason,
             "error": self.error,
+            **({"fault": self.fault} if self.fault else {}),
             "rows": None if self.features is None else len(self.features),
             "elapsed_seconds": round(self.elapsed_seconds, 3),
             "video_seconds": round(self.video_seconds, 3),

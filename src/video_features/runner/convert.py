@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Iterator
 from os import PathLike, fspath
 from pathlib import Path
 
 from .._utils.iterators import warn_if_unconsumed
+from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
 from ..outputs.base import Sink, write_copy
 from ..outputs.datasets.dataset_sink import DatasetSink
@@ -26,6 +28,8 @@ from ..settings.parsing import check_not_empty
 from ..storage.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard
 from .resume.checker import OutputState, check_output
+
+log = logging.getLogger(__name__)
 
 
 def convert(
@@ -141,4 +145,5 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
         copy = write_copy(sink, output.name, features, metadata)
         return Outcome(location, output.feature, "done", "", copy.features, copy.files)
     except VideoFeaturesError as error:
+        log_traceback(log, f"{location} failed", error)
         return Outcome(location, output.feature, "failed", failure_reason(error, location), error=type(error).__name__)

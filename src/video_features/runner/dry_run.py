@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import Any
 
+from .._utils.logs import log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings
@@ -233,6 +234,7 @@ def _plan_video(task: Task, extractors: list[Extractor], run: RunSettings, recip
                 plan.files.update(_plan_recipe_files(recipe, run.output_path, task.name, by_feature))
             return plan
     except Exception as error:  # any error fails this video only
+        log_traceback(log, f"{location} would fail", error)
         return Plan(location, reasons={extractor.name: failure_reason(error, location) for extractor in extractors})
 
 

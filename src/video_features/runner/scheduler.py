@@ -17,6 +17,7 @@ from ..results import NOT_APPLICABLE, Outcome
 from ..storage.claims import Claim, ClaimManager
 from ..storage.concurrency import map_concurrently
 from .engines.base import Completed, Executor, Observer
+from .health import RunHealth
 from .resume.checker import ResumeChecker
 from .resume.legacy_audit import LegacyOutputAudit
 from .resume.reuse import OutputReuser
@@ -56,6 +57,10 @@ class Scheduler:
         self._executor = executor
         self._claims = claims
         self._run_log = run_log
+        history = run_log
+        if run_log is not None and not run_log.has_read and checker.sink.root is not None:
+            history = RunLog(checker.sink.root)  # a streamed run reads the log only if its model fails
+        self._health = RunHealth(checker.provenance, history, shares_videos=claims is not None)
         self._claims_held: dict[str, Claim] = {}  # by task name
         self._running_names: set[str] = set()  # tasks in progress without a claim; a later task may have the same name
         self._deferred: deque[Task] = deque()  # claimed by another process, or named like a task in progress
@@ -71,7 +76,12 @@ class Scheduler:
         self._flushed_at = 0.0
 
     def outcomes(self, tasks: Iterable[Task]) -> Iterator[Outcome]:
-        """Yield each task's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable."""
+        """Yield each task's outcomes as it finishes.
+
+        Raises:
+            WriteError: The output folder has become unwritable.
+            VideoFeaturesError: No worker can run a model.
+        """
         storage = self._checker.sink.storage
         concurrency = 1 if storage is None else storage.concurrency
         remaining = map_concurrently(self._check, tasks, concurrency)
@@ -178,14 +188,20 @@ class Scheduler:
             del self._waiting[key]
 
     def _failed_elsewhere(self, task: Task, names: Iterable[str]) -> dict[str, Outcome]:
-        """Return the failures that other processes have logged for these extractors since this run started."""
+        """Return the failures that other processes have logged since this run started, if the video is at fault."""
         failures: dict[str, Outcome] = {}
         for name in names:
             logged = self._last_logged(task, name)
-            if logged and logged.is_new and logged.status == "failed" and logged.error != WriteError.__name__:
+            if logged and logged.is_new and logged.fault == "video":
                 feature = self._checker.provenance[name].feature
                 failures[name] = Outcome(
-                    task.location, feature, "failed", logged.reason, error=logged.error, extractor_name=name
+                    task.location,
+                    feature,
+                    "failed",
+                    logged.reason,
+                    error=logged.error,
+                    extractor_name=name,
+                    fault="video",
                 )
         return failures
 
@@ -214,7 +230,7 @@ class Scheduler:
         for outcome in completed.outcomes:
             if outcome.extractor_name in finished and outcome.status == "skipped":
                 outcome = finished[outcome.extractor_name]
-            elif completed.was_retried and outcome.status == "skipped":  # written by a worker that then died
+            elif completed.was_retried and outcome.status == "skipped":  # written by an earlier attempt
                 outcome = replace(outcome, status="done", reason="")
             if outcome.status == "done":
                 outcome = replace(outcome, change=completed.task.change or "new")
@@ -229,6 +245,7 @@ class Scheduler:
         claim = self._claims_held.pop(task.name, None)
         self._running_names.discard(task.name)
         self._release_similar(task)
+        self._health.add(task, outcomes)
         if self._reuser is not None:
             self._reuser.remember(task, outcomes)
         try:
@@ -249,6 +266,7 @@ class Scheduler:
         yield from self._in_order(task, outcomes)
         if self._run_log is not None and any(outcome.error == WriteError.__name__ for outcome in outcomes):
             self._run_log.check_can_write()
+        self._health.check()
 
     def _in_order(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
         """Yield the outcomes of the finished tasks that no unfinished task precedes."""

@@ -10,7 +10,7 @@ from functools import partial
 
 import numpy as np
 
-from ..errors import MediaError, NotApplicableError, OutputError, failure_reason
+from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason
 from ..extraction import Extractor
 from ..extraction.batching import Batcher
 from ..extraction.pipeline import FeaturePipeline, feed_pipelines
@@ -219,7 +219,8 @@ class VideoProcessor:
             assert segmenter is not None
             outcome = video.outcome(segmenter.name)
             if outcome.status not in ("done", "skipped"):
-                video.fail(passes[feature], MediaError(f"{outcome.reason} (for segments={segments})"))
+                error = MediaError(f"{outcome.reason} (for segments={segments})")
+                video.fail(passes[feature], error, outcome.fault)
                 continue
             if feature == SHOTS and following and outcome.features is not None:
                 follower.finish(outcome.features, partial(report, ""))
@@ -314,12 +315,14 @@ class VideoInProgress:
             )
         return self.outcomes[name]
 
-    def fail(self, extractors: Sequence[Extractor], error: BaseException) -> None:
+    def fail(self, extractors: Sequence[Extractor], error: BaseException, fault: Fault = "") -> None:
+        """Fail these extractors. `fault` is for an error that only repeats the failure of another one."""
         for extractor in extractors:
             pipeline = self.pipelines.pop(extractor.name, None)
             if pipeline is not None:
                 pipeline.cancel()
-            self.outcomes[extractor.name] = self.task.failed_outcome(extractor.feature, error, extractor.name)
+            outcome = self.task.failed_outcome(extractor.feature, error, extractor.name)
+            self.outcomes[extractor.name] = replace(outcome, fault=fault or outcome.fault)
 
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import multiprocessing
 import os
 import signal
 import subprocess
@@ -22,7 +21,6 @@ from support.waiting import wait_until
 from video_features import VideoFeaturesError, extract, iter_features, load
 from video_features.models import registry
 from video_features.results import Outcome
-from video_features.runner.engines.worker_loop import TaskDone, _send
 
 pytestmark = pytest.mark.slow
 TIMEOUT_SECONDS = 300
@@ -121,14 +119,6 @@ def test_large_embeddings_are_returned_from_a_process(videos: dict[str, Path], t
         assert outcome.features is not None and features is not None, outcome.reason
         # A different thread count changes the summation order.
         np.testing.assert_allclose(outcome.features.values["timm"], features.values["timm"], atol=1e-4)
-
-
-def test_unpicklable_features_become_a_failure() -> None:
-    receiver, sender = multiprocessing.Pipe()
-    features: Any = iter(lambda: None, None)  # cannot be pickled
-    _send(sender, TaskDone([Outcome("a.mp4", "motion", "done", features=features)], {}, is_exiting=False))
-    (outcome,) = receiver.recv().outcomes
-    assert outcome.status == "failed" and outcome.reason.startswith("a.mp4: its features cannot be pickled")
 
 
 def test_time_limit_fails_only_the_slow_video(videos: dict[str, Path], families: None) -> None:

@@ -286,6 +286,17 @@ def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], clus
 
 
 @pytest.mark.slow
+def test_sick_worker_is_retired_and_fails_no_video(
+    videos: list[Path], expected: dict[str, Any], cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    weights = tmp_path / "weights.pth"
+    weights.write_text("sick")
+    check(list(run(videos, tmp_path / "out", cluster, weights=weights, workers=2)), expected)
+    (warning,) = [message for message in caplog.messages if "continuing without it" in message]
+    assert "Unable to allocate" in warning and socket.gethostname() in warning
+
+
+@pytest.mark.slow
 def test_worker_warnings_are_logged_once(
     videos: list[Path], cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 
 import click
 
+from ..._utils.logs import log_traceback
 from ..._utils.signals import raise_on_interrupt
 from ...errors import SettingsError, VideoFeaturesError, format_exception
 from ...models import lookup, registry
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
+
+log = logging.getLogger(__name__)
 
 
 @click.command(short_help="Report versions and devices, and check that models run.")
@@ -59,6 +63,7 @@ def _report_model(name: str, selection: lookup.Selection, settings: dict[str, st
     try:
         report = check_model(selection.feature, settings)
     except Exception as error:  # report any failure, and continue with the other models
+        log_traceback(log, f"{name} failed", error)
         reason = str(error) if isinstance(error, VideoFeaturesError) else format_exception(error)
         click.secho(sanitize_message(f"{name:13} FAILED: {reason}"), fg="red")
         return False

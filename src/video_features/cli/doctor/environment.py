@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import importlib.metadata
+import logging
 import platform
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
 from ... import __version__
+from ..._utils.logs import log_traceback
 from ...errors import format_exception
 from ...runtimes.base import import_torch
 from ...runtimes.cache_limit import disk_usage
@@ -16,6 +18,8 @@ from ...runtimes.devices import available_devices, describe_device, unusable_gpu
 from ...runtimes.memory_budget import format_gigabytes, machine_memory
 from ...storage.disk_cache import cache_folder, torch_hub_folder
 from ...weights.hub_cache import hub_cache_root
+
+log = logging.getLogger(__name__)
 
 CODECS = ("h264", "hevc", "av1", "vp9", "vp8", "mpeg4", "mpeg2video", "prores", "aac", "mp3", "opus", "flac")
 DEVELOPMENT_EXTRAS = ("dev", "docs")
@@ -38,6 +42,7 @@ def describe_environment() -> Iterator[tuple[str, str]]:
         try:
             lines = describe()
         except Exception as error:  # such as a library that cannot be imported
+            log_traceback(log, f"Listing the {topic} failed", error)
             lines = [f"error: {format_exception(error)}"]
         for number, line in enumerate(lines):
             yield "" if number else topic, line

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, TypeVar
 
+from ..._utils.logs import log_traceback
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
 from ...results import Features, LazyFeatures, Outcome
 from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
@@ -226,6 +227,7 @@ def _write_subtitles(storage: Storage, guard: WriteGuard, name: str, content: by
 def _make_outcome(output: SavedOutput, files: Iterable[Location], error: VideoFeaturesError | None) -> Outcome:
     location = output.source
     if error is not None:
+        log_traceback(log, f"{location} failed", error)
         return Outcome(location, output.feature, "failed", failure_reason(error, location), error=type(error).__name__)
     features = LazyFeatures(output.load, output.metadata_json).with_name(output.name)
     return Outcome(location, output.feature, "done", "", features, tuple(files))

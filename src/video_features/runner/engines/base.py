@@ -58,7 +58,7 @@ class Completed:
     Attributes:
         task: The task that was submitted.
         outcomes: One outcome per feature.
-        was_retried: Whether a worker died while holding the task, possibly after writing its outputs.
+        was_retried: Whether another attempt came first, which may have written some of the outputs.
     """
 
     task: Task

@@ -10,20 +10,23 @@ import time
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from multiprocessing import resource_tracker
 from multiprocessing.connection import wait
 from typing import Any, NamedTuple
 
+from ..._utils.logs import is_verbose
 from ..._utils.process import available_cpus
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, VideoFeaturesError, escape_unprintable
 from ...inputs.videos import Task
 from ..video_processor import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer
+from .channel import Channel, ChannelClosed, LogRelay
 from .forkserver import get_start_method, start_forkserver
+from .retries import Worker
 from .worker_loop import (
     LoadModels,
-    LogMessage,
     ModelsLoaded,
     ProbeModels,
     ReadProgress,
@@ -59,7 +62,7 @@ def prepare_worker_processes(*, on_cpu: bool) -> None:
         ) from error
 
 
-class ProcessExecutor(WorkerPool):
+class ProcessExecutor(WorkerPool["_WorkerProcess"]):
     """Runs and supervises one worker process per device.
 
     Args:
@@ -83,19 +86,20 @@ class ProcessExecutor(WorkerPool):
         self._max_in_progress = config.max_in_progress
         self._threads = max(1, available_cpus() // len(devices)) if len(devices) > 1 else threads
         self._processes = [
-            _WorkerProcess(device, name=f"{number}: {device or 'default'}") for number, device in enumerate(devices, 1)
+            _WorkerProcess(device, name=f"{number}: {device or 'default'}", site=str(device))
+            for number, device in enumerate(devices, 1)
         ]
         self.keeps_order = len(devices) == 1
 
     def has_room(self) -> bool:
-        return not self._waiting and any(self._has_room(process) for process in self._processes)
+        return bool(self._list_free_processes())
 
     def is_idle(self) -> bool:
-        return not self._completed and not self._waiting and not any(process.tasks for process in self._processes)
+        return not self._completed and not self._retries and not any(process.tasks for process in self._processes)
 
     def submit(self, task: Task) -> None:
-        free = (process for process in self._processes if self._has_room(process))
-        self._dispatch(min(free, key=lambda process: len(process.tasks)), task)
+        free = self._list_free_processes()
+        self._dispatch(min(free, key=lambda process: (process.num_failures, len(process.tasks))), task)
 
     def shutdown(self) -> None:
         _stop_probe_process()
@@ -106,6 +110,17 @@ class ProcessExecutor(WorkerPool):
         for process in running:
             process.join(max(0.0, deadline - time.monotonic()))
             self._kill(process)
+
+    def _list_usable_workers(self) -> list[_WorkerProcess]:
+        return self._processes
+
+    def _list_free_processes(self) -> list[_WorkerProcess]:
+        """Return the processes that can take a new task. Retries come first."""
+        return [
+            process
+            for process in self._processes
+            if self._has_room(process) and process.takes_new_tasks and not self._retries.find(process, self._processes)
+        ]
 
     def _has_room(self, process: _WorkerProcess) -> bool:
         return process.reading is None and len(process.tasks) < self._max_in_progress
@@ -119,19 +134,21 @@ class ProcessExecutor(WorkerPool):
 
     def _assign(self) -> None:
         for process in self._processes:
-            if self._waiting and self._has_room(process):
-                self._dispatch(process, self._waiting.popleft())
+            task = self._retries.take(process, self._processes) if self._has_room(process) else None
+            if task is not None:
+                self._dispatch(process, task)
 
     def _listen(self, seconds: float) -> None:
-        by_connection: dict[Any, _WorkerProcess] = {
-            process.connection: process for process in self._processes if process.tasks
-        }
-        for connection in wait(list(by_connection), seconds):
-            process = by_connection[connection]
+        busy = {process.channel.connection: process for process in self._processes if process.tasks}
+        for connection in wait(list(busy), seconds):
+            process = busy[connection]
             try:
-                while process.connection is connection and process.tasks and connection.poll():
-                    self._handle(process, connection.recv())
-            except (EOFError, OSError):
+                while process.tasks:
+                    message = process.channel.receive(partial(self._log_relay.log, process.name), timeout=0)
+                    if message is None:
+                        break
+                    self._handle(process, message)
+            except ChannelClosed:
                 self._handle_exit(process)
 
     def _handle(self, process: _WorkerProcess, message: WorkerMessage) -> None:
@@ -147,16 +164,13 @@ class ProcessExecutor(WorkerPool):
             case VideoRead():
                 process.reading = None
                 self._observer.idle(process.name)
-            case LogMessage():
-                if self._log_once(message) and message.level == logging.INFO:
-                    self._observer.logged(message.message)
             case TaskDone():
                 self._observer.timed(message.seconds)
-                self._complete(process.tasks.popleft(), message.outcomes)
+                self._handle_outcomes(process, process.tasks.popleft(), message.outcomes)
                 if message.is_exiting:
                     process.join(SHUTDOWN_SECONDS)
-                    cause = self._kill(process)
-                    self._waiting.extend(self._select_retries(self._take_tasks(process), [], cause))
+                    self._kill(process)
+                    self._requeue(process, self._take_tasks(process))
             case StartFailed():
                 self._drop_process(process, message.error)
 
@@ -184,22 +198,23 @@ class ProcessExecutor(WorkerPool):
                 return
         others = [task for task in self._take_tasks(process) if task is not suspect]
         suspects = [suspect] if was_ready else []
-        retried = self._select_retries([suspect, *others], suspects, cause)
-        if suspect in retried:
+        if suspect in self._requeue(process, [suspect, *others], suspects, cause):
             log.warning(
                 "%s: the process reading it died (%s); retrying once", escape_unprintable(suspect.location), cause
             )
-        self._waiting.extend(retried)
 
     def _drop_process(self, process: _WorkerProcess, error: VideoFeaturesError) -> None:
         """Continue without a process that cannot start. Raises `error` if it was the last process."""
-        if process.is_started:
-            self._kill(process)
-        self._waiting.extend(self._select_retries(self._take_tasks(process), [], str(error)))
-        self._processes.remove(process)
+        self._retire(process)
         if not self._processes:
             raise error
         log.warning("%s: %s; continuing with the other processes", process.name, error)
+
+    def _retire(self, worker: _WorkerProcess) -> None:
+        if worker.is_started:
+            self._kill(worker)
+        self._requeue(worker, self._take_tasks(worker))
+        self._processes.remove(worker)
 
     def _check_workers(self) -> None:
         """Kill the processes that have exceeded the time limit for a video, or have stopped making progress."""
@@ -209,7 +224,7 @@ class ProcessExecutor(WorkerPool):
         for process in self._processes:
             if not process.tasks or not process.is_ready:
                 continue
-            if wait([process.connection], 0):  # not stalled: its messages arrived while another process was killed
+            if wait([process.channel.connection], 0):  # not stalled: messages arrived while another one was killed
                 continue
             reading_seconds = now - process.reading_since if process.reading is not None else 0.0
             if time_limit is not None and reading_seconds > time_limit:
@@ -222,9 +237,9 @@ class ProcessExecutor(WorkerPool):
         """Kill a process, fail the task that it is stuck on, and requeue its other tasks."""
         suspect = process.suspect
         self._kill(process)
-        self._fail(suspect, VideoFeaturesError(reason))
+        self._fail(suspect, reason)
         others = [task for task in self._take_tasks(process) if task is not suspect]
-        self._waiting.extend(self._select_retries(others, [], reason))
+        self._requeue(process, others)
 
     def _kill(self, process: _WorkerProcess) -> str:
         """Kill a process, remove its partially written files, and return a description of its exit."""
@@ -235,42 +250,47 @@ class ProcessExecutor(WorkerPool):
 
 class _Child(NamedTuple):
     process: Any  # the `multiprocessing` types differ by platform
-    connection: Any
+    channel: Channel
     liveness: Any  # write end of a pipe that the child sees close when the parent exits
 
 
 _probe_processes: list[_Child] = []  # at most one: the process that has probed the models and awaits reuse
 
 
-@dataclass
-class _WorkerProcess:
+@dataclass(eq=False)
+class _WorkerProcess(Worker):
     """A worker process that is started on first use, and restarted after it dies.
 
     Attributes:
-        connection: The connection to the process, or None while it is not running.
         tasks: The tasks in progress, oldest first.
         reading: The task that the process is decoding, or decodes next.
     """
 
     device: str | None
-    name: str
-    connection: Any = None
     tasks: deque[Task] = field(default_factory=deque)
     reading: Task | None = None
     reading_since: float = 0.0  # time.monotonic()
     last_message_at: float = 0.0  # time.monotonic()
     is_ready: bool = False
     failed_starts: int = 0
-    _process: Any = None
-    _liveness: Any = None
+    _child: _Child | None = None
 
     @property
     def is_started(self) -> bool:
-        return self._process is not None
+        return self._child is not None
 
     @property
     def is_alive(self) -> bool:
-        return self._process is not None and bool(self._process.is_alive())
+        return self._child is not None and bool(self._child.process.is_alive())
+
+    @property
+    def channel(self) -> Channel:
+        return self._running.channel
+
+    @property
+    def _running(self) -> _Child:
+        assert self._child is not None
+        return self._child
 
     @property
     def suspect(self) -> Task:
@@ -279,37 +299,38 @@ class _WorkerProcess:
 
     def start(self, config: WorkerConfig, threads: int | None) -> None:
         """Start the process, or reuse the probe process, and have it load the models."""
-        self._process, self.connection, self._liveness = _take_or_start_process()
+        self._child = _take_or_start_process()
         self.is_ready = False
-        with suppress(OSError):  # a dead process is detected by the next read
-            self.connection.send(LoadModels(config, self.device, threads))
+        with suppress(ChannelClosed):  # a dead process is detected by the next read
+            self.channel.send(LoadModels(config, self.device, threads))
 
     def send_task(self, task: Task) -> None:
         self.tasks.append(task)
         self.reading = task
         self.reading_since = self.last_message_at = time.monotonic()
-        with suppress(OSError):  # a dead process is detected by the next read
-            self.connection.send(task)
+        with suppress(ChannelClosed):  # a dead process is detected by the next read
+            self.channel.send(task)
 
     def request_stop(self) -> None:
         if not self.tasks or sys.platform == "win32":
-            self.connection.close()  # the process notices at its next frame
+            self.channel.close()  # the process notices at its next frame
         else:
-            self._process.terminate()
+            self._running.process.terminate()
 
     def join(self, seconds: float) -> None:
-        self._process.join(seconds)
+        self._running.process.join(seconds)
 
     def kill(self) -> str:
         """Kill the process if it is still running, and return a description of its exit."""
-        self.connection.close()
-        if self._process.is_alive():
-            self._process.kill()
-        self._process.join()
-        cause = _describe_exit(self._process.exitcode)
-        self._process.close()
-        self._liveness.close()
-        self._process = self.connection = None
+        process, channel, liveness = self._running
+        self._child = None
+        channel.close()
+        if process.is_alive():
+            process.kill()
+        process.join()
+        cause = _describe_exit(process.exitcode)
+        process.close()
+        liveness.close()
         return cause
 
 
@@ -333,9 +354,9 @@ def probe_models_in_worker(config: WorkerConfig) -> None:
         VideoFeaturesError: No model matches the settings.
     """
     child = _take_or_start_process()
-    with suppress(EOFError, OSError):
-        child.connection.send(ProbeModels(config))
-        reply = child.connection.recv()
+    with suppress(ChannelClosed):
+        child.channel.send(ProbeModels(config))
+        reply = child.channel.receive(on_log=partial(LogRelay().log, "first worker"))
         _probe_processes.append(child)
         if reply.error is not None:
             raise reply.error
@@ -344,8 +365,8 @@ def probe_models_in_worker(config: WorkerConfig) -> None:
 def _stop_probe_process() -> None:
     """Stop the process of `probe_models_in_worker`, unless a `_WorkerProcess` has taken it."""
     while _probe_processes:
-        process, connection, liveness = _probe_processes.pop()
-        connection.close()
+        process, channel, liveness = _probe_processes.pop()
+        channel.close()
         process.join(PROBE_EXIT_SECONDS)
         process.kill()
         liveness.close()
@@ -358,11 +379,12 @@ def _take_or_start_process() -> _Child:
     context: Any = multiprocessing.get_context(get_start_method())
     connection, worker_connection = context.Pipe()
     worker_liveness, liveness = context.Pipe(duplex=False)
-    process = context.Process(target=run_worker_process, args=(worker_connection, worker_liveness), daemon=True)
+    arguments = worker_connection, worker_liveness, is_verbose()
+    process = context.Process(target=run_worker_process, args=arguments, daemon=True)
     if sys.platform != "win32":
         resource_tracker.ensure_running()  # before blocking signals, because starting it unblocks them
     with signals_blocked(always=True):
         process.start()
     worker_connection.close()
     worker_liveness.close()
-    return _Child(process, connection, liveness)
+    return _Child(process, Channel(connection), liveness)

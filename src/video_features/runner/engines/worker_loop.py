@@ -1,7 +1,7 @@
 """The worker side: the task loop of a thread or a process, and the entry point of a worker process.
 
 The next video is decoded while the last embeddings of the previous ones are computed. A worker and the scheduling
-process exchange these messages, over a pipe or a queue:
+process exchange these messages, over a `Channel` or a queue:
 
     scheduler -> worker    worker -> scheduler
     ProbeModels            ProbeDone                                 processes only, optional
@@ -23,18 +23,21 @@ from dataclasses import dataclass, replace
 from functools import partial
 from multiprocessing.connection import Connection
 
+from ..._utils.logs import PACKAGE, log_traceback
 from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
-from ...errors import VideoFeaturesError, escape_unprintable, format_exception
+from ...errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable, format_exception
 from ...inputs.videos import Task
 from ...results import Outcome
-from ...runtimes.devices import available_devices, choose_device, describe_device, limit_gpu_memory
+from ...runtimes.devices import Device, available_devices, choose_device, describe_device, limit_gpu_memory
 from ...runtimes.timing import pop_timings
 from ..video_processor import VideoInProgress, VideoProcessor, WorkerConfig
+from .channel import ChannelClosed, WorkerChannel
+
+log = logging.getLogger(__name__)
 
 PROGRESS_INTERVAL_SECONDS = 0.2
 LINGER_SECONDS = 0.02  # how long a video's last windows wait for the next video to fill their batch
-PACKAGE = __name__.partition(".")[0]
 
 
 @dataclass(frozen=True)
@@ -77,12 +80,6 @@ class VideoRead:
 
 
 @dataclass(frozen=True)
-class LogMessage:
-    level: int
-    message: str
-
-
-@dataclass(frozen=True)
 class TaskDone:
     """The oldest task in progress has finished."""
 
@@ -105,7 +102,7 @@ class WorkerFailed:
     error: BaseException
 
 
-WorkerMessage = ProbeDone | ModelsLoaded | ReadProgress | VideoRead | LogMessage | TaskDone | StartFailed | WorkerFailed
+WorkerMessage = ProbeDone | ModelsLoaded | ReadProgress | VideoRead | TaskDone | StartFailed | WorkerFailed
 Receive = Callable[[float | None], Task | None]  # takes a timeout (None: wait forever); returns None when it expires
 Send = Callable[[WorkerMessage], object]
 
@@ -114,11 +111,12 @@ class WorkerStopped(Exception):
     """The worker was asked to stop, or its device has failed."""
 
 
-def run_worker_process(connection: Connection, parent: Connection) -> None:
+def run_worker_process(connection: Connection, parent: Connection, is_verbose: bool) -> None:
     """Serve the parent at the other end of `connection`: probe the models if asked, load them, then run tasks.
 
     Args:
         parent: A pipe whose other end only the parent holds, so that it closes when the parent exits.
+        is_verbose: Whether the parent wants the log messages of the level DEBUG.
     """
     mark_as_own_process()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal sends it to all processes; the parent handles it
@@ -126,33 +124,42 @@ def run_worker_process(connection: Connection, parent: Connection) -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, _interrupt)  # so that partially written files are removed
     threading.Thread(target=_exit_with_parent, args=(parent,), daemon=True).start()
-    logging.getLogger().handlers = [LogForwarder(partial(_send, connection))]
-    logging.getLogger().setLevel(logging.WARNING)  # the parent has already logged the building of the extractors
-    with suppress(KeyboardInterrupt, EOFError):
+    channel = WorkerChannel(connection)
+    channel.forward_logs()
+    package_log = logging.getLogger(PACKAGE)
+    package_log.setLevel(logging.DEBUG if is_verbose else logging.WARNING)  # the parent logs the building itself
+    with suppress(KeyboardInterrupt, ChannelClosed, WorkerStopped):
         unblock_signals()
-        request = connection.recv()
+        request = channel.receive()
         while isinstance(request, ProbeModels):
-            _send(connection, ProbeDone(_probe_models(request.config)))
-            request = connection.recv()
-        device_name = request.device
+            channel.send(ProbeDone(_probe_models(request.config)))
+            request = channel.receive()
         try:
             processor = request.config.create_processor(request.threads)
-            logging.getLogger().setLevel(logging.INFO)
-            # Not `choose_device(None)`: the parent has already warned about an unusable GPU.
-            device = available_devices()[0] if device_name is None else choose_device(device_name)
-            limit_gpu_memory(device, request.config.run.device_names.count(device_name))
-            processor.load(device)
-        except VideoFeaturesError as error:
-            _send(connection, StartFailed(error))
-            return
+            package_log.setLevel(logging.DEBUG if is_verbose else logging.INFO)
+            device = _load_models(processor, request)
         except Exception as error:
-            where = "" if device_name is None else f" on {device_name}"
-            reason = f"a worker process{where} cannot start: {format_exception(error)}"
-            _send(connection, StartFailed(VideoFeaturesError(reason)))
+            log_traceback(log, "The models cannot be loaded", error)
+            channel.send(StartFailed(_to_start_error(error, request.device)))
             return
-        _send(connection, ModelsLoaded(describe_device(device)))
-        with suppress(WorkerStopped):
-            run_worker_loop(processor, partial(_receive, connection), partial(_send, connection))
+        channel.send(ModelsLoaded(describe_device(device)))
+        run_worker_loop(processor, channel.receive, partial(_send, channel))
+
+
+def _load_models(processor: VideoProcessor, request: LoadModels) -> Device:
+    device_name = request.device
+    # Not `choose_device(None)`: the parent has already warned about an unusable GPU.
+    device = available_devices()[0] if device_name is None else choose_device(device_name)
+    limit_gpu_memory(device, request.config.run.device_names.count(device_name))
+    processor.load(device)
+    return device
+
+
+def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesError:
+    if isinstance(error, VideoFeaturesError):
+        return error
+    where = "" if device_name is None else f" on {device_name}"
+    return VideoFeaturesError(f"a worker process{where} cannot start: {format_exception(error)}{TRACEBACK_HINT}")
 
 
 def _probe_models(config: WorkerConfig) -> VideoFeaturesError | None:
@@ -212,41 +219,23 @@ def _interrupt(*_: object) -> None:
     raise KeyboardInterrupt
 
 
-def _receive(connection: Connection, timeout: float | None) -> Task | None:
-    if timeout is not None and not connection.poll(timeout):
-        return None
-    return connection.recv()
-
-
-def _send(connection: Connection, message: WorkerMessage) -> None:
-    """Send a message to the parent. Raises KeyboardInterrupt if the parent has closed the connection.
+def _send(channel: WorkerChannel, message: WorkerMessage) -> None:
+    """Send a message to the parent. Raises KeyboardInterrupt if the parent has closed the channel.
 
     Features that cannot be pickled, such as a plug-in's, become failures, so that the parent does not wait forever.
     """
     try:
-        connection.send(message)
-    except OSError:
-        raise KeyboardInterrupt from None
+        channel.send(message)
+    except ChannelClosed:
+        raise KeyboardInterrupt from None  # not an error that would fail the video being read
     except Exception as error:
         if not isinstance(message, TaskDone):
             raise
         reason = f"its features cannot be pickled ({format_exception(error)}); set isolate=False (--no-isolate)"
-        connection.send(replace(message, outcomes=[_as_failed(outcome, reason) for outcome in message.outcomes]))
+        channel.send(replace(message, outcomes=[_as_failed(outcome, reason) for outcome in message.outcomes]))
 
 
 def _as_failed(outcome: Outcome, reason: str) -> Outcome:
     reason = f"{escape_unprintable(outcome.location)}: {reason}"
     error, name = VideoFeaturesError.__name__, outcome.extractor_name
     return Outcome(outcome.location, outcome.feature, "failed", reason, error=error, extractor_name=name)
-
-
-class LogForwarder(logging.Handler):
-    """Forwards this package's log messages, and the warnings of other packages, to the scheduling process."""
-
-    def __init__(self, send: Callable[[LogMessage], object]) -> None:
-        super().__init__()
-        self._send = send
-
-    def emit(self, record: logging.LogRecord) -> None:
-        if record.name.partition(".")[0] == PACKAGE or record.levelno >= logging.WARNING:
-            self._send(LogMessage(record.levelno, record.getMessage()))

@@ -1,28 +1,30 @@
-"""The base class of executors whose workers may die: the event loop and the retry policy."""
+"""The base class of executors whose workers may fail: the event loop, and which tasks are retried."""
 
 from __future__ import annotations
 
 import logging
 import time
 from abc import ABC, abstractmethod
-from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import ClassVar
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import ClassVar, Generic, TypeVar
 
 from ...errors import VideoFeaturesError
 from ...inputs.videos import Task
 from ...results import Outcome
 from ..video_processor import WorkerConfig
 from .base import MAX_WAIT_SECONDS, Completed, Observer
-from .worker_loop import LogMessage
+from .channel import LogRelay
+from .retries import MAX_STRIKES, RetryQueue, Worker, describe_cause, may_be_workers_fault
 
 log = logging.getLogger(__name__)
 
 WorkerLostCallback = Callable[[Collection[Task]], object]
+W = TypeVar("W", bound=Worker)
 
 
-class WorkerPool(ABC):
-    """An `Executor` that queues tasks for its workers, and retries the tasks of a worker that dies.
+class WorkerPool(ABC, Generic[W]):
+    """An `Executor` that queues tasks for its workers, and retries those that a worker may have failed itself.
 
     A worker may die for reasons unrelated to its tasks, so a death counts only against the suspected tasks.
 
@@ -32,17 +34,16 @@ class WorkerPool(ABC):
 
     keeps_order = False
     worker_name: ClassVar[str]  # for messages
-    tries: ClassVar[int]  # attempts per suspected task, including the first
-    log_history_size: ClassVar[int] = 100  # how many recent log messages are checked for repeats
+    tries: ClassVar[int]  # deaths after which a suspected task fails
 
     def __init__(self, config: WorkerConfig, observer: Observer, on_worker_lost: WorkerLostCallback) -> None:
         self._config = config
         self._observer = observer
         self._on_worker_lost = on_worker_lost
-        self._waiting: deque[Task] = deque()  # not assigned to a worker yet
+        self._retries = RetryQueue()
         self._completed: list[Completed] = []
-        self._deaths: dict[int, int] = {}  # for each task index that lost a worker: how often it was a suspect
-        self._log_history: deque[str] = deque(maxlen=self.log_history_size)
+        self._deaths: dict[int, int] = {}  # for each task index that is retried: how often it may have killed a worker
+        self._log_relay = LogRelay(observer.logged)
 
     @abstractmethod
     def has_room(self) -> bool: ...
@@ -62,6 +63,14 @@ class WorkerPool(ABC):
     def _assign(self) -> None:
         """Assign waiting tasks to free workers."""
 
+    @abstractmethod
+    def _list_usable_workers(self) -> Sequence[W]:
+        """Return the workers that can take a task, now or once they are free."""
+
+    @abstractmethod
+    def _retire(self, worker: W) -> None:
+        """Stop a worker for good, and queue its tasks for the others."""
+
     def completed(self, timeout: float | None = None) -> Iterator[Completed]:
         """Run the event loop until a task completes, there is room for another, or `timeout` seconds have passed."""
         deadline = float("inf") if timeout is None else time.monotonic() + timeout
@@ -73,38 +82,64 @@ class WorkerPool(ABC):
                 break
             self._listen(max(0.0, min(MAX_WAIT_SECONDS, deadline - time.monotonic())))
             self._check_workers()
+            self._retire_sick_workers()
             self._observer.waiting()
             if time.monotonic() >= deadline or (self.has_room() and not had_room):
                 break
         completed, self._completed = self._completed, []
         yield from completed
 
-    def _complete(self, task: Task, outcomes: list[Outcome]) -> None:
+    def _handle_outcomes(self, worker: W, task: Task, outcomes: list[Outcome]) -> None:
+        """Complete a task, or queue it for another worker if this one may be at fault."""
+        failure = next(filter(may_be_workers_fault, outcomes), None)
+        if failure is None:
+            has_succeeded = any(outcome.status == "done" for outcome in outcomes)
+            if has_succeeded:
+                worker.clear_record()
+            self._complete(task, outcomes, is_workers_fault=has_succeeded)
+            return
+        self._retries.note_failure(task, worker, describe_cause(failure))
+        if self._retries.has_untried(task, self._list_usable_workers()):
+            log.debug("%s; trying another %s than %s", failure.reason, self.worker_name, worker.name)
+            self._deaths.setdefault(task.index, 0)
+            self._retries.extend([task])
+        else:
+            self._complete(task, outcomes, is_workers_fault=False)
+
+    def _complete(self, task: Task, outcomes: list[Outcome], *, is_workers_fault: bool) -> None:
         was_retried = self._deaths.pop(task.index, None) is not None
         self._completed.append(Completed(task, outcomes, was_retried))
+        self._retries.settle(task, is_workers_fault=is_workers_fault)
 
-    def _fail(self, task: Task, error: Exception) -> None:
+    def _retire_sick_workers(self) -> None:
+        usable = list(self._list_usable_workers())
+        for worker in [worker for worker in usable if worker.strikes >= MAX_STRIKES]:
+            if len(usable) > 1:
+                text = "%s %s failed on %d videos that others extracted (%s); continuing without it"
+                log.warning(text, self.worker_name, worker.name, worker.strikes, worker.last_failure)
+                usable.remove(worker)
+                self._retire(worker)
+
+    def _fail(self, task: Task, reason: str) -> None:
+        """Fail a task that kills or hangs its workers. That is too costly for other runs to try again."""
+        error = VideoFeaturesError(reason)
         features = zip(self._config.by_feature, self._config.features, strict=True)
-        self._complete(task, [task.failed_outcome(feature, error, name) for name, feature in features])
+        outcomes = [replace(task.failed_outcome(feature, error, name), fault="video") for name, feature in features]
+        self._complete(task, outcomes, is_workers_fault=False)
 
-    def _select_retries(self, tasks: Iterable[Task], suspects: Collection[Task], cause: str) -> list[Task]:
-        """Return the tasks of a dead worker that should be retried, and fail the suspects that have no tries left."""
+    def _requeue(
+        self, worker: W, tasks: Iterable[Task], suspects: Collection[Task] = (), cause: str = ""
+    ) -> list[Task]:
+        """Queue and return the tasks of a worker that has ended, but fail the suspects that have no tries left."""
         retried: list[Task] = []
         for task in tasks:
             self._deaths.setdefault(task.index, 0)
             if task in suspects:
                 self._deaths[task.index] += 1
+                self._retries.note_failure(task, worker, f"it died: {cause}")
             if self._deaths[task.index] < self.tries:
                 retried.append(task)
             else:
-                reason = f"the {self.worker_name} reading it died {self.tries} times ({cause})"
-                self._fail(task, VideoFeaturesError(reason))
+                self._fail(task, f"the {self.worker_name} reading it died {self.tries} times ({cause})")
+        self._retries.extend(retried)
         return retried
-
-    def _log_once(self, entry: LogMessage) -> bool:
-        """Log a worker's message unless it is a repeat, as when all workers load one model. Returns True if logged."""
-        if entry.message in self._log_history:
-            return False
-        self._log_history.append(entry.message)
-        log.log(entry.level, "%s", entry.message)
-        return True

@@ -18,10 +18,12 @@ from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Any
 
+from ...._utils.logs import is_verbose, log_traceback
 from ....errors import VideoFeaturesError, escape_unprintable
 from ....inputs.videos import Task
 from ...video_processor import WorkerConfig
 from ..base import SHUTDOWN_SECONDS, Observer
+from ..retries import Worker
 from ..worker_pool import WorkerLostCallback, WorkerPool
 from .cluster import connect_to_cluster, count_worker_slots, get_worker_resources, import_ray
 from .ray_worker import BundleDone, RayWorker, WorkerReady
@@ -34,15 +36,16 @@ MAX_BUNDLE_SIZE = 64  # tasks
 IDLE_SECONDS = 60.0  # after which an idle worker is stopped
 WARN_INTERVAL_SECONDS = 60.0  # while no worker fits on the cluster
 SCALE_UP_INTERVAL_SECONDS = 5.0
+MAX_START_SECONDS = 300.0  # after which a failed video no longer waits for a worker that has not started
 
 
 @dataclass(eq=False)
-class WorkerHandle:
-    """The driver's view of a worker."""
+class WorkerHandle(Worker):
+    """The driver's view of a worker. Its `site` is Ray's node ID, which is known once it has started."""
 
     actor: Any
     is_ready: bool = False
-    node: str = ""  # Ray's node ID, known once the worker has started
+    requested_at: float = 0.0  # time.monotonic()
     bundle: list[Task] = field(default_factory=list)  # the tasks in progress
     free_since: float = 0.0  # time.monotonic()
 
@@ -56,16 +59,15 @@ class CallResult:
     future: Future[Any]
 
 
-class RayExecutor(WorkerPool):
+class RayExecutor(WorkerPool[WorkerHandle]):
     """Runs bundles of tasks on Ray actors, one bundle per actor at a time.
 
-    A bundle is sized to take about ten seconds, based on the videos so far, so long videos run one at a time. When a
-    worker dies, the videos of its bundle are retried individually to isolate the cause.
+    A bundle is sized to take about ten seconds, based on the videos so far, so long videos run one at a time. Videos
+    are retried individually, to isolate the cause of a failure.
     """
 
     worker_name = "worker"
     tries = 3
-    log_history_size = 1000
 
     def __init__(self, config: WorkerConfig, observer: Observer, on_worker_lost: WorkerLostCallback) -> None:
         # Drop the verified weights, whose paths may differ on other machines.
@@ -76,17 +78,19 @@ class RayExecutor(WorkerPool):
         self._workers: list[WorkerHandle] = []
         self._free: deque[WorkerHandle] = deque()  # started, with no bundle
         self._has_any_started = False
-        self._start_failures: list[str] = []  # one reason per worker that failed permanently
+        self._num_given_up = 0  # workers that are not replaced
+        self._num_slots = 0  # how many workers fit on the cluster
         self._results: SimpleQueue[CallResult] = SimpleQueue()
-        self._retried: deque[Task] = deque()  # tasks of dead workers, assigned individually
+        self._waiting: deque[Task] = deque()  # not assigned to a worker yet
         self._seconds_per_task = BUNDLE_SECONDS  # a moving average
         self._scaled_up_at = self._warned_at = float("-inf")
 
     def has_room(self) -> bool:
-        return not self._retried and len(self._waiting) < self._bundle_size * max(1, len(self._free))
+        num_free = sum(worker.takes_new_tasks for worker in self._free)
+        return len(self._waiting) < self._bundle_size * max(1, num_free)
 
     def is_idle(self) -> bool:
-        return not (self._completed or self._waiting or self._retried or any(worker.bundle for worker in self._workers))
+        return not (self._completed or self._waiting or self._retries or any(worker.bundle for worker in self._workers))
 
     def submit(self, task: Task) -> None:
         self._waiting.append(task)
@@ -104,17 +108,46 @@ class RayExecutor(WorkerPool):
 
     def _assign(self) -> None:
         """Assign bundles to free workers, and scale up if tasks remain."""
-        while self._free and (self._retried or self._waiting):
-            worker = self._free.pop()
-            if self._retried:
-                worker.bundle = [self._retried.popleft()]
-            else:
-                share = math.ceil(len(self._waiting) / (len(self._free) + 1))  # among this and the other free workers
-                worker.bundle = [self._waiting.popleft() for _ in range(min(share, self._bundle_size))]
-            self._await(worker, worker.actor.extract.remote(worker.bundle), is_bundle=True)
-        if (self._retried or self._waiting) and time.monotonic() - self._scaled_up_at > SCALE_UP_INTERVAL_SECONDS:
+        usable = self._list_usable_workers() if self._retries else []
+        for worker in reversed(self._free.copy()):  # the others may stay idle for long enough to be stopped
+            if not self._retries and not self._waiting:
+                break
+            worker.bundle = self._take_bundle(worker, usable)
+            if worker.bundle:
+                self._free.remove(worker)
+                self._await(worker, worker.actor.extract.remote(worker.bundle), is_bundle=True)
+        if (self._retries or self._waiting) and time.monotonic() - self._scaled_up_at > SCALE_UP_INTERVAL_SECONDS:
             self._scaled_up_at = time.monotonic()
             self._scale_up()
+
+    def _take_bundle(self, worker: WorkerHandle, usable: list[WorkerHandle]) -> list[Task]:
+        retried = self._retries.take(worker, usable)
+        if retried is not None:
+            return [retried]
+        if not worker.takes_new_tasks:
+            return []
+        share = math.ceil(len(self._waiting) / len(self._free))  # among this and the other free workers
+        size = 1 if worker.num_failures else self._bundle_size
+        return [self._waiting.popleft() for _ in range(min(share, size))]
+
+    def _list_usable_workers(self) -> list[WorkerHandle]:
+        """Return the workers that have started, and those that probably will: a sick one is often ready first."""
+        ready = [worker for worker in self._workers if worker.is_ready]
+        recently = time.monotonic() - MAX_START_SECONDS
+        starting = [worker for worker in self._workers if not worker.is_ready and worker.requested_at > recently]
+        return ready + starting[: max(0, self._num_slots - len(ready))]
+
+    def _retire(self, worker: WorkerHandle) -> None:
+        self._discard(worker)
+        self._num_given_up += 1
+
+    def _discard(self, worker: WorkerHandle) -> None:
+        self._ray.kill(worker.actor)
+        self._workers.remove(worker)
+        if worker in self._free:
+            self._free.remove(worker)
+        self._on_worker_lost(worker.bundle)
+        self._requeue(worker, worker.bundle)
 
     def _scale_up(self) -> None:
         """Request as many workers as fit on the cluster, at least one. Ray starts each when resources are free."""
@@ -128,7 +161,7 @@ class RayExecutor(WorkerPool):
             self._cpus, self._gpus = cpus, gpus
             if not gpus:  # Ray does not hide the GPUs of a node
                 self._config = replace(self._config, run=replace(self._config.run, device="cpu"))
-        slots = count_worker_slots(self._cpus, self._gpus, self._nodes())
+        self._num_slots = slots = count_worker_slots(self._cpus, self._gpus, self._nodes())
         if not slots and time.monotonic() - self._warned_at > WARN_INTERVAL_SECONDS:
             self._warned_at = time.monotonic()
             log.warning(
@@ -137,16 +170,16 @@ class RayExecutor(WorkerPool):
                 self._cpus,
                 self._gpus,
             )
-        wanted = self._config.run.workers or max(1, slots)
-        for _ in range(wanted - len(self._workers) - len(self._start_failures)):
-            worker = WorkerHandle(self._actor_class.remote(self._config, self._cpus, str(Path.cwd())))
+        wanted = max(1, (self._config.run.workers or slots) - self._num_given_up)
+        for _ in range(wanted - len(self._workers)):
+            worker = WorkerHandle(self._actor_class.remote(self._config, self._cpus, str(Path.cwd()), is_verbose()))
             self._workers.append(worker)
             self._await_ready(worker)
 
     def _check_workers(self) -> None:
         """Stop a worker that has been idle for IDLE_SECONDS, so that an autoscaling cluster can shrink."""
         idle_since = time.monotonic() - IDLE_SECONDS
-        if not self._waiting and not self._retried and self._free and self._free[0].free_since < idle_since:
+        if not self._waiting and not self._retries and self._free and self._free[0].free_since < idle_since:
             self._stop_workers([self._free.popleft()])
 
     def _stop_workers(self, workers: list[WorkerHandle]) -> None:
@@ -167,6 +200,7 @@ class RayExecutor(WorkerPool):
     def _await_ready(self, worker: WorkerHandle) -> None:
         """Ask to be notified when a worker has started. Ray restarts a dead worker, for up to MAX_STARTS starts."""
         worker.is_ready = False
+        worker.requested_at = time.monotonic()
         self._await(worker, worker.actor.ready.options(max_task_retries=-1).remote(), is_bundle=False)
 
     def _await(self, worker: WorkerHandle, call: Any, *, is_bundle: bool) -> None:
@@ -180,14 +214,18 @@ class RayExecutor(WorkerPool):
 
     def _handle(self, result: CallResult) -> None:
         worker = result.worker
+        if worker not in self._workers:  # it was retired during the call
+            return
         error = result.future.exception()
         reply = result.future.result() if error is None else error
+        if error is not None:
+            log_traceback(log, f"Worker {worker.name} failed", error)
         match reply:
             case WorkerReady() as ready:
-                worker.node = ready.node
+                worker.site, worker.name = ready.node, ready.name
                 worker.is_ready = self._has_any_started = True
                 for entry in ready.logged:
-                    self._log_once(entry)
+                    self._log_relay.log(worker.name, entry)
                 self._set_free(worker)
             case BundleDone() as done:
                 self._handle_bundle(worker, done)
@@ -201,10 +239,11 @@ class RayExecutor(WorkerPool):
 
     def _handle_bundle(self, worker: WorkerHandle, done: BundleDone) -> None:
         for entry in done.logged:
-            self._log_once(entry)
+            self._log_relay.log(worker.name, entry)
         for task, outcomes in zip(worker.bundle, done.outcomes, strict=True):
-            self._complete(task, outcomes)
-        self._seconds_per_task = (self._seconds_per_task + done.elapsed_seconds / len(worker.bundle)) / 2
+            self._handle_outcomes(worker, task, outcomes)
+        if not worker.num_failures:  # a sick worker is fast
+            self._seconds_per_task = (self._seconds_per_task + done.elapsed_seconds / len(worker.bundle)) / 2
         worker.bundle = []
         self._set_free(worker)
         self._observer.timed(done.seconds)
@@ -215,22 +254,20 @@ class RayExecutor(WorkerPool):
 
     def _handle_exit(self, worker: WorkerHandle, reason: str) -> None:
         """Retry the tasks of a dead worker. All of them are suspects, unless its node is gone."""
-        is_node_lost = worker.node not in [node["NodeID"] for node in self._nodes()]
+        is_node_lost = worker.site not in [node["NodeID"] for node in self._nodes()]
         bundle, worker.bundle = worker.bundle, []
         self._on_worker_lost(bundle)
         suspects = [] if is_node_lost else bundle
-        self._retried.extend(self._select_retries(bundle, suspects, reason))
+        self._requeue(worker, bundle, suspects, reason)
         others = f" and {len(bundle) - 1} more" if len(bundle) > 1 else ""
         log.warning("%s%s: the worker died (%s)", escape_unprintable(bundle[0].location), others, reason)
         self._await_ready(worker)
 
     def _remove(self, worker: WorkerHandle, reason: str, *, is_permanent: bool = True) -> None:
         """Drop a worker that cannot start. Raises VideoFeaturesError if the last one fails permanently."""
-        self._retried.extend(self._select_retries(worker.bundle, [], reason))
-        self._workers.remove(worker)
-        self._ray.kill(worker.actor)
+        self._discard(worker)
         if is_permanent:
-            self._start_failures.append(reason)
+            self._num_given_up += 1
         if is_permanent and not self._workers:
             raise VideoFeaturesError(f"no worker can start on the Ray cluster: {reason}")
         next_step = "continuing with the other workers" if is_permanent else "requesting another worker"

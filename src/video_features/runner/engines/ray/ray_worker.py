@@ -11,20 +11,22 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from ...._utils.logs import PACKAGE, route_hub_logs
 from ....errors import OutputError
 from ....inputs.videos import Task
 from ....results import Outcome
 from ....runtimes.devices import choose_device
 from ...video_processor import VideoProcessor, WorkerConfig
 from ..base import Completed, Observer
+from ..channel import LogForwarder, LogMessage
 from ..executor_factory import create_local_executor
-from ..worker_loop import LogForwarder, LogMessage
 
 
 @dataclass(frozen=True)
 class WorkerReady:
     node: str  # Ray's node ID
     logged: list[LogMessage]  # since the previous reply
+    name: str = ""  # the host and the process
 
 
 @dataclass(frozen=True)
@@ -41,9 +43,11 @@ class RayWorker:
     Args:
         cpus: The number of CPU threads to use, rounded down.
         folder: The working directory for relative paths. Ignored if it does not exist on this machine.
+        is_verbose: Whether the driver wants the log messages of the level DEBUG.
     """
 
-    def __init__(self, config: WorkerConfig, cpus: float, folder: str) -> None:
+    def __init__(self, config: WorkerConfig, cpus: float, folder: str, is_verbose: bool = False) -> None:
+        self._is_verbose = is_verbose
         self._config = config
         self._cpus = cpus
         self._folder = folder
@@ -55,14 +59,17 @@ class RayWorker:
         import ray
 
         self._initialize()
-        return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged())
+        name = f"{socket.gethostname()}:{os.getpid()}"
+        return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged(), name)
 
     def _initialize(self) -> None:
         """Set up logging and the working directory, check the output folder, and create the executor."""
         forwarder = LogForwarder(self._logged.append)
         # The stream handler writes to Ray's logs, in case the worker dies before it returns its messages.
         logging.getLogger().handlers = [logging.StreamHandler(), forwarder]
-        logging.getLogger().setLevel(logging.WARNING)  # the driver has already logged the building of the extractors
+        route_hub_logs()
+        # The driver has already logged the building of the extractors.
+        logging.getLogger(PACKAGE).setLevel(logging.DEBUG if self._is_verbose else logging.WARNING)
         with suppress(OSError):
             os.chdir(self._folder)
         self.stop()  # a bundle that Ray reported as lost may still be running

@@ -1,0 +1,48 @@
+"""Logging for a diagnosis, and the logging setup that the commands and their worker processes share."""
+
+from __future__ import annotations
+
+import logging
+import re
+import traceback
+
+from ..errors import escape_unprintable, redact_urls
+
+PACKAGE = __name__.partition(".")[0]
+# HTTP clients also quote pieces of a URL, which `redact_urls` cannot recognize: `/a.mp4?token=…`, `password@host`.
+URL_SECRETS = re.compile(r"""\?[\w.~%-]+=[^\s'"]*|[^\s'"/@]+@(?=[\w\[])""")
+
+
+def is_verbose() -> bool:
+    return logging.getLogger(PACKAGE).isEnabledFor(logging.DEBUG)
+
+
+def log_traceback(log: logging.Logger, title: str, error: BaseException) -> None:
+    """Log an error's traceback at the level DEBUG. Unlike with `exc_info`, no handler sees the secrets of URLs."""
+    if (error.__traceback__ or error.__cause__) and log.isEnabledFor(logging.DEBUG):
+        text = URL_SECRETS.sub("", redact_urls("".join(traceback.format_exception(error))))
+        log.debug("%s:\n%s", escape_unprintable(title), text.rstrip())
+
+
+class _OnceToRoot(logging.Handler):
+    """Hands each distinct message to the root logger's handlers once."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._seen: set[str] = set()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.getMessage() not in self._seen:
+            self._seen.add(record.getMessage())
+            logging.getLogger().handle(record)
+
+
+def route_hub_logs() -> None:
+    """Report each warning of huggingface_hub once, like our own. Only for a process that this package controls.
+
+    The library prints its warnings itself and also passes them on, and the Hub warns every process without a token.
+    """
+    logger = logging.getLogger("huggingface_hub")
+    logger.handlers = [_OnceToRoot()]
+    logger.propagate = False
+    logger.addHandler = lambda hdlr: None  # type: ignore[method-assign]  # it adds its handler when it is imported

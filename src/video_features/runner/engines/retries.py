@@ -1,0 +1,116 @@
+"""Tells a sick worker from a bad video, by giving the video to another worker.
+
+    a.mp4 fails on worker 1, in a way that the worker may have caused
+    ├─ worker 2 gets through it    a strike against worker 1; three strikes in a row retire it
+    └─ the others fail on it too   a.mp4 fails, and nothing is held against the workers
+
+A worker whose last three failures are still undecided takes no new videos, so it cannot drain the queue.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+
+from ...errors import escape_unprintable
+from ...inputs.videos import Task
+from ...results import Outcome
+
+MAX_STRIKES = 3
+MAX_WORKERS_PER_VIDEO = 8  # on a large cluster, a bad video must not visit every worker
+
+
+def may_be_workers_fault(outcome: Outcome) -> bool:
+    return outcome.fault in ("storage", "model")
+
+
+def describe_cause(outcome: Outcome) -> str:
+    """Return the reason of a failure without the video's location."""
+    return outcome.reason.removeprefix(f"{escape_unprintable(outcome.location)}: ")
+
+
+@dataclass(eq=False, kw_only=True)
+class Worker:
+    """A worker's record since its last success.
+
+    Attributes:
+        name: For messages.
+        site: What it shares with other workers, and fails together with them: its device, or its machine.
+        undecided: The indices of the tasks that it has failed, and that are being tried elsewhere.
+        strikes: How many tasks that it has failed were no problem for another worker.
+        last_failure: The cause of its latest failure.
+    """
+
+    name: str = ""
+    site: str = ""
+    undecided: set[int] = field(default_factory=set)
+    strikes: int = 0
+    last_failure: str = ""
+
+    @property
+    def num_failures(self) -> int:
+        return len(self.undecided) + self.strikes
+
+    @property
+    def takes_new_tasks(self) -> bool:
+        return not self.undecided or self.num_failures < MAX_STRIKES
+
+    def clear_record(self) -> None:
+        self.undecided.clear()
+        self.strikes = 0
+
+
+class RetryQueue:
+    """The tasks that wait for another attempt, and the workers that each has failed on."""
+
+    def __init__(self) -> None:
+        self._tasks: deque[Task] = deque()
+        self._failed_on: dict[int, list[Worker]] = {}  # by task index
+
+    def __len__(self) -> int:
+        return len(self._tasks)
+
+    def extend(self, tasks: Iterable[Task]) -> None:
+        self._tasks.extend(tasks)
+
+    def note_failure(self, task: Task, worker: Worker, cause: str) -> None:
+        self._failed_on.setdefault(task.index, []).append(worker)
+        worker.undecided.add(task.index)
+        worker.last_failure = cause
+
+    def has_untried(self, task: Task, workers: Sequence[Worker]) -> bool:
+        """Return whether one of the workers should still try a task."""
+        failed_on = self._failed_on.get(task.index, [])
+        return len(failed_on) < MAX_WORKERS_PER_VIDEO and any(worker not in failed_on for worker in workers)
+
+    def find(self, worker: Worker, workers: Sequence[Worker]) -> Task | None:
+        """Return a task for which none of the workers has better prospects than `worker`."""
+        for task in self._tasks:
+            rank = self._rank(task, worker)
+            if all(rank <= self._rank(task, other) for other in workers):
+                return task
+        return None
+
+    def take(self, worker: Worker, workers: Sequence[Worker]) -> Task | None:
+        """Remove and return the task that `find` returns."""
+        task = self.find(worker, workers)
+        if task is not None:
+            self._tasks.remove(task)
+        return task
+
+    def settle(self, task: Task, *, is_workers_fault: bool) -> None:
+        """Forget a finished task. If the workers that failed it are at fault, each gets a strike."""
+        for worker in self._failed_on.pop(task.index, []):
+            if task.index in worker.undecided:  # unless it has succeeded since
+                worker.undecided.remove(task.index)
+                if is_workers_fault:
+                    worker.strikes += 1
+
+    def _rank(self, task: Task, worker: Worker) -> tuple[bool, ...]:
+        """Order the workers for a task, best first: untried, then without failures, then on another site."""
+        failed_on = self._failed_on.get(task.index)
+        if not failed_on:  # its worker died of another task
+            return (not worker.takes_new_tasks,)
+        is_site_tried = any(other.site == worker.site for other in failed_on)
+        return worker in failed_on, worker.num_failures > 0, is_site_tried

@@ -1,0 +1,92 @@
+"""Stops a run that cannot compute, instead of letting it fail every video.
+
+Within a run, `engines/retries.py` moves videos away from a sick worker. This module judges the run as a whole.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+
+from ..errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable
+from ..inputs.videos import Task
+from ..outputs.provenance import Provenance
+from ..outputs.run_log import LoggedOutcome, RunLog
+from ..results import Outcome
+from .engines.retries import MAX_STRIKES, describe_cause, may_be_workers_fault
+
+MAX_FAILED_STARTS = 8  # videos that a model may fail on before it has run once
+MAX_WATCHED_FAILURES = 16  # videos that are looked up in the log after each further failure
+
+
+class RunHealth:
+    """Follows the outcomes of a run.
+
+    Args:
+        provenance: By extractor name.
+        run_log: The log of the output folder, if there is one.
+        shares_videos: Whether other runs take the videos that this one fails.
+    """
+
+    def __init__(self, provenance: Mapping[str, Provenance], run_log: RunLog | None, *, shares_videos: bool) -> None:
+        self._provenance = provenance
+        self._run_log = run_log
+        self._shares_videos = shares_videos
+        self._has_run: set[str] = set()  # extractor names, like the keys below
+        self._failed_starts: Counter[str] = Counter()
+        # The first failed tasks since the last success, each with what the log had for it until then.
+        self._failed: defaultdict[str, list[tuple[Task, LoggedOutcome | None]]] = defaultdict(list)
+        self._stop_reason: str | None = None
+
+    def add(self, task: Task, outcomes: Sequence[Outcome]) -> None:
+        """Note the outcomes of a task, before they are logged."""
+        for outcome in outcomes:
+            name = outcome.extractor_name
+            if outcome.status == "done" and not outcome.reason:  # one with a reason was copied, not computed
+                self._has_run.add(name)
+                self._failed.pop(name, None)
+            if outcome.fault == "model" and name not in self._has_run:
+                self._add_failed_start(task, outcome)
+            if may_be_workers_fault(outcome) and self._shares_videos:
+                self._compare_with_other_runs(task, outcome)
+
+    def check(self) -> None:
+        """Raise VideoFeaturesError if the run should stop."""
+        if self._stop_reason is not None:
+            raise VideoFeaturesError(self._stop_reason)
+
+    def _add_failed_start(self, task: Task, outcome: Outcome) -> None:
+        name = outcome.extractor_name
+        # Videos that have failed before do not count. They may be too large, and a rerun must get past them.
+        logged = self._get_logged(task, name)
+        if logged is None or logged.status != "failed":
+            self._failed_starts[name] += 1
+        if self._failed_starts[name] == MAX_FAILED_STARTS:
+            rerun_hint = "" if self._run_log is None else "; if only these videos are at fault, a rerun gets past them"
+            self._stop_reason = (
+                f"{escape_unprintable(name)} cannot run here: it failed on each of the first {MAX_FAILED_STARTS} "
+                f"videos, with every worker ({describe_cause(outcome)}){TRACEBACK_HINT}{rerun_hint}"
+            )
+
+    def _compare_with_other_runs(self, task: Task, outcome: Outcome) -> None:
+        name = outcome.extractor_name
+        failed = self._failed[name]
+        logged_now = self._get_logged(task, name)
+        num_done_elsewhere = 0
+        for earlier, logged_before in failed:
+            logged = self._get_logged(earlier, name, reread=False)
+            if logged is not None and logged is not logged_before and logged.status == "done":
+                num_done_elsewhere += 1
+        if num_done_elsewhere >= MAX_STRIKES:
+            self._stop_reason = (
+                f"this run keeps failing on videos that other runs extract ({describe_cause(outcome)}), so it leaves "
+                "the rest to them; check the devices and mounts of this machine"
+            )
+        if len(failed) < MAX_WATCHED_FAILURES:
+            failed.append((task, logged_now))
+
+    def _get_logged(self, task: Task, name: str, *, reread: bool = True) -> LoggedOutcome | None:
+        if self._run_log is None:
+            return None
+        provenance = self._provenance[name]
+        return self._run_log.get_latest_outcome(provenance.feature, provenance.model_name, task.video, reread=reread)
