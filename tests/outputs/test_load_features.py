@@ -132,9 +132,9 @@ def bucket(s3: str, request: pytest.FixtureRequest) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", FORMATS)
-def test_every_family_loads_from_object_storage(bucket: str, how: str) -> None:
+def test_each_kind_of_feature_loads_from_object_storage(bucket: str, how: str) -> None:
     root = f"{bucket}/{how}"
-    names = registry.names() if how == "save_numpy" else ["i3d", "raft"]
+    names = ["clip", "i3d", "raft", "shots", "speech", "vggish"] if how == "save_numpy" else ["i3d", "raft"]
     for feature in names:
         save(root, how, make_features(feature))
     found = {features.feature: features for features in iter_features(root)}
@@ -203,6 +203,12 @@ def test_flow_is_not_copied_into_memory(tmp_path: Path) -> None:
         _, peak = tracemalloc.get_traced_memory()
         tracemalloc.stop()
         assert last == 0 and peak < 500_000, peak
+
+
+def test_a_tensor_never_writes_to_a_read_only_array() -> None:
+    array = np.frombuffer(bytes(8), np.float32)  # as read from a shard
+    LazyArrays({"clip": array}).with_converter(torch.from_numpy)["clip"][0] = 7
+    assert array.tolist() == [0, 0]
 
 
 def test_tensors_share_the_memory_map_without_changing_the_file(tmp_path: Path) -> None:

@@ -63,8 +63,6 @@ VALUES = st.one_of(
     st.floats(1e-3, 1e3).map(np.float32) | st.integers(-5, 5).map(np.int64),
 )
 
-pytestmark = pytest.mark.slow
-
 
 def numbers(cls: type) -> dict[str, Any]:
     """{name: type} of the settings that are numbers."""
@@ -77,6 +75,7 @@ def _fields(cls: Any) -> tuple[dataclasses.Field[Any], ...]:
     return dataclasses.fields(cls)
 
 
+@pytest.mark.slow
 @settings(QUIET, max_examples=250)
 @given(feature=st.sampled_from(registry.names()), data=st.data())
 def test_any_value_is_refused_with_a_reason_or_accepted(feature: str, data: st.DataObject) -> None:
@@ -151,6 +150,7 @@ def typed_values(cls: Any, name: str) -> st.SearchStrategy[Any]:
     return VALUES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("feature", ["colour", "loudness"])
 @settings(QUIET, max_examples=30)
 @given(data=st.data())
@@ -162,12 +162,12 @@ def test_accepted_values_give_an_outcome_with_a_reason(
     owners = {name: owner for owner in (RunSettings, cls) for name in get_setting_names(owner)}
     usable = sorted(owners.keys() - UNAVAILABLE - DEPENDENT - {"output_path"})
     names = data.draw(st.lists(st.sampled_from(usable), unique=True, max_size=4))
-    given = {name: data.draw(typed_values(owners[name], name) | VALUES, name) for name in names}
+    given = {name: data.draw(typed_values(owners[name], name) | VALUES, label=name) for name in names}
     given = {name: value for name, value in given.items() if name not in SMALL or _is_small(name, value)}
-    folder = data.draw(st.none() | st.text(st.characters(exclude_characters="/."), max_size=10), "output_path")
+    folder = data.draw(st.none() | st.text(st.characters(exclude_characters="/."), max_size=10), label="output_path")
     if folder is not None:
         given["output_path"] = second.parent / "out" / folder
-    start, end = (data.draw(st.none() | st.floats() | VALUES, name) for name in ("start_seconds", "end_seconds"))
+    start, end = (data.draw(st.none() | st.floats() | VALUES, label=name) for name in ("start_seconds", "end_seconds"))
     try:
         outcomes = list(extract(Video(second, start, end), feature, device="cpu", **given))
     except VideoFeaturesError as error:
@@ -184,6 +184,7 @@ def _is_small(name: str, value: Any) -> bool:
         return True  # refused
 
 
+@pytest.mark.slow
 @QUIET
 @given(start=VALUES, end=VALUES)
 @example(start="", end=None)
@@ -200,6 +201,7 @@ def test_any_time_range_is_refused_with_a_reason_or_accepted(start: Any, end: An
     assert video.location.startswith("a.mp4") and video.named("a")
 
 
+@pytest.mark.slow
 @QUIET
 @given(cell=st.sampled_from(ODD_TEXTS) | st.text(max_size=20))
 def test_any_cell_of_a_list_is_refused_with_a_reason_or_accepted(cell: str, tmp_path: Path) -> None:

@@ -74,7 +74,8 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
 
     def read(self, key: str, steps: slice | npt.NDArray[np.intp] = slice(None)) -> npt.NDArray[Any]:
         """Return time steps as a writable NumPy array, without the converter. Writing never changes a file."""
-        array = self.with_converter(np.asarray)[key][steps]  # with a converter, memory maps are copy-on-write
+        whole = self.with_converter(np.asarray)._get_array(key)  # with a converter, memory maps are copy-on-write
+        array = np.asarray(whole)[steps]
         is_small_map = key not in self._arrays and array.nbytes < MIN_MAPPED_BYTES
         return array.copy() if is_small_map or not array.flags.writeable else array
 
@@ -82,8 +83,10 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return self.convert(self._get_array(key))
 
     def convert(self, array: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        """Apply the converter, if there is one."""
-        return array if self._convert is None else self._convert(array)
+        """Apply the converter, if there is one. A read-only array is copied first: tensors are always writable."""
+        if self._convert is None:
+            return array
+        return self._convert(array if array.flags.writeable else array.copy())
 
     def _get_array(self, key: str) -> npt.NDArray[Any]:
         key = self.aliases.get(key, key)
