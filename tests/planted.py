@@ -3,6 +3,7 @@
     python tests/planted.py                  # all faults; takes minutes
     python tests/planted.py --only audio     # those with `audio` in their name or file
 
+Each fault first meets the tests of `make test`, without the ffmpeg command, and only then the rest of `make test-all`.
 Run it after deleting or merging tests. It first checks that every fault still matches the source.
 """
 
@@ -21,6 +22,9 @@ from typing import NamedTuple
 ROOT = Path(__file__).parents[1]
 SOURCE = "src/video_features"
 LIBRARIES = ["pytest", "torch", "torchvision", "timm", "open_clip", "av", "openvino", "pandas"]  # seconds each time
+# The selections of the Makefile.
+QUICK, SLOW = "not slow and not downloads", "slow or downloads"
+NO_TESTS_SELECTED = 5  # pytest's exit status
 
 
 class Fault(NamedTuple):
@@ -562,24 +566,26 @@ def problems() -> list[str]:
     return found
 
 
-def first_failure(copy: Path, fault: Fault) -> str:
+def first_failure(copy: Path, fault: Fault, markers: str) -> str:
     """Plant a fault in a copy of the repository. Return the first test that fails, or "" if none does."""
     file, output = copy / SOURCE / fault.file, copy / "output.txt"
     intact = file.read_text(encoding="utf-8")
     file.write_text(intact.replace(fault.text, fault.replacement), encoding="utf-8")
-    process = multiprocessing.Process(target=run_tests, args=(copy, fault.tests, output))
+    process = multiprocessing.Process(target=run_tests, args=(copy, fault.tests, markers, output))
     process.start()
     process.join()
     file.write_text(intact, encoding="utf-8")
     text = output.read_text(encoding="utf-8", errors="replace")
     failure = re.search(r"^(?:FAILED|ERROR) (\S+)", text, re.MULTILINE)
+    if process.exitcode == NO_TESTS_SELECTED:
+        return ""
     if process.exitcode not in (0, 1) or (failure is None) != (process.exitcode == 0):
         print(f"pytest could not run:\n{text}")
         return ""
     return "" if failure is None else failure[1]
 
 
-def run_tests(copy: Path, tests: str, output: Path) -> None:
+def run_tests(copy: Path, tests: str, markers: str, output: Path) -> None:
     """Run tests on the source in `copy`, until one fails. The exit status is that of pytest."""
     import pytest
 
@@ -588,9 +594,12 @@ def run_tests(copy: Path, tests: str, output: Path) -> None:
         os.dup2(file.fileno(), 2)
     os.chdir(copy / "tests")
     os.environ["PYTHONPATH"] = str(copy / "src")
+    if markers == QUICK:
+        folders = [folder for folder in os.get_exec_path() if not shutil.which("ffmpeg", path=folder)]
+        os.environ["PATH"] = os.pathsep.join(folders)
     own = str(ROOT / "src"), str(ROOT / "tests")  # not the packages, which may be in a folder of the repository
     sys.path[:] = [str(copy / "src"), *(path for path in sys.path if not path.startswith(own))]
-    sys.exit(int(pytest.main(["-x", "--tb=no", "-rfE", "-p", "no:cacheprovider", *tests.split()])))
+    sys.exit(int(pytest.main(["-x", "--tb=no", "-rfE", "-p", "no:cacheprovider", "-m", markers, *tests.split()])))
 
 
 def main() -> None:
@@ -601,16 +610,23 @@ def main() -> None:
         sys.exit("\n".join(stale))
     multiprocessing.set_start_method("forkserver")
     multiprocessing.set_forkserver_preload(LIBRARIES)
-    missed = []
+    faults = [fault for fault in FAULTS if re.search(only, f"{fault.name} {fault.file}")]
+    missed_by_quick, missed = [], []
     with tempfile.TemporaryDirectory() as folder:
         left_out = shutil.ignore_patterns(".*", "__pycache__", "site")
         copy = shutil.copytree(ROOT, Path(folder, "repository"), ignore=left_out)
-        for fault in (fault for fault in FAULTS if re.search(only, f"{fault.name} {fault.file}")):
-            test = first_failure(copy, fault)
+        for fault in faults:
+            test = first_failure(copy, fault, QUICK)
+            if not test:
+                missed_by_quick.append(fault)
+                test = first_failure(copy, fault, SLOW)
+            if not test:
+                missed.append(fault)
             print(f"{fault.name}: {test or 'NOT FOUND'}", flush=True)
-            missed += [] if test else [fault]
-    for fault in missed:
-        print(f"not found: {fault.name} ({fault.file})")
+    for target, not_found in (("make test", missed_by_quick), ("make test-all", missed)):
+        print(f"\n`{target}` finds {len(faults) - len(not_found)} of {len(faults)}")
+        for fault in not_found:
+            print(f"  not found: {fault.name} ({fault.file})")
     sys.exit(bool(missed))
 
 
