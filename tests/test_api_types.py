@@ -143,11 +143,10 @@ def test_a_keyword_that_the_feature_lacks_is_refused(installed_families: None) -
 @pytest.mark.slow
 def test_mypy_rejects_exactly_the_wrong_lines(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT)
-    # Skipping the large libraries, which no public signature uses, saves most of the time.
-    skipped = ",".join(f"{name}.*" for name in ("torch", "transformers", "timm", "ray", "matplotlib", "openvino"))
+    # Skipping the other libraries, which no public signature uses, saves most of the time.
     (tmp_path / "mypy.ini").write_text(
-        f"[mypy]\nstrict = True\nfollow_imports = silent\nmypy_path = {Path(api.__file__).parents[1]}\n"
-        f"[mypy-{skipped}]\nfollow_imports = skip\nfollow_imports_for_stubs = True\n"
+        f"[mypy]\nstrict = True\nfollow_imports = skip\nmypy_path = {Path(api.__file__).parents[1]}\n"
+        "[mypy-video_features.*,numpy.*]\nfollow_imports = silent\n"
     )
     result = subprocess.run([sys.executable, "-m", "mypy", "script.py"], cwd=tmp_path, capture_output=True, text=True)
     rejected = {int(number) for number in re.findall(r"^script\.py:(\d+): error", result.stdout, re.MULTILINE)}

@@ -30,7 +30,6 @@ def read_frames(path: Path, count: int) -> list[npt.NDArray[np.uint8]]:
         return [np.asarray(frame.to_image().resize((160, 96))) for frame in frames]
 
 
-@pytest.mark.slow
 def test_demo_finds_a_cut_and_draws_the_figure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, carphone: Path, bikes: Path
 ) -> None:

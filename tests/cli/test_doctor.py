@@ -51,7 +51,6 @@ def test_missing_extras_and_broken_parts_are_reported(monkeypatch):
     assert "converted models" in output
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_a_model_runs_on_a_generated_clip():
     result = doctor(*LITE0, "--device", "cpu")

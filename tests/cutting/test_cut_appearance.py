@@ -100,10 +100,11 @@ def test_a_change_of_size_within_a_clip(tmp_path: Path) -> None:
 )
 def test_pixels_bit_depth_and_color_tags_are_kept(options: str, tmp_path: Path) -> None:
     ffmpeg(PATTERN, f"-c:v libx264 {options}", source := tmp_path / "a.mp4")
+    tags, pixels = describe(source, "pix_fmt", *COLOR_TAGS), displayed(source, format="rgb48le")
     for clip in (cut_one(source, tmp_path / "clips", crf=0), cut_one(source, tmp_path / "copies", copy=True)):
-        assert describe(clip, "pix_fmt", *COLOR_TAGS) == describe(source, "pix_fmt", *COLOR_TAGS)
-        assert np.abs(displayed(clip, format="rgb48le") - displayed(source, format="rgb48le")).mean() < 128
-    assert describe(cut_one(source, tmp_path / "small", size=32), *COLOR_TAGS) == describe(source, *COLOR_TAGS)
+        assert describe(clip, "pix_fmt", *COLOR_TAGS) == tags
+        assert np.abs(displayed(clip, format="rgb48le") - pixels).mean() < 128
+    assert describe(cut_one(source, tmp_path / "small", size=32), *COLOR_TAGS) == tags[1:]
 
 
 @pytest.mark.parametrize(
@@ -201,9 +202,10 @@ def test_a_copy_keeps_the_aspect_ratio_of_the_container(name: str, options: str,
     ffmpeg(PATTERN, "-f lavfi -i sine=d=0.4", options, plain := tmp_path / f"plain_{name}")
     ffmpeg("-i", plain, f"-c copy -aspect {aspect} -metadata:s:a language=fin", source := tmp_path / name)
     clip = cut_one(source, tmp_path / "copies", copy=True)
-    assert describe(clip, "display_aspect_ratio") == describe(source, "display_aspect_ratio")
-    assert describe(clip, "display_aspect_ratio") != describe(plain, "display_aspect_ratio")
-    assert probe(clip)["streams"][1]["tags"]["language"] == "fin"
+    video, audio = probe(clip)["streams"]
+    assert (video["display_aspect_ratio"],) == describe(source, "display_aspect_ratio")
+    assert (video["display_aspect_ratio"],) != describe(plain, "display_aspect_ratio")
+    assert audio["tags"]["language"] == "fin"
     assert np.array_equal(displayed(clip), displayed(source))
 
 

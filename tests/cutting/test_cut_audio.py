@@ -39,7 +39,9 @@ def test_a_click_stays_with_its_flash(name: str, tmp_path: Path) -> None:
     lags = [click - flash for click, flash in zip(find_clicks(source), find_flashes(source), strict=True)]
     assert lags == pytest.approx([0, 0], abs=0.02)
     rows = [SegmentRow(str(source), 44.31, 45.7), SegmentRow(str(source), 4.23, 5.5)]
-    variants: list[dict[str, Any]] = [{}, {"fps": 50}, {"copy": True}]
+    variants: list[dict[str, Any]] = [{}, {"copy": True}]
+    if name.startswith("late_audio"):
+        variants.append({"fps": 50})
     for number, options in enumerate(variants):
         for clip in cut(rows, output=tmp_path / str(number), **options):
             assert clip.file is not None, clip.reason

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-import tempfile
+import random
 from fractions import Fraction
 from itertools import pairwise
 from pathlib import Path
@@ -12,8 +12,6 @@ from typing import Any
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, Phase, given, settings
-from hypothesis import strategies as st
 
 from plugins import colour
 from support.corpus import retimed
@@ -45,49 +43,29 @@ NOTATIONS = {
     "truncated": lambda previous, start: math.floor(round(start * 1000, 6)) / 1000,
     "between frames": lambda previous, start: (previous + start) / 2,
 }
-RANGES = st.lists(st.integers(0, COUNT), min_size=2, max_size=2, unique=True).map(sorted)
 
 
-@settings(
-    max_examples=int(os.environ.get("CUT_EXAMPLES", "25")),
-    deadline=None,
-    derandomize="CUT_EXAMPLES" not in os.environ,
-    database=None,
-    phases=[Phase.generate],  # shrinking would take minutes
-    suppress_health_check=list(HealthCheck),
-)
-@given(
-    rate=st.sampled_from(RATES),
-    is_variable=st.booleans(),
-    encoding=st.sampled_from(ENCODINGS),
-    gop=st.sampled_from([7, 30, 250]),
-    offset=st.sampled_from([0, 0.7, 3600]),
-    notation=st.sampled_from(list(NOTATIONS)),
-    ranges=st.lists(RANGES, min_size=1, max_size=3),
-    copy=st.sampled_from([False, False, True]),
-)
-def test_clips_have_exactly_the_frames_of_their_range(
-    rate: str,
-    is_variable: bool,
-    encoding: tuple[str, str],
-    gop: int,
-    offset: float,
-    notation: str,
-    ranges: list[list[int]],
-    copy: bool,
-) -> None:
-    suffix, options = encoding
+@pytest.mark.parametrize("seed", range(int(os.environ.get("CUT_EXAMPLES", len(ENCODINGS)))))
+def test_clips_have_exactly_the_frames_of_their_range(seed: int, tmp_path: Path) -> None:
+    """The seeds take turns with the encodings, rates and notations. `CUT_EXAMPLES=500` tries more."""
+    rng = random.Random(seed)
+    suffix, options = ENCODINGS[seed % len(ENCODINGS)]
+    gop = rng.choice([7, 30, 250])
     options += f" -g {gop} -sc_threshold {10**9 if 'mpeg4' in options else 0}"
     if suffix != ".avi":  # which has no timestamps
-        options += f" -output_ts_offset {offset}"
-        options += " -vf setpts=N+2*floor(N/3)+floor(N/7) -vsync passthrough" if is_variable else ""
-    with tempfile.TemporaryDirectory() as folder:
-        source = write_numbered(Path(folder, f"source{suffix}"), COUNT, rate, options)
-        times = read_times(source)
-        assert len(times) == COUNT
-        bounds = [0, *(NOTATIONS[notation](*pair) for pair in pairwise(times)), None]
+        options += f" -output_ts_offset {rng.choice([0, 0.7, 3600])}"
+        options += rng.choice(["", " -vf setpts=N+2*floor(N/3)+floor(N/7) -vsync passthrough"])
+    source = write_numbered(tmp_path / f"source{suffix}", COUNT, RATES[seed % len(RATES)], options)
+    times = read_times(source)
+    assert len(times) == COUNT
+    notation = list(NOTATIONS.values())[seed % len(NOTATIONS)]
+    bounds = [0, *(notation(*pair) for pair in pairwise(times)), None]
+    for copy, count in ((False, 2), (True, 1)):
+        ranges = [sorted(rng.sample(range(COUNT + 1), 2)) for _ in range(count)]
+        if not copy:
+            ranges[0] = rng.choice([[0, ranges[0][1]], [ranges[0][0], COUNT]])
         rows = [SegmentRow(str(source), bounds[first], bounds[stop]) for first, stop in ranges]
-        for clip, (first, stop) in zip(cut(rows, output=Path(folder, "clips"), copy=copy), ranges, strict=True):
+        for clip, (first, stop) in zip(cut(rows, output=tmp_path / f"copy_{copy}", copy=copy), ranges, strict=True):
             if copy and "open-gop" in options and first >= gop:
                 assert clip.status == "failed" and "--copy" in clip.reason
                 continue

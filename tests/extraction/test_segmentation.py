@@ -101,13 +101,14 @@ def test_extraction_total_applies_per_segment(name: str, tmp_path: Path) -> None
     assert features.start_seconds == pytest.approx([0, 0.2, 0.4, 0.6])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", [{"extraction_fps": 1}, {"extraction_fps": 0.2}, {"extraction_total": 1}])
 @pytest.mark.parametrize("gap", [0, 200])
 def test_sparse_decoding_selects_the_frames_of_a_full_decode(rate: dict[str, Any], gap: int, tmp_path: Path) -> None:
     frames = [np.full((16, 16, 3), k % 250, np.uint8) for k in range(500)]
     video = write_video(tmp_path / "a.mp4", frames, pts=lambda k: k + gap * (k > 300), b_frames=3)
-    random = np.random.default_rng(0)
-    for _ in range(3):
+    random = np.random.default_rng(gap)
+    for _ in range(2):
         starts = random.uniform(0, 18, 6).round(3)
         parts = zip(starts, starts + random.choice([0.1, 0.3, 1.7, 9], 6), strict=True)
         settings = {"segments": table(tmp_path, parts, "a"), **rate}

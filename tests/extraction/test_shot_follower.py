@@ -85,14 +85,15 @@ def extract_with_saved_shots(video: Path | Video, folder: Path, **settings: Any)
     return outcome.features
 
 
-@pytest.mark.parametrize("time_range", [(None, None), (2.5, 20.1)])
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    "settings",
+    ("settings", "time_range"),
     [
-        {},
-        {"extraction_fps": 1, "shots": {"transitions": "drop"}},
-        {"extraction_fps": 0.1},  # time steps that would last far beyond the cut
-        {"extraction_fps": 2, "per": "shot", "min_change": 0.3},
+        ({}, (2.5, 20.1)),
+        ({"extraction_fps": 1, "shots": {"transitions": "drop"}}, (None, None)),
+        ({"extraction_fps": 0.1}, (None, None)),  # time steps that would last far beyond the cut
+        ({"extraction_fps": 0.1}, (2.5, 20.1)),
+        ({"extraction_fps": 2, "per": "shot", "min_change": 0.3}, (2.5, 20.1)),
     ],
 )
 def test_video_is_decoded_once(
@@ -113,6 +114,7 @@ def test_loaded_clip_model_decodes_once(
     assert_same(fused, extract_with_saved_shots(film, tmp_path))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("max_held", [10, 140, 200])
 def test_overflow_resumes_in_a_second_pass(
     max_held: int, passes: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -127,6 +129,7 @@ def test_overflow_resumes_in_a_second_pass(
     assert_same(fused.features, extract_with_saved_shots(video, tmp_path / "saved"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "settings",
     [

@@ -11,6 +11,7 @@ import pytest
 from opentimelineio import adapters, opentime
 
 from support.media_files import gray_frames, write_video
+from support.numbered_frames import cut_before
 from video_features import SettingsError, convert, extract, read_list
 from video_features.outputs.segments import SegmentRow, render_segments
 
@@ -139,7 +140,8 @@ def test_timecodes_are_mapped_into_the_file(start: str, text: str, tmp_path: Pat
 
 
 @pytest.mark.slow
-def test_more_than_999_shots_at_120_fps(tmp_path: Path) -> None:
+def test_more_than_999_shots_at_120_fps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    cut_before(monkeypatch, [])
     fps, (frame,) = Fraction(120), gray_frames(1)
     video = write_video(tmp_path / "a.mp4", [frame] * 1010, fps=fps)
     list(extract(video, "shots", max_seconds=0.00834, output_path=tmp_path / "out"))

@@ -34,8 +34,6 @@ from video_features.runtimes.devices import Device
 from video_features.settings import ClipSettings, FeatureSettings, FrameSettings
 from video_features.weights import Weights
 
-pytestmark = pytest.mark.slow
-
 COUNT = 100  # frames per video, at 25 fps if the rate is constant; most videos have a keyframe every 10 frames
 TENTH = Fraction(1, 10)
 ONE = Window()
@@ -72,7 +70,7 @@ def extractor(
 
 
 def frames(folder: Path, **settings: Any) -> Extractor:
-    return extractor(folder, FrameSettings(batch_size=1, **settings))
+    return extractor(folder, FrameSettings(batch_size=16, **settings))
 
 
 def samples(folder: Path, *, hop: Fraction = TENTH, tail: str = "drop") -> Extractor:
@@ -265,6 +263,7 @@ def segments_of(starts: Sequence[float]) -> list[Segment]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WRITE)
 def test_frames_match_a_full_decode_with_minimal_decoding(
     video: Callable[[str], Path], folder: Path, decoded: dict[str, int], name: str
@@ -290,6 +289,7 @@ def test_frames_match_a_full_decode_with_minimal_decoding(
         assert 5 < decoded["video"] < 5 + 10 + 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "fps"),
     [
@@ -327,6 +327,7 @@ def test_tick_selects_the_frame_displayed_before_the_segment(video: Callable[[st
     assert all(np.array_equal(embedding, whole.values["given"][30]) for embedding in found.values["given"])
 
 
+@pytest.mark.slow
 def test_fixture_videos_have_the_intended_properties(video: Callable[[str], Path]) -> None:
     for name in ("open.mp4", "open.mkv", "hevc.mp4"):
         with av.open(str(video(name))) as container:
@@ -418,6 +419,7 @@ AUDIO_FILES: dict[str, Callable[[Path], Path]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", AUDIO_FILES)
 def test_audio_matches_a_full_decode(
     folder: Path, decoded: dict[str, int], caplog: pytest.LogCaptureFixture, name: str

@@ -20,7 +20,7 @@ from support.media_files import gray_frames, tones, write_audio, write_video
 from support.mutations import boxes
 from video_features import Features, Outcome, extract, plan
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
+pytestmark = pytest.mark.usefixtures("installed_families")
 
 FRAME_COUNT = 40
 
@@ -133,7 +133,7 @@ def misleading(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, in
     return write(tmp_path / request.param), first
 
 
-@pytest.mark.parametrize("total", [1, 2, 5])
+@pytest.mark.parametrize("total", [pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.slow), 5])
 def test_extraction_total_is_spread_over_the_displayed_frames(misleading: tuple[Path, int], total: int) -> None:
     video, first = misleading
     every = extracted(video).features
@@ -149,6 +149,7 @@ def test_extraction_total_is_spread_over_the_displayed_frames(misleading: tuple[
     assert np.abs(np.array(frame_indices(found)) - expected).max() <= 1
 
 
+@pytest.mark.slow
 def test_uncountable_video_does_not_fail_audio_features(tmp_path: Path) -> None:
     audio, frames = tmp_path / "0.m4a", tmp_path / "1.mp4"
     write_audio(audio, tones(1.6, 44_100), rate=44_100, codec="aac")
@@ -166,6 +167,7 @@ def test_uncountable_video_does_not_fail_audio_features(tmp_path: Path) -> None:
         assert loudness.status == "done"
 
 
+@pytest.mark.slow
 def test_fps_is_the_real_average_in_extraction_and_dry_run(misleading: tuple[Path, int]) -> None:
     video, first = misleading
     features = extracted(video).features
@@ -182,6 +184,7 @@ def test_fps_is_the_real_average_in_extraction_and_dry_run(misleading: tuple[Pat
     assert planned.frames["colour"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "warning"),
     [
@@ -202,11 +205,13 @@ def test_wrong_header_is_reported(tmp_path: Path, name: str, warning: str, caplo
     assert json.loads(line.read_text().splitlines()[-1])["warnings"] == [text]
 
 
+@pytest.mark.slow
 def test_correct_header_gives_no_warning(bikes: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert extracted(bikes).warnings == extracted(bikes, extraction_total=3).warnings == ()
     assert not caplog.messages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rate", "num_frames"), [(Fraction(1, 30), 4), (Fraction(1, 9), 6)])
 def test_a_slow_video_has_no_gaps(tmp_path: Path, rate: Fraction, num_frames: int) -> None:
     video = write_video(tmp_path / "slides.mp4", gray_frames(num_frames), fps=rate)
@@ -214,6 +219,7 @@ def test_a_slow_video_has_no_gaps(tmp_path: Path, rate: Fraction, num_frames: in
     assert outcome.features is not None and len(outcome.features) == num_frames / rate and outcome.warnings == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.mkv", "a.mp4", "a.mov"])
 def test_a_slideshow_with_b_frames_is_not_truncated(tmp_path: Path, name: str) -> None:
     video = write_video(tmp_path / name, gray_frames(6), fps=Fraction(1, 10), b_frames=2)
@@ -224,6 +230,7 @@ def test_a_slideshow_with_b_frames_is_not_truncated(tmp_path: Path, name: str) -
     assert planned.frames["colour"] == 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("total", [4, 8, 30])
 def test_extraction_total_with_few_long_frames(tmp_path: Path, total: int) -> None:
     video = write_video(tmp_path / "a.mkv", gray_frames(4), pts=[0, 5 * 25, 17 * 25, 20 * 25].__getitem__)
@@ -231,12 +238,14 @@ def test_extraction_total_with_few_long_frames(tmp_path: Path, total: int) -> No
     assert found is not None and found.start_seconds == pytest.approx(np.arange(total) * 20.04 / total, abs=0.05)
 
 
+@pytest.mark.slow
 def test_last_frame_duration_is_not_mistaken_for_damage(tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(4), pts=[0, 5 * 25, 17 * 25, 20 * 25].__getitem__)
     features = extracted(video).features
     assert features is not None and frame_indices(features) == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_varying_rate_with_b_frames_gives_no_warning(tmp_path: Path, seed: int) -> None:
     steps = random.Random(seed).choices([1, 1, 1, 2, 5, 15], k=FRAME_COUNT)
@@ -248,6 +257,7 @@ def test_a_varying_rate_with_b_frames_gives_no_warning(tmp_path: Path, seed: int
     assert not [text for text in found if text.startswith("the video header")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.m4a", "a.mov", "a.mp4"])
 def test_audio_with_a_wrong_time_base_fails(tmp_path: Path, name: str) -> None:
     video = write_audio(tmp_path / name, tones(3), codec="aac")

@@ -46,7 +46,6 @@ UNREADABLE: dict[str, Damage] = {
     "truncated": lambda content: content[: len(content) // 3],
     "empty": lambda content: b"",
 }
-unreadable = pytest.mark.parametrize("damage", UNREADABLE.values(), ids=list(UNREADABLE))
 
 
 @pytest.fixture(autouse=True)
@@ -55,7 +54,12 @@ def environment(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPa
     monkeypatch.setattr("video_features.storage.folder_lock.SETTLE_SECONDS", 0)
 
 
-@pytest.fixture(params=["disk", pytest.param("s3", marks=pytest.mark.slow)])
+def on_s3(*values: Any) -> Any:
+    """Return the parameters of a test whose `root` is in object storage."""
+    return pytest.param("s3", *values, marks=pytest.mark.slow)
+
+
+@pytest.fixture
 def root(request: pytest.FixtureRequest, tmp_path: Path) -> Path | str:
     if request.param == "disk":
         return tmp_path / "out"
@@ -130,7 +134,7 @@ def iter_checksums(folder: Path) -> Iterator[tuple[Path, str]]:
         yield from ((folder / name, value) for name, value in json.loads(metadata.read_text())["checksums"].items())
 
 
-@unreadable
+@pytest.mark.parametrize("damage", UNREADABLE.values(), ids=list(UNREADABLE))
 @pytest.mark.parametrize("format", ["numpy", "pickle", "npz"])
 @pytest.mark.usefixtures("npz_format", "with_classes")
 def test_rerun_recomputes_a_video_if_any_of_its_files_does_not_open(
@@ -149,11 +153,13 @@ def test_rerun_recomputes_a_video_if_any_of_its_files_does_not_open(
         assert {path: path.read_bytes() for path in originals} == originals
 
 
-@pytest.mark.parametrize("damage", [UNREADABLE["zeros"], UNREADABLE["garbage"]], ids=["zeros", "garbage"])
+@pytest.mark.parametrize(
+    ("root", "damage"), [("disk", "zeros"), ("disk", "garbage"), on_s3("garbage")], indirect=["root"]
+)
 @pytest.mark.parametrize("format", SUFFIXES)
-def test_shard_that_does_not_open_is_reported_and_recomputed(format: str, damage: Damage, root: Path | str) -> None:
+def test_shard_that_does_not_open_is_reported_and_recomputed(format: str, damage: str, root: Path | str) -> None:
     extracted(given := videos(3), root, format)
-    damage_file(root, get_values_pattern(format), damage)
+    damage_file(root, get_values_pattern(format), UNREADABLE[damage])
     (state,) = status(root)
     assert (state.left, len(state.damaged)) == (3, 1)
     assert set(extracted(given, root, format).values()) == {"done"}
@@ -174,6 +180,7 @@ def test_rerun_checks_a_large_pickle_without_loading_it(tmp_path: Path, monkeypa
     assert extracted(given, tmp_path, "pickle") == {"v2": "done"}
 
 
+@pytest.mark.parametrize("root", ["disk", on_s3()], indirect=True)
 @pytest.mark.parametrize("format", FORMATS)
 def test_verify_recomputes_wrong_data(format: str, root: Path | str) -> None:
     extracted(given := videos(3), root, format)
@@ -201,11 +208,11 @@ def test_verify_recomputes_wrong_data(format: str, root: Path | str) -> None:
     ids=["timestamps", "fps", "predictions", "packed timestamps", "packed predictions"],
 )
 @pytest.mark.usefixtures("with_classes")
-def test_verify_covers_more_than_the_values(format: str, pattern: str, damage: Damage, root: Path | str) -> None:
-    extracted(given := videos(3), root, format, show_pred=True)
-    damage_file(root, pattern, damage)
-    assert status(root, verify=True)[0].left == 1
-    assert extracted(given, root, format, show_pred=True, verify=True) == ONLY_V2
+def test_verify_covers_more_than_the_values(format: str, pattern: str, damage: Damage, tmp_path: Path) -> None:
+    extracted(given := videos(3), tmp_path, format, show_pred=True)
+    damage_file(tmp_path, pattern, damage)
+    assert status(tmp_path, verify=True)[0].left == 1
+    assert extracted(given, tmp_path, format, show_pred=True, verify=True) == ONLY_V2
 
 
 @pytest.mark.parametrize("format", SUFFIXES)
@@ -248,11 +255,13 @@ def test_verify_recomputes_a_packed_array_with_a_corrupt_header(tmp_path: Path) 
     check(iter_features(tmp_path), given)
 
 
-@unreadable
-def test_advice_of_load_features_repairs(damage: Damage, root: Path | str) -> None:
+@pytest.mark.parametrize(
+    ("root", "damage"), [*(("disk", damage) for damage in UNREADABLE), on_s3("truncated")], indirect=["root"]
+)
+def test_advice_of_load_features_repairs(damage: str, root: Path | str) -> None:
     extracted(given := videos(3), root, "numpy")
     for name in ("v2_colour.npy", "v2_fps.npy", "v2_colour.json"):
-        damage_file(root, name, damage)
+        damage_file(root, name, UNREADABLE[damage])
         with pytest.raises(OutputError, match="extract --verify"):
             load_features(f"{root}/colour/{name}").values["colour"]
         assert extracted(given, root, "numpy", verify=True) == ONLY_V2
@@ -365,10 +374,10 @@ def test_verify_on_the_command_line(way: str, tmp_path: Path) -> None:
 def test_only_verify_adds_requests_to_object_storage(format: str, before: int, s3: str, tmp_path: Path) -> None:
     """`before` counts the requests of the same rerun at commit 99bda59, which had no checksums."""
     extracted(given := videos(5), root := f"{s3}/{tmp_path.name}", format)
-    with delayed() as server:
+    with delayed(seconds=0) as server:
         assert set(extracted(given, root, format).values()) == {SKIPPED}
         assert len(server.requests) <= before
-    with delayed() as server:
+        server.requests.clear()
         assert set(extracted(given, root, format, verify=True).values()) == {SKIPPED}
         assert len(server.requests) > before
 

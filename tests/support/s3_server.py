@@ -38,6 +38,8 @@ def served() -> Iterator[str]:
     server.start()
     host, port = server.get_host_and_port()
     with pytest.MonkeyPatch.context() as patch:
+        # Or moto lists its package folder for every request, which is a sixth of the work.
+        patch.setattr("moto.backends.list_of_moto_modules", lambda: ["s3", "s3bucket_path"])
         patch.setenv("AWS_ENDPOINT_URL", f"http://{host}:{port}")
         for name, value in {"ACCESS_KEY_ID": "me", "SECRET_ACCESS_KEY": "mine", "DEFAULT_REGION": "us-east-1"}.items():
             patch.setenv(f"AWS_{name}", value)
@@ -50,7 +52,7 @@ class Delays(http.server.BaseHTTPRequestHandler):
     """A proxy for the S3 server that adds latency, and logs the request lines."""
 
     protocol_version = "HTTP/1.1"
-    seconds = 0.03
+    seconds = 0.0
     requests: ClassVar[list[str]] = []
     at_once = most_at_once = awaited_at_once = 0
     counting = threading.Condition()
@@ -87,12 +89,12 @@ class Delays(http.server.BaseHTTPRequestHandler):
 
 
 @contextmanager
-def delayed(awaited_at_once: int = 0) -> Iterator[type[Delays]]:
-    """Let the S3 server of `served` answer after 30 ms, and yield what counts its requests.
+def delayed(awaited_at_once: int = 0, seconds: float = 0.03) -> Iterator[type[Delays]]:
+    """Let the S3 server of `served` answer after `seconds`, and yield what counts its requests.
 
     Until `awaited_at_once` requests have overlapped, each waits up to a second longer, for a slow client.
     """
-    Delays.awaited_at_once = awaited_at_once
+    Delays.awaited_at_once, Delays.seconds = awaited_at_once, seconds
     Delays.server_address = os.environ["AWS_ENDPOINT_URL"].removeprefix("http://")
     Delays.requests.clear()
     Delays.at_once = Delays.most_at_once = 0

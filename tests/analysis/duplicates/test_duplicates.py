@@ -93,6 +93,7 @@ def test_share_is_weighted_by_duration() -> None:
     assert (find_originals(), find_originals(share=0.4)) == ({}, {"b": "a"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "least"), [("unstructured", 0.99), ("topics", 0.99), ("narrow", 0.97)])
 def test_neighbor_search_recall(kind: str, least: float) -> None:
     assert measure_neighbor_recall(kind, 88, 250) >= least
@@ -103,6 +104,7 @@ def test_identical_vectors_are_not_compared_pairwise() -> None:
     assert (clusters.nearest(rows, rows)[1][1:] == 1).all() and clusters.products < len(rows) ** 2 / 100
 
 
+@pytest.mark.slow
 def test_one_of_many_static_videos_is_kept() -> None:
     for number, row in enumerate(np.random.default_rng(0).normal(1, 0.05, (500, 64))):
         write(f"{number:03}", [row] * 100)

@@ -63,6 +63,17 @@ def test_each_crop_is_a_separate_input_to_the_same_model(synthetic_checkpoint: C
     assert np.abs(found.values["resnet"] - expected).max() < 1e-4 * np.abs(expected).max()
 
 
+class FrameDifference(torch.nn.Module):
+    """A fast substitute for PWC-Net: its flow is the change of two color channels."""
+
+    def encode(self, frames: torch.Tensor) -> tuple[torch.Tensor]:
+        return (torch.nn.functional.avg_pool2d(frames[:, :2].float() / 255, 4),)
+
+    def forward(self, pair: Any) -> tuple[torch.Tensor, None]:
+        (first,), (second,) = pair
+        return second - first, None
+
+
 @pytest.mark.slow
 def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
     tmp_path: Path, synthetic_checkpoint: Callable[[str, str], Path], monkeypatch: pytest.MonkeyPatch
@@ -70,6 +81,7 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
     pwc = synthetic_checkpoint("pwc", "pwc")
     weights = {"rgb": pwc, "flow": pwc, "pwc": pwc}
     monkeypatch.setattr(i3d.I3D, "build_model", lambda self, path, channels=3: WithHead(Means(1024), head=None))
+    monkeypatch.setattr("video_features.models.pwc.modeling_pwc.load", lambda path, align_corners: FrameDifference())
     video = write_video(tmp_path / "a.mp4", [np.roll(random_image(256, 300), 4 * k, axis=1) for k in range(11)])
     num_inputs: dict[int, Counter[str]] = {}
     for crops in (1, 10):

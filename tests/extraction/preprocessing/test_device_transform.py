@@ -48,6 +48,7 @@ TRANSFORMS = {
     "as they are": ImageTransform(),
 }
 sides = st.integers(1, 400)
+MAX_ASPECT = 8  # 1×400 would be resized to 26 megapixels
 
 
 def assert_equal(transform: ImageTransform, frames: list[Frame]) -> None:
@@ -63,6 +64,7 @@ def assert_equal(transform: ImageTransform, frames: list[Frame]) -> None:
 @example(height=568, width=320)  # s3d: the scaled side is 223
 @example(height=300, width=224)  # one axis keeps its size
 def test_matches_cpu_for_any_image_size(name: str, height: int, width: int) -> None:
+    height, width = min(height, MAX_ASPECT * width), min(width, MAX_ASPECT * height)
     assume(min(TRANSFORMS[name].size(height, width)) > 0)  # timm rounds the shorter side of a narrow image to 0
     images = np.random.default_rng(height * width).integers(0, 256, (2, height, width, 3), np.uint8)
     with open_source(images, fps=1) as source:

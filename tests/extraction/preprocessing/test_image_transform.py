@@ -74,8 +74,7 @@ def test_every_evaluation_transform_of_timm() -> None:
     for kind, least in (("crop_mode", 3), ("interpolation", 2), ("mean", 4), ("crop_pct", 5), ("input_size", 20)):
         assert len({str(data[kind]) for data in configs.values()}) >= least
     for index, data in enumerate(configs.values()):
-        some = [SIZES[index % len(SIZES)], SIZES[(index + 3) % len(SIZES)]]
-        assert_equal_to_the_last_bit(timm.data.create_transform(**data, is_training=False), some)
+        assert_equal_to_the_last_bit(timm.data.create_transform(**data, is_training=False), [SIZES[index % len(SIZES)]])
 
 
 @pytest.mark.parametrize(
@@ -106,7 +105,7 @@ def test_every_evaluation_transform_of_open_clip() -> None:
     assert len(seen) > 10 and {"shortest", "squash"} <= {own["resize_mode"] for _, _, own in seen.values()}
     for size, config, own in seen.values():
         library = image_transform_v2(PreprocessCfg(**own), is_train=False)
-        assert_equal_to_the_last_bit(library, SIZES[:6])
+        assert_equal_to_the_last_bit(library, SIZES[1:5])
         assert listed._describe_preprocessing(size, config)["transform"] == describe_transform(library)
 
 

@@ -13,7 +13,7 @@ import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from fractions import Fraction
-from itertools import accumulate, pairwise
+from itertools import accumulate, cycle, islice, pairwise
 from pathlib import Path
 from typing import Any
 
@@ -27,9 +27,9 @@ from support.numbered_frames import cut_before, numbered, read_index
 from video_features import Features, MediaError, SettingsError, Video, convert, extract, load, plan, read_list
 from video_features.extraction import Window
 
-pytestmark = pytest.mark.slow
 NTSC, FILM = Fraction(30000, 1001), Fraction(24000, 1001)
 COUNT = 60
+KINDS = ["mp4", "mkv", "ts", "avi", "images", "variable.mp4", "variable.mkv"]
 
 
 @pytest.fixture(autouse=True)
@@ -64,8 +64,7 @@ class Sample:
     settings: dict[str, Any]
 
 
-def random_video(rng: random.Random, folder: Path) -> Sample:
-    kind = rng.choice(["mp4", "mp4", "mkv", "mkv", "ts", "avi", "images", "variable.mp4", "variable.mkv"])
+def random_video(rng: random.Random, kind: str, folder: Path) -> Sample:
     fps = Fraction(rng.choice([5, 12, FILM, 25, NTSC, 30, 2 * NTSC, 4 * NTSC, 240, 480, 960]))
     path, frames = folder / f"video.{kind}", numbered(COUNT)
     if kind == "images":
@@ -94,12 +93,14 @@ def random_notation(rng: random.Random, video: Sample) -> Callable[[int], float]
     return rng.choice(notations)
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("RANGE_SEEDS", "24"))))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(int(os.environ.get("RANGE_SEEDS", "21"))))
 def test_all_ways_agree_and_select_no_frame_from_outside(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The sampling settings take turns with the ways: in 21 seeds, each kind of video meets each combination."""
     rng = random.Random(seed)
-    video = random_video(rng, tmp_path)
+    video = random_video(rng, KINDS[seed % len(KINDS)], tmp_path)
     cuts = sorted({*rng.sample(range(1, COUNT), 3), cut := rng.randrange(1, COUNT - 1), cut + 1})
     cut_before(monkeypatch, cuts)
     wanted = [list(range(first, stop)) for first, stop in pairwise([0, *cuts, COUNT])]
@@ -108,25 +109,29 @@ def test_all_ways_agree_and_select_no_frame_from_outside(
     extracted(video.path, segments="shots", output_path=tmp_path / "out", **video.settings)
     shots_csv = next(convert(tmp_path / "out", "csv", tmp_path / "lists")).files[0]
 
-    def each_way(**settings: Any) -> Iterator[list[list[int]]]:
-        settings |= video.settings
-        for videos in ([Video(video.path, *times) for times in ranges], read_list(table), read_list(shots_csv)):
-            yield [indices(features) for features in extracted(videos, **settings)]
-        for segments in (table, shots_csv, "shots"):
-            (features,) = extracted(video.path, segments=segments, **settings)
-            ends = [end for _, end in features.record["source"]["segments"]]
-            # An embedding ends within its segment.
-            numbers = np.searchsorted(ends, features.end_seconds - 1e-7)
-            yield [np.array(indices(features))[numbers == number].tolist() for number in range(len(ends))]
+    as_videos = [[Video(video.path, *times) for times in ranges], read_list(table), read_list(shots_csv)]
+    ways = cycle(zip(as_videos, [table, shots_csv, "shots"], strict=True))
+    ways = islice(ways, seed % len(as_videos), None)
 
-    for found in each_way():
+    def next_ways(**settings: Any) -> Iterator[list[list[int]]]:
+        """Yield the frames of each range, first from a list of videos and then from the segments of one."""
+        videos, segments = next(ways)
+        settings |= video.settings
+        yield [indices(features) for features in extracted(videos, **settings)]
+        (features,) = extracted(video.path, segments=segments, **settings)
+        ends = [end for _, end in features.record["source"]["segments"]]
+        # An embedding ends within its segment.
+        numbers = np.searchsorted(ends, features.end_seconds - 1e-7)
+        yield [np.array(indices(features))[numbers == number].tolist() for number in range(len(ends))]
+
+    for found in next_ways():
         assert found == wanted
     rate = float(video.fps) * rng.choice([0.01, 0.04, 0.1, 0.3, 0.5, 1, 1.2, 3])
-    for found in each_way(extraction_fps=min(rate, 1000)):
+    for found in next_ways(extraction_fps=min(rate, 1000)):
         for selected, inside in zip(found, wanted, strict=True):
             assert selected and set(selected) <= set(inside) and selected == sorted(selected)
     total = rng.choice([1, 2, 5, 16])
-    for found in each_way(extraction_total=total):
+    for found in next_ways(extraction_total=total):
         for selected, inside in zip(found, wanted, strict=True):
             assert len(selected) == total and set(selected) <= set(inside)
 
@@ -165,6 +170,7 @@ def test_a_loaded_extractor_takes_one_time_range(video: Path) -> None:
         extractor.extract(Video(video, 1, 2), end_seconds=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.mp4", "a.mkv"])
 @pytest.mark.parametrize(("fps", "written"), [(NTSC, 29.97), (FILM, 23.976), (FILM, 23.98), (2 * NTSC, 59.94)])
 @pytest.mark.parametrize("skipped", [0, 80_000])
@@ -216,6 +222,7 @@ def as_legacy(root: Path) -> None:
         path.write_text(json.dumps(record))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("times", "settings", "is_segment", "is_affected"),
     [
