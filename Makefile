@@ -30,10 +30,10 @@ PYTHON_VERSIONS := 3.10 3.13
 # tests/conftest.py says which tests go to the same test process, and in which order.
 # One process for each core, at most three: each may need 3 GB of memory, and with the slow tests 7 GB.
 PARALLEL := --dist loadscope --numprocesses logical --maxprocesses 3
-PYTEST := $(BIN)/pytest $(PARALLEL)
 QUICK := -m "not slow and not downloads"
-# On Windows and in older NumPy, idle threads of OpenBLAS spin, and starve the other test processes.
+# Idle threads of OpenBLAS spin, and starve the other test processes.
 ONE_BLAS_THREAD := OPENBLAS_NUM_THREADS=1
+PYTEST := $(ONE_BLAS_THREAD) $(BIN)/pytest $(PARALLEL)
 # Waiting threads of PyTorch sleep instead of spinning, so that the other test process can use the core.
 export OMP_WAIT_POLICY := PASSIVE
 # Python keeps the modules that it has compiled, although containers often turn that off: half the start of a process.
@@ -66,7 +66,7 @@ lint: $(READY)
 	$(BIN)/lint-imports
 
 test-offline: $(READY)
-	scripts/loopback_only.sh $(PYTEST) -m "not downloads"
+	scripts/loopback_only.sh env $(PYTEST) -m "not downloads"
 
 # What a new user gets today. `doctor` fails if a model falls back from OpenVINO.
 test-newest: | $(UV)

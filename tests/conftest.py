@@ -61,6 +61,8 @@ def unit_of_work(nodeid: str) -> tuple[int, str]:
     folder, _, file = path.rpartition("/")
     if folder.endswith("engines"):
         return (0, "ray") if file == "test_ray.py" else (1, "engines")
+    if file == "test_browser.py":  # shares one browser, and would otherwise keep the last process busy for minutes
+        return 1, path
     if file not in LONGEST:
         return len(LONGEST) + 1, path
     if file == "test_pipelines.py" and "i3d" in test.partition("[")[0]:

@@ -18,7 +18,7 @@ WORKFLOWS = sorted(ROOT.glob(".github/workflows/*.yml"))
 INSTALLERS = ("python -m pip install ", "uv pip install ", "scripts/debian.sh ")
 
 pytestmark = pytest.mark.skipif(not WORKFLOWS, reason="the sdist has no workflows")
-needs_make = pytest.mark.skipif(not shutil.which("make"), reason="needs make")
+needs_make = pytest.mark.skipif(sys.platform == "win32" or not shutil.which("make"), reason="needs make and POSIX")
 
 
 def list_commands():

@@ -105,6 +105,7 @@ def test_video_is_decoded_once(
     assert_same(fused.features, extract_with_saved_shots(video, tmp_path / "saved", **settings))
 
 
+@pytest.mark.slow
 def test_loaded_clip_model_decodes_once(
     film: Path, passes: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,7 +16,7 @@ from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
 from video_features.storage.disk_cache import cache_folder, torch_hub_folder
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]
+pytestmark = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 
 
 @pytest.fixture(autouse=True)
@@ -38,12 +38,14 @@ def was_converted(name):
     return bool(built)
 
 
+@pytest.mark.slow
 def test_the_least_recently_used_model_is_removed(monkeypatch):
     monkeypatch.setenv("VIDEO_FEATURES_CACHE_LIMIT", "2.5MB")
     assert [was_converted(name) for name in "abacab"] == [True, True, False, True, False, True]
     assert len(list(cache_folder().glob("openvino/*"))) == 2
 
 
+@pytest.mark.slow
 def test_a_model_larger_than_the_limit_stays_until_the_next_one(monkeypatch):
     monkeypatch.setenv("VIDEO_FEATURES_CACHE_LIMIT", "1kB")
     assert [was_converted(name) for name in "aaba"] == [True, False, True, True]
@@ -66,6 +68,7 @@ def test_the_command_shows_and_clears_the_cache_but_keeps_weights():
     assert weights.exists() and not any(cache_folder().iterdir()) and was_converted("a")
 
 
+@pytest.mark.slow
 def test_new_prompts_reuse_the_converted_model_and_cached_prompts_need_no_pytorch(tmp_path, monkeypatch):
     vision = {"layers": 1, "width": 64, "patch_size": 32, "image_size": 64}
     model = open_clip.CLIP(32, vision, {"width": 64, "heads": 1, "layers": 1}, quick_gelu=True).eval()

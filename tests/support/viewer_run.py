@@ -16,6 +16,7 @@ import numpy.typing as npt
 import pytest
 
 from support.media_files import tones, write_audio, write_video
+from support.platforms import is_allowed_name
 from support.waiting import wait_until
 from video_features.results import ClassScore, Prediction
 from video_features.results.predictions import dump_predictions
@@ -68,6 +69,8 @@ def write_features(
 @pytest.fixture(scope="session")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The output folder. Step k of clip in video v is the unit vector 8v + k, so each can be searched for."""
+    if not is_allowed_name(HOSTILE):
+        pytest.skip("Windows allows no markup in file names")
     folder = tmp_path_factory.mktemp("viewed")
     videos, out = folder / "videos", folder / "out"
     videos.mkdir()

@@ -37,7 +37,10 @@ def sample(resized):
     return np.random.default_rng(0).choice(resized.ravel(), 200)
 
 
-@pytest.mark.parametrize(("shape", "size", "scale"), CASES)
+@pytest.mark.parametrize(
+    ("shape", "size", "scale"),
+    [pytest.param(*case, marks=[pytest.mark.slow] if case[0] == (1080, 1919) else []) for case in CASES],
+)
 def test_resize_bilinear_matches_pytorch(
     shape: tuple[int, int], size: tuple[int, int] | None, scale: float | None
 ) -> None:
