@@ -6,10 +6,11 @@ import functools
 import hashlib
 import importlib.metadata
 import json
+import logging
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, TypeVar
@@ -17,6 +18,8 @@ from typing import Any, TypeVar
 from .._utils.signals import signals_blocked
 from ..errors import WriteError, missing_dependency_error
 from .atomic_write import short_hash, write_file_atomically
+
+log = logging.getLogger(__name__)
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -99,7 +102,10 @@ def disk_cached(
                     text = read_cache_entry(path, key)
                 if text is None:
                     text = compute(arguments)
+                    log.debug("Cache miss: computed %s", path)
                     write_cache_entry(path, key, text)
+                else:
+                    log.debug("Cache hit: %s", path)
                 in_memory[key] = text
             return json.loads(in_memory[key])  # a fresh copy, because the caller may modify it
 
@@ -132,18 +138,25 @@ _version = functools.cache(importlib.metadata.version)
 
 def read_cache_entry(path: Path, key: str) -> str | None:
     """Return the text stored under `key`, or None if the entry is missing, stale or corrupt."""
-    with suppress(OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    try:
         entry = json.loads(path.read_text(encoding="utf-8"))
         if entry["key"] == key and entry["digest"] == short_hash(entry["value"]):
             return str(entry["value"])
+        log.debug("Ignoring the cache entry %s, which is stale or damaged", path)
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        log.debug("Ignoring the cache entry %s, which cannot be read: %s", path, error)
     return None
 
 
 def write_cache_entry(path: Path, key: str, text: str) -> None:
     """Store a text with its key and checksum, ignoring write errors."""
-    with suppress(WriteError):
-        content = json.dumps({"key": key, "value": text, "digest": short_hash(text)}).encode()
+    content = json.dumps({"key": key, "value": text, "digest": short_hash(text)}).encode()
+    try:
         write_file_atomically(path, lambda file: file.write(content))
+    except WriteError as error:
+        log.debug("The result is not cached: %s", error)
 
 
 def code_files(module: str) -> list[Path]:

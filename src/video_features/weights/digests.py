@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import os
 import time
 from dataclasses import asdict, dataclass
@@ -15,6 +16,8 @@ from pathlib import Path
 
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
+
+log = logging.getLogger(__name__)
 
 BLOCK_BYTES = 1 << 22
 # Timestamps are coarse, so a file that was just modified can change again without a new one ("racy git").
@@ -37,7 +40,9 @@ def get_file_digests(path: Path, *, with_git_blob: bool, reread: bool) -> Digest
     if text is not None:
         cached = Digests(**json.loads(text))
         if cached.git_blob or not with_git_blob:
+            log.debug("%s is unchanged since it was hashed", path)
             return cached
+    log.debug("Hashing %s", path)
     started = time.time_ns()
     computed = _compute_digests(path, before.st_size, with_git_blob)
     changed = max(before.st_mtime_ns, before.st_ctime_ns)

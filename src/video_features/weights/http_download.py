@@ -20,6 +20,7 @@ from ..storage.atomic_write import atomic_replace, remove_file
 from ..storage.file_lock import file_lock
 from ..storage.http.connection import get_proxies, is_certificate_error, ssl_context
 from ..storage.http.retries import RetryableError, call_with_retries, is_retryable_status, is_temporary_dns_failure
+from ..storage.locations import display_location
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +45,8 @@ def download_url(url: str, path: Path, *, check: Callable[[Path], object], resum
     lock = path.with_name(f"{path.name}.lock")
     message = "Waiting for another process that is downloading %s (lock: %s)"
     with file_lock(lock, on_wait=lambda: log.info(message, path, lock)):
-        if path.is_file():  # another process downloaded the file first
+        if path.is_file():
+            log.debug("Another process has downloaded %s", path)
             return
         part = path.with_name(f"{path.name}.part")
         if not resume:
@@ -70,7 +72,7 @@ def _fetch(url: str, part: Path) -> None:
     def fetch_rest() -> None:
         nonlocal failure
         if failure:
-            log.info("%s: %s; resuming from %d bytes", url, failure, _get_size(part))
+            log.info("%s: %s; resuming from %d bytes", display_location(url), failure, _get_size(part))
         try:
             if _fetch_rest(url, part):
                 return
@@ -131,7 +133,7 @@ def _fetch_rest(url: str, part: Path) -> bool:
             offset = 0  # the server ignored the range and sends the file from the start
         length = response.headers.get("Content-Length")
         total = None if length is None else offset + int(length)
-        log.info("Downloading %s%s", url, "" if total is None else f" ({total / 1e6:.1f} MB)")
+        log.info("Downloading %s%s", display_location(url), "" if total is None else f" ({total / 1e6:.1f} MB)")
         with (
             part.open("ab" if offset else "wb") as file,
             tqdm(total=total, initial=offset, unit="B", unit_scale=True, desc=part.stem, disable=None) as bar,

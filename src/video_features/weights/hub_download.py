@@ -17,7 +17,12 @@ from pathlib import Path
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
-from ..storage.http.retries import call_hub_with_retries, is_temporary_dns_failure, with_pip_certificates
+from ..storage.http.retries import (
+    call_hub_with_retries,
+    is_retryable_status,
+    is_temporary_dns_failure,
+    with_pip_certificates,
+)
 from .connectivity import check_reachable
 
 log = logging.getLogger(__name__)
@@ -64,7 +69,7 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
         is_optional: Whether the caller can do without the file, and so should not wait for a slow connection.
 
     Returns:
-        None if the repository has no such file, or if it is not cached and the Hub is unreachable.
+        None if the repository has no such file, or if it is not cached and the Hub is unreachable or busy.
     """
     if (snapshot / filename).is_file():
         return snapshot / filename
@@ -73,7 +78,10 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
     # The library writes that marker only if the 404 response names the commit, which many mirrors omit.
     key = f"{os.environ.get('HF_ENDPOINT', '')} {snapshot / filename}"
     marker = cache_folder() / "facts" / f"missing_file-{short_hash(key)}.json"
-    if read_cache_entry(marker, key) is not None or not _is_hub_responding(repository, snapshot, is_optional):
+    if read_cache_entry(marker, key) is not None:
+        return None
+    if not _is_hub_responding(repository, snapshot, is_optional):
+        log.debug("Continuing without %s of %s: it is not cached, and the Hub is unavailable", filename, repository)
         return None
     from huggingface_hub.errors import EntryNotFoundError, LocalEntryNotFoundError
 
@@ -85,6 +93,7 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
         status = getattr(getattr(error.__cause__, "response", None), "status_code", None)
         if status == 404 or not isinstance(error, LocalEntryNotFoundError):
             write_cache_entry(marker, key, "")
+        log.debug("Continuing without %s of %s: %s", filename, repository, status or type(error).__name__)
         return None
     except WeightsError:
         raise
@@ -95,7 +104,6 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
 def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bool:
     """Probe the Hub by requesting the metadata of a file that is already cached."""
     from huggingface_hub import constants, get_hf_file_metadata, hf_hub_url
-    from huggingface_hub.errors import HfHubHTTPError
 
     endpoint = constants.ENDPOINT
     cached = next((file.name for file in snapshot.iterdir() if file.is_file()), "")
@@ -104,12 +112,18 @@ def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bo
     try:
         check_reachable(endpoint, with_socks=True, is_optional=is_optional)
         url = hf_hub_url(repository, cached, revision=snapshot.name)
-        with_pip_certificates(partial(get_hf_file_metadata, url, timeout=PROBE_TIMEOUT_SECONDS))
-    except HfHubHTTPError:  # any response counts; the download handles the status
-        return True
+        probe = partial(get_hf_file_metadata, url, timeout=PROBE_TIMEOUT_SECONDS)
+        if is_optional:
+            with_pip_certificates(probe)
+        else:
+            call_hub_with_retries(probe)
     except Exception as error:  # the type depends on the library's HTTP client
-        if is_temporary_dns_failure(error):  # the previous lookup worked, so let the download retry
+        status = getattr(getattr(error, "response", None), "status_code", None)
+        if status is not None and not is_retryable_status(status):  # the download explains it
             return True
+        if is_optional and is_temporary_dns_failure(error):  # the previous lookup worked, so let the download retry
+            return True
+        log.debug("Not asking the Hub again for %.0f s: %s", UNREACHABLE_SECONDS, status or one_line_message(error))
         _unreachable_until[endpoint, is_optional] = time.monotonic() + UNREACHABLE_SECONDS
         return False
     return True
@@ -118,6 +132,7 @@ def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bo
 def download_hub_file(repository: str, filename: str, revision: str | None = None) -> Path:
     from huggingface_hub import hf_hub_download
 
+    log.debug("Requesting %s of %s at %s from the Hub", filename, repository, revision or "main")
     download = partial(hf_hub_download, repository, filename, revision=revision)
     with _explaining_gate(repository):
         return Path(call_hub_with_retries(download, is_download=True))

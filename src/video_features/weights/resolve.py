@@ -13,7 +13,7 @@ from .._utils.hints import shell_quote
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import torch_hub_folder
-from ..storage.locations import NOT_UTF8, why_not_a_file
+from ..storage.locations import NOT_UTF8, display_location, why_not_a_file
 from .connectivity import check_reachable
 from .digests import get_file_digests
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
@@ -59,6 +59,7 @@ class Weights:
         path: A local file. For a sharded checkpoint, its index.
         companions: Other files that the model needs from the repository, downloaded if they exist.
         labels: A file with one class name per line, if no library provides them.
+        dependencies: Files in other repositories that the model needs, such as a tokenizer. `weights fetch` gets them.
         content: What the file contains, for error messages.
         sha256: The expected SHA-256 in hex, or a prefix of it. Empty if none is published.
         git_blob: The expected git blob ID (SHA-1 in hex), for a file that is published in a git repository.
@@ -88,6 +89,7 @@ class Weights:
     revision: str = ""
     has_unique_name: bool = False
     is_gated: bool = False
+    dependencies: tuple[Weights, ...] = ()
 
     @property
     def source(self) -> str:
@@ -158,12 +160,17 @@ def resolve_weights(
     check_weights_path(weights, model=model)
     if not (weights.path or weights.url or weights.repository):
         raise WeightsError(f"{model}: no published weights{_setting_hint(setting, prefix=':')}")
-    path = find_local_weights(weights) or _download(weights, model, setting, command)
+    path = find_local_weights(weights)
+    if path is None:
+        log.debug("%s: not cached, so downloading from %s", model, display_location(weights.source))
+        path = _download(weights, model, setting, command)
+    else:
+        log.debug("%s: using %s", model, path)
     return LocalWeights(path, verify_weights(path, weights, reread=reread, command=command), weights)
 
 
 def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND) -> LocalWeights:
-    """Like `resolve_weights`, but rehash cached files, replace corrupt ones, and also get companions and labels."""
+    """Like `resolve_weights`, but rehash cached files, replace corrupt ones, and get the model's other files."""
     path = None if weights.path else find_local_weights(weights)
     cached = {} if path is None else _checkpoint_files(path, weights)
     for file, published in cached.items():
@@ -179,6 +186,8 @@ def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND)
         download_if_exists(weights.repository, filename, local.path.parent)
     if weights.labels is not None:
         fetch_weights(weights.labels, model=model, command=command)
+    for dependency in weights.dependencies:
+        fetch_weights(dependency, model=model, command=command)
     return local
 
 
@@ -331,8 +340,8 @@ def _download_url(weights: Weights) -> Path:
         _, difference = _hash_and_compare(file, weights, reread=True)
         if difference:
             raise WeightsError(
-                f"the download from {weights.url} is not the published file: {difference}. If a proxy or a login page "
-                "responded instead, download it on another network"
+                f"the download from {display_location(weights.url)} is not the published file: {difference}. If a "
+                "proxy or a login page responded instead, download it on another network"
             )
 
     from .http_download import download_url

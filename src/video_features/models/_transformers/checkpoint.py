@@ -243,13 +243,16 @@ class TransformersCheckpoint:
 
     def fetch_tokenizer(self) -> Path:
         """Download the tokenizer into `folder` if needed, and return the folder."""
+        hint = ""
         if not Path(self.name).expanduser().is_dir():
+            hint = "; if the Hugging Face Hub is unavailable, try again later"
             cached = _contains_any(self.folder, VOCABULARY_FILES)
             for file in TOKENIZER_FILES:
                 download_if_exists(split_revision(self.name)[0], file, self.folder, is_optional=cached)
         if not _contains_any(self.folder, VOCABULARY_FILES):
             raise WeightsError(
-                f"{self.name}: expected a tokenizer in {' or '.join(VOCABULARY_FILES)} of {self.folder}, found none"
+                f"{self.name}: expected a tokenizer in {' or '.join(VOCABULARY_FILES)} of {self.folder}, "
+                f"found none{hint}"
             )
         return self.folder
 

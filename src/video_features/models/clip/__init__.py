@@ -41,6 +41,7 @@ from .open_clip_catalog import (
     list_open_clip_models,
     split_model_name,
 )
+from .text_files import fetch_tokenizer, list_text_files
 
 if TYPE_CHECKING:
     from torch import nn
@@ -153,7 +154,8 @@ class Clip(FrameModel):
             raise SettingsError(f"clip model_name={CUSTOM} needs weights=PATH (--weights PATH), in OpenAI's format")
         location = get_weights_location(model_name)
         tag = split_model_name(model_name)[1]
-        weights = Weights(trained_on=tag, paper=PAPER.url if tag == "openai" else "")
+        paper = PAPER.url if tag == "openai" else ""
+        weights = Weights(trained_on=tag, paper=paper, dependencies=list_text_files(model_name))
         if not location["repository"]:
             return replace(weights, url=location["url"], has_unique_name=True)
         repository, _, filename = location["repository"].rpartition("/")
@@ -209,7 +211,8 @@ class Clip(FrameModel):
     def _load_text_tower(self, path: Path) -> TextTower:
         from .modeling_clip import ClipTextTower
 
-        return ClipTextTower(*self._load_clip(path))
+        tokenizer_folder = None if self.model_name == CUSTOM else fetch_tokenizer(self.model_name)
+        return ClipTextTower(*self._load_clip(path), tokenizer_folder)
 
     def _load_clip(self, path: Path) -> tuple[Any, str]:
         """Return the open_clip model, and the name of the architecture whose tokenizer it uses."""
@@ -248,7 +251,7 @@ def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights
     def patch_shape(architecture: str, sha256: str, pool: str, layer: int | None) -> list[int]:  # the cache key
         from .modeling_clip import infer_clip_patch_shape
 
-        return list(infer_clip_patch_shape(architecture, path, pool, layer))
+        return list(infer_clip_patch_shape(name, architecture, path, pool, layer))
 
     architecture, _ = split_model_name(name)
     return tuple(patch_shape(architecture, sha256, pool, layer))

@@ -22,6 +22,7 @@ from open_clip.convert import convert_state_dict
 from open_clip.factory import load_checkpoint
 from open_clip.model import CLIP
 from open_clip.pretrained import get_pretrained_cfg
+from open_clip.tokenizer import HFTokenizer
 from torch import Tensor, nn
 
 from ...errors import WeightsError, one_line_message
@@ -39,6 +40,8 @@ from ...weights.meta_init import build_without_init
 from .._patches.modeling_patches import PatchEncoder, infer_patch_output_shape
 from .._text.text_encoder import PortableTokenizer, Tokens, convert_open_clip_tokenizer
 from .._text.text_tower import TextTower
+from .open_clip_catalog import get_text_config
+from .text_files import fetch_text_config
 
 DEFAULT_VIT_WIDTH = 768  # for configs without a width
 HEAD_WIDTH = 64  # per attention head, in all OpenAI models
@@ -83,25 +86,48 @@ def build_clip_patch_encoder(clip: Any, pool: str, layer: int | None) -> PatchEn
     return PatchEncoder(clip.visual, read_maps, pool)
 
 
-def infer_clip_patch_shape(architecture: str, path: Path | None, pool: str, layer: int | None) -> tuple[int, ...]:
+def infer_clip_patch_shape(
+    name: str, architecture: str, path: Path | None, pool: str, layer: int | None
+) -> tuple[int, ...]:
     """Return the patch encoder's output shape. If given, the OpenAI checkpoint at `path` defines the architecture."""
     if path is not None:
         clip = load_openai(path)
     else:
+        options = _get_text_options(name, architecture)
         with _suppress_random_weights_warning(), torch.device("meta"):
-            clip = open_clip.create_model(architecture, pretrained_text=False, device="meta").eval()
+            clip = open_clip.create_model(architecture, device="meta", **options).eval()
     size = clip.visual.image_size
     height, width = (size, size) if isinstance(size, int) else size
     return infer_patch_output_shape(build_clip_patch_encoder(clip, pool, layer), (3, height, width))
 
 
+def _get_text_options(name: str, architecture: str) -> dict[str, Any]:
+    """Return the options of `create_model` with which it takes nothing from the Hub for the text encoder."""
+    options: dict[str, Any] = {"pretrained_text": False}
+    folder = fetch_text_config(name)
+    if folder is not None:
+        local = {"hf_model_name": str(folder), "hf_model_pretrained": False}
+        options["text_cfg"] = get_text_config(architecture) | local
+    return options
+
+
+def _load_tokenizer(architecture: str, folder: Path | None) -> Any:
+    """`folder` has the files of a transformers tokenizer, for which `get_tokenizer` would ask the Hub."""
+    if folder is None:
+        return open_clip.get_tokenizer(architecture)
+    config = get_text_config(architecture)
+    options = {name: config[name] for name in ("context_length", "tokenizer_mode") if name in config}
+    options |= config.get("tokenizer_kwargs", {})
+    return HFTokenizer(str(folder), **options | {"trust_remote_code": False})
+
+
 class ClipTextTower(TextTower):
     """The text side of an open_clip model, not normalized. `architecture` selects the tokenizer."""
 
-    def __init__(self, clip: Any, architecture: str) -> None:
+    def __init__(self, clip: Any, architecture: str, tokenizer_folder: Path | None = None) -> None:
         super().__init__()
         self.clip = clip
-        self._tokenizer = open_clip.get_tokenizer(architecture)
+        self._tokenizer = _load_tokenizer(architecture, tokenizer_folder)
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         text_model = getattr(self.clip, "text", self.clip)
@@ -148,8 +174,8 @@ def load_open_clip(
     """
     # open_clip only warns about an activation that does not match the weights.
     quick_gelu = get_pretrained_cfg(architecture, tag).get("quick_gelu", False)
+    options = {**_get_text_options(name, architecture), "force_quick_gelu": quick_gelu}
     with _suppress_random_weights_warning():  # the weights are loaded below
-        options = {"pretrained_text": False, "force_quick_gelu": quick_gelu}
         clip = build_without_init(partial(open_clip.create_model, architecture, **options))
     if is_custom:
         state = convert_state_dict(clip, _read_weights(path))

@@ -91,8 +91,22 @@ def list_alternative_models(name: str) -> dict[str, str]:
 # Once open_clip is imported this is instant, and listing all models must not write a cache file for each.
 @disk_cached("open_clip_torch", unless=lambda name: "open_clip" in sys.modules)
 def get_weights_location(name: str) -> dict[str, str]:
+    """Return where the weights are, and the repositories of the text encoder's config and the tokenizer, or ""."""
     config = _get_pretrained_config(name)
-    return {"url": config["url"], "repository": config["hf_hub"]}
+    text = get_text_config(split_model_name(name)[0])
+    return {
+        "url": config["url"],
+        "repository": config["hf_hub"],
+        "text_model": text.get("hf_model_name", ""),
+        "tokenizer": text.get("hf_tokenizer_name", ""),
+    }
+
+
+def get_text_config(architecture: str) -> dict[str, Any]:
+    import open_clip
+
+    config = open_clip.get_model_config(architecture) or {}
+    return config.get("text_cfg") or config.get("multimodal_cfg", {})  # MaMMUT's text encoder is its decoder
 
 
 def _get_pretrained_config(name: str) -> dict[str, Any]:
@@ -112,7 +126,7 @@ def inspect_open_clip_model(name: str) -> dict[str, Any]:
 
     pretrained = _get_pretrained_config(name)
     config = open_clip.get_model_config(split_model_name(name)[0])
-    text = config.get("text_cfg", {})  # MaMMUT's text encoder is its decoder
+    text = get_text_config(split_model_name(name)[0])
     return {
         "embedding_size": config["embed_dim"],
         "text_model": "hf_model_name" in text,
