@@ -4,8 +4,10 @@ The first run downloads about 1.1 GB. Without internet access, these tests are s
 """
 
 from itertools import islice
+from pathlib import Path
 
 import av
+import huggingface_hub
 import numpy as np
 import PIL.Image
 import pytest
@@ -31,6 +33,11 @@ def load_published(feature, model_name, **settings):
         pytest.skip(str(error))
 
 
+def cached_folder(repository):
+    """Given a repository's name, transformers would ask the Hub for optional files, and retry for minutes offline."""
+    return Path(huggingface_hub.hf_hub_download(repository, "config.json", local_files_only=True)).parent
+
+
 def extract_in_openvino(extractor, source, **options):
     features = extractor.extract(source, **options)
     assert features.record["runtime"][extractor.feature].startswith("openvino")
@@ -52,8 +59,8 @@ def frames(carphone):
 def test_siglip_embeddings_texts_and_probabilities(frames):
     extractor = load_published("hf_image", SIGLIP, show_pred=True, pred_texts=TEXTS)
     features = extract_in_openvino(extractor, frames, source_fps=1)
-    model = transformers.AutoModel.from_pretrained(SIGLIP).eval()
-    processor = transformers.AutoProcessor.from_pretrained(SIGLIP)
+    model = transformers.AutoModel.from_pretrained(cached_folder(SIGLIP)).eval()
+    processor = transformers.AutoProcessor.from_pretrained(cached_folder(SIGLIP))
     inputs = processor(text=list(TEXTS), images=list(frames), padding="max_length", return_tensors="pt")
     with torch.no_grad():
         expected = model(**inputs)
@@ -69,9 +76,9 @@ def test_siglip_embeddings_texts_and_probabilities(frames):
 def test_dinov2(frames):
     name = "facebook/dinov2-small"
     features = extract_in_openvino(load_published("hf_image", name), frames, source_fps=1)
-    inputs = transformers.AutoImageProcessor.from_pretrained(name)(list(frames), return_tensors="pt")
+    inputs = transformers.AutoImageProcessor.from_pretrained(cached_folder(name))(list(frames), return_tensors="pt")
     with torch.no_grad():
-        expected = transformers.AutoModel.from_pretrained(name).eval()(**inputs).pooler_output
+        expected = transformers.AutoModel.from_pretrained(cached_folder(name)).eval()(**inputs).pooler_output
     # A resized pixel may differ from the processor's by 1: see models/_transformers/processors.py.
     assert_close(features.values["hf_image"], expected, 1e-2)
 
@@ -89,8 +96,8 @@ def test_timm_resnet(frames):
 def test_whisper(tmp_path):
     name, samples = "openai/whisper-tiny", tones(4)
     features = extract_in_openvino(load_published("hf_audio", name), write_audio(tmp_path / "tones.wav", samples))
-    processor = transformers.AutoFeatureExtractor.from_pretrained(name)
+    processor = transformers.AutoFeatureExtractor.from_pretrained(cached_folder(name))
     inputs = processor(samples[:, 0] / 32768, sampling_rate=16_000, return_tensors="pt")
     with torch.no_grad():
-        expected = transformers.WhisperModel.from_pretrained(name).eval().encoder(inputs.input_features)
+        expected = transformers.WhisperModel.from_pretrained(cached_folder(name)).eval().encoder(inputs.input_features)
     assert_close(features.values["hf_audio"], expected.last_hidden_state[0, :200], 1e-3)  # 50 time steps per second

@@ -19,6 +19,7 @@ class Mirror(Hub):
 
     def answer(self, request: Request) -> None:
         if request.path.endswith("/merges.txt"):
+            self.log.append((request.command, request.path))
             request.send(404, **self.missing_headers)
         else:
             super().answer(request)

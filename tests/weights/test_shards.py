@@ -202,7 +202,7 @@ def test_all_shards_come_from_the_commit_of_the_index(hub: Hub, tmp_path: Path) 
 
     def change_after_first(request: Request) -> None:
         answer(request)
-        if request.command == "GET" and request.path.endswith(SHARDS[0]):
+        if request.path.endswith(SHARDS[0]):
             hub.commits["b" * 40] = {name: content + b" " for name, content in old.items()}
 
     with pytest.MonkeyPatch.context() as patch, serving(change_after_first) as (address, _):
