@@ -39,12 +39,14 @@ SHORT = {
     "slowfast": 2.56,
     "vggish": 2.0,
     "clap": 10.0,
+    "wavlm": 2.0,
 }
 SMALL_SETTINGS: dict[str, dict[str, Any]] = {
     "s3d": {"stack_size": 16},
     "i3d_rgb": {"stack_size": 10},
     "i3d_flow": {"stack_size": 10},
     "raft": {"num_flow_updates": 1},
+    "pwc": {"side_size": 64},
 }
 TOWER = {**NARROW, "head_dim": 12}
 SMALL_CONFIGURATIONS: dict[str, dict[str, Any]] = {

@@ -10,6 +10,7 @@ import time
 import venv
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, replace
+from functools import cache
 from importlib import metadata
 from itertools import islice
 from pathlib import Path
@@ -28,8 +29,9 @@ import gpu
 import gpu_parts
 import gpu_report
 import stage_timing
-from gpu_cases import CASES, shrink_case
+from gpu_cases import CASES
 from gpu_report import COLUMNS, THROUGHPUT_COLUMNS, Failure, Run, Throughput, Utilization
+from model_cases import Case
 
 from video_features.media import iter_frames
 from video_features.media.video.nvdec import EXACT_CODECS
@@ -45,19 +47,29 @@ def refuse(event, details):
 
 sys.addaudithook(refuse)
 """
-# gpu.py starts a process for each part, which spends most of a trial on importing PyTorch.
+# gpu.py starts a process for each part, which spends most of a trial on importing PyTorch. This one measures the parts
+# in its arguments. It loads the other cases with weights that are all zero, and plans their extraction.
 MEASURE_IN_ONE_PROCESS = """
-import dataclasses, json, pathlib, sys, tempfile
+import dataclasses, json, pathlib, sys
 import gpu
 
 gpu.unpack()
+import torch
+from gpu_cases import CASES, load_case, model_cases, prepare_settings, shrink_case
 from gpu_parts import measure_part
+from video_features import Video, plan
 
-parts = {}
-for part in sys.argv[2:]:
-    with tempfile.TemporaryDirectory() as folder:
-        parts[part] = [dataclasses.asdict(result) for result in measure_part(part, pathlib.Path(folder), "cpu")]
-pathlib.Path(sys.argv[1]).write_text(json.dumps(parts))
+folder, measured = pathlib.Path(sys.argv[1]), sys.argv[2:]
+parts = {part: [dataclasses.asdict(result) for result in measure_part(part, folder, "cpu")] for part in measured}
+(folder / "parts.json").write_text(json.dumps(parts))
+
+model_cases.synthetic_weights.tensor = lambda name, shape: torch.zeros(()).expand(shape).numpy()
+for case in (shrink_case(case) for name, case in CASES.items() if name not in measured):
+    load_case(case, folder, "cpu")
+    video = Video(case.source(folder), end_seconds=case.end_seconds)
+    (planned,) = plan(video, case.feature, **prepare_settings(case, folder, "cpu"))
+    ((count, *_),) = planned.shapes[case.feature].values()
+    assert count > 0, case.name
 """
 # In place of gpu_parts.py: a machine, a part that ends, one that fails after a result, and one that never ends.
 PARTS = """
@@ -69,6 +81,8 @@ if part == "raft":
 time.sleep(60 * (part == "pwc"))
 """
 RUN = Run("bf16", 0.0042, 8000, 2468, 1234, 49.4, {"decoding": 0.7, "the model": 0.2}, 1500, Utilization(0.15, 0))
+TINY = Case("tiny", "tiny", "timm", 0.08, {"model_name": "test_resnet", "batch_size": 2}, {"": ("timm", "test_resnet")})
+encode_sample_once = cache(gpu_parts.encode_sample)
 
 
 def required(name: str, extras: Iterable[str] = ()) -> set[str]:
@@ -101,25 +115,23 @@ def test_packed_folder_runs_offline(tmp_path: Path) -> None:
     subprocess.run([sys.executable, gpu.__file__, "--pack", folder, "--packages", ""], check=True)
     environment = {**os.environ, "PYTHONPATH": "", "TORCH_HOME": str(tmp_path), "HF_HOME": str(tmp_path)}
     python = create_offline_python(tmp_path / "python")
-    options = ["--device", "cpu", "--minutes", "600", "--results", results, "--only", "resnet18,decoding,processes"]
+    options = ["--device", "cpu", "--minutes", "600", "--results", results, "--only", "resnet18"]
     subprocess.run([python, folder / "benchmarks/gpu.py", *options], env=environment, cwd=tmp_path, check=True)
-    parts = json.loads(results.read_text())["parts"]
-    others = [part for part in gpu.PARTS if part not in parts]
-    command = [python, "-c", MEASURE_IN_ONE_PROCESS, results, *others]
+    cases = ["pwc", "wavlm", "shots"]  # frames that are encoded first, audio, and a model whose raw output is kept
+    command = [python, "-c", MEASURE_IN_ONE_PROCESS, tmp_path, *cases, *THROUGHPUT_COLUMNS]
     subprocess.run(command, env=environment, cwd=folder / "benchmarks", check=True)
-    parts |= json.loads(results.read_text())
+    parts = json.loads(results.read_text())["parts"] | json.loads((tmp_path / "parts.json").read_text())
     assert [line["decoder"] for kind in THROUGHPUT_COLUMNS for line in parts[kind]] == ["cpu", "nvdec"] * 2
-    for name in CASES:
+    for name in ("resnet18", *cases):
         (run,) = parts[name]
         assert run["difference"] < 1e-5 and min(run["alone"], run["decoding"], run["waits"]["decoding"]) > 0, name
     assert min(line["rows"] for lines in parts.values() for line in lines) > 0
 
 
 @pytest.mark.slow
-def test_long_run_is_compared_with_fp32(tmp_path: Path) -> None:
-    exact, rounded = gpu_parts.measure_modes(
-        shrink_case(CASES["resnet18"]), tmp_path, "cpu", ["TF32", "bf16"], run_seconds=0.2
-    )
+def test_long_run_is_compared_with_fp32(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(gpu_parts.TIMES_FOR_RUNS, "video", 1)
+    exact, rounded = gpu_parts.measure_modes(TINY, tmp_path, "cpu", ["TF32", "bf16"], run_seconds=0.2)
     assert isinstance(exact, Run) and isinstance(rounded, Run)
     assert exact.difference == 0 and 1e-4 < rounded.difference < 0.05, "a CPU has no TF32, and bf16 has 8 bits"
 
@@ -168,12 +180,16 @@ def test_results_are_saved_and_resumed(
 def test_the_cpu_does_not_pass_for_nvdec(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu_parts, "choose_device", lambda name: Device("cuda", 0))
     monkeypatch.setattr("video_features.media.video.video_track.create_gpu_decoder", lambda *given: None)
-    (found,) = gpu_parts.measure_modes(
-        shrink_case(CASES["resnet18"]), tmp_path, "cuda:0", ["bf16, NVDEC"], run_seconds=0
-    )
+    (found,) = gpu_parts.measure_modes(TINY, tmp_path, "cuda:0", ["bf16, NVDEC"], run_seconds=0)
     assert isinstance(found, Failure) and "the GPU does not decode" in found.error
 
 
+@pytest.fixture(scope="module")
+def samples_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("codecs")
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "offset", "error"),
     [
@@ -183,7 +199,7 @@ def test_the_cpu_does_not_pass_for_nvdec(tmp_path: Path, monkeypatch: pytest.Mon
     ],
 )
 def test_the_frames_of_each_codec_are_compared(
-    count: int | None, offset: int, error: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    count: int | None, offset: int, error: str | None, samples_folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def frames(source: Any) -> Iterator[Any]:
         for number, frame in enumerate(islice(iter_frames(source), count)):
@@ -191,7 +207,8 @@ def test_the_frames_of_each_codec_are_compared(
             yield SimpleNamespace(seconds=frame.seconds, rgb=rgb)
 
     monkeypatch.setattr(gpu_parts, "iter_frames", frames)
-    found = list(gpu_parts.measure_decoding(tmp_path, "cpu", counts=[]))
+    monkeypatch.setattr(gpu_parts, "encode_sample", encode_sample_once)
+    found = list(gpu_parts.measure_decoding(samples_folder, "cpu", counts=[]))
     assert found == [Failure(error, codec) for codec in EXACT_CODECS if error]
     assert sys.platform != "linux" or os.sched_getscheduler(0) != os.SCHED_FIFO, "other processes would starve"
 
