@@ -24,8 +24,6 @@ from video_features.media import iter_frames, open_source
 from video_features.models import i3d, r21d, s3d, torchvision_video
 from video_features.models._kinetics import get_kinetics_400_labels
 
-pytestmark = pytest.mark.slow
-
 Standin = Callable[[str, str], Path]
 R18 = "r2plus1d_18_16_kinetics"
 
@@ -63,6 +61,7 @@ def test_each_embedding_depends_only_on_its_clip(
         assert alone.shape == (1, 512) and error < 1e-6
 
 
+@pytest.mark.slow
 def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
     video = write_video(tmp_path / "short.mp4", gray_frames(10))
     (outcome,) = extract(video, "r21d", weights=synthetic_checkpoint("r21d", R18), output_path=tmp_path / "out")
@@ -108,6 +107,7 @@ def test_read_only_array_views_are_accepted(small_r21d: Path) -> None:
         assert np.array_equal(extractor.extract(frozen, source_fps=25).values["r21d"], expected)
 
 
+@pytest.mark.slow
 def test_file_and_array_inputs_give_equal_features(bikes: Path, small_r21d: Path) -> None:
     extractor = load("r21d", weights=small_r21d, step_size=60)
     with open_source(bikes) as source:
@@ -220,6 +220,7 @@ def test_invalid_settings_are_rejected(feature: str, settings: dict[str, Any], m
     assert message in str(error.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fps", "count"), [("null", 1), ("25", 0)])
 def test_s3d_samples_25_fps_unless_null(tmp_path: Path, synthetic_checkpoint: Standin, fps: str, count: int) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(15), fps=Fraction(50))
@@ -232,6 +233,7 @@ def test_s3d_samples_25_fps_unless_null(tmp_path: Path, synthetic_checkpoint: St
     assert default.settings.extraction_fps == 25 and default.streams[0].window.size == 64
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["weights.rgb", "weights", "weights as a mapping"])
 def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: Standin, key: str) -> None:
     def settings(path: Path) -> dict[str, Any]:
@@ -243,6 +245,7 @@ def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: Sta
         load("i3d", streams="rgb", **settings(Path("nowhere.pt")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("feature", "settings", "checkpoint", "change"),
     [("r21d", {}, R18, "missing"), ("s3d", {}, "s3d", "extra"), ("i3d", {"streams": "rgb"}, "i3d_rgb", "shape")],
@@ -269,9 +272,12 @@ def test_mismatched_key_is_reported_by_its_published_name(
     assert not list((tmp_path / "out").rglob("*.npy"))
 
 
+@pytest.mark.slow
 def test_predictions_are_kinetics_classes_with_their_time_span(bikes: Path, synthetic_checkpoint: Standin) -> None:
     weights = synthetic_checkpoint("r21d", R18)
-    features = load("r21d", weights=weights, extraction_fps=5, show_pred=True).extract(bikes)
+    features = load("r21d", weights=weights, extraction_fps=1.25, stack_size=4, step_size=4, show_pred=True).extract(
+        bikes
+    )
     assert features.predictions is not None and len(features.predictions["r21d"]) == len(features) == 3
     state = synthetic_weights.state_dict("r21d", R18)
     logits = features.values["r21d"] @ state["fc.weight"].numpy().T + state["fc.bias"].numpy()
@@ -282,6 +288,7 @@ def test_predictions_are_kinetics_classes_with_their_time_span(bikes: Path, synt
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["r3d_18", "mvit_v1_b"])
 def test_torchvision_models_match_torchvision(tmp_path: Path, name: str) -> None:
     torch.manual_seed(0)
@@ -305,6 +312,7 @@ def test_torchvision_models_match_torchvision(tmp_path: Path, name: str) -> None
     assert embeddings.shape == (1, *extractor.streams[0].row_shape) and embeddings.std() > 0
 
 
+@pytest.mark.slow
 def test_every_torchvision_model_is_listed_with_its_clip_length() -> None:
     architectures = torchvision.models.list_models(module=torchvision.models.video)
     family = torchvision_video.TorchvisionVideo

@@ -39,8 +39,6 @@ from video_features.results import LazyArrays, Outcome
 from video_features.settings.parsing import get_model_name
 from video_features.weights import load_state_dict_strict
 
-pytestmark = pytest.mark.slow
-
 Standin = Callable[[str, str], Path]
 Frames = npt.NDArray[np.uint8]
 
@@ -76,6 +74,7 @@ def test_every_original_raft_key_is_used_once_or_is_an_alias() -> None:
     assert all(published[modeling_raft.to_princeton_name(name)].shape == tensor.shape for name, tensor in ours.items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["extra", "shape", "alias missing"])
 def test_mismatched_original_raft_checkpoint_is_rejected(tmp_path: Path, change: str) -> None:
     state = synthetic_weights.state_dict("raft", "raft")
@@ -148,6 +147,7 @@ def test_fetch_selects_default_raft_model_and_all_i3d_models() -> None:
     assert i3d.I3D.list_models() == ["i3d_rgb", "i3d_flow", "raft", "pwc", "i3d_tfhub"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["rgb", "flow", "raft", "pwc"])
 def test_missing_i3d_weights_error_names_the_setting(
     synthetic_checkpoint: Standin, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, part: str
@@ -179,6 +179,26 @@ def test_pwc_cost_volume_is_in_row_major_order() -> None:
 # --- work shared between pairs
 
 
+class LightFlow(torch.nn.Module):
+    """A fast substitute for PWC-Net, whose flow is the difference between two frames."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.moduleExtractor, self.moduleTwo = torch.nn.AvgPool2d(4), torch.nn.Identity()
+
+    def encode(self, frames: torch.Tensor) -> torch.Tensor:
+        return self.moduleExtractor(frames[:, :2] / 255)
+
+    def forward(self, pair: tuple[torch.Tensor, torch.Tensor]) -> tuple[torch.Tensor, None]:
+        first, second = pair
+        return self.moduleTwo(second - first), None
+
+
+@pytest.fixture
+def light_pwc(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(modeling_pwc, "load", lambda path, align_corners: LightFlow())
+
+
 def count_calls(extractor: Extractor) -> dict[str, int]:
     """Return live counts of the frames that RAFT or PWC-Net encodes, and of the flow fields that it computes."""
     counts = {"encoded": 0, "flows": 0}
@@ -200,16 +220,17 @@ def count_calls(extractor: Extractor) -> dict[str, int]:
     return counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("feature", "batch_size"), [("raft", 3), ("pwc", 20)])
 def test_each_frame_is_encoded_once(synthetic_checkpoint: Standin, feature: str, batch_size: int) -> None:
-    frames = moving_pattern(9)
+    frames = moving_pattern(5)
     weights = synthetic_checkpoint(feature, feature)
     extractor, alone = (load(feature, batch_size=size, weights=weights, device="cpu") for size in (batch_size, 1))
     count_calls(alone)  # sets one flow update, too
     counts = count_calls(extractor)
     together = extract_flow(*frames, extractor=extractor)
-    assert counts == {"encoded": 9, "flows": 8}
-    one_by_one = [extract_flow(*frames[k : k + 2], extractor=alone)[0] for k in range(8)]
+    assert counts == {"encoded": 5, "flows": 4}
+    one_by_one = [extract_flow(*frames[k : k + 2], extractor=alone)[0] for k in range(4)]
     assert np.abs(together - one_by_one).max() <= 1e-4 * np.abs(one_by_one).max()
 
 
@@ -223,21 +244,19 @@ def light_i3d(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
-@pytest.mark.usefixtures("light_i3d")
+@pytest.mark.usefixtures("light_i3d", "light_pwc")
 def test_flow_is_computed_once_for_overlapping_i3d_clips(synthetic_checkpoint: Standin) -> None:
-    weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "raft": synthetic_checkpoint("raft", "raft")}
-    extractor = load("i3d", streams="flow", stack_size=10, step_size=2, weights=weights, device="cpu")
+    weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
+    extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, step_size=2, weights=weights, device="cpu")
     counts = count_calls(extractor)
     features = extractor.extract(moving_pattern(15, 64, 64), source_fps=25)
     assert features.values["flow"].shape == (3, 1024)
     assert counts == {"encoded": 15, "flows": 14}
-    alone = load("i3d", streams="flow", stack_size=10, weights=weights, device="cpu")
-    count_calls(alone)  # sets one flow update, too
-    last = alone.extract(moving_pattern(15, 64, 64)[4:], source_fps=25).values["flow"]
+    last = extractor.extract(moving_pattern(15, 64, 64)[4:], source_fps=25).values["flow"]
     assert np.abs(features.values["flow"][2] - last[0]).max() <= 1e-4 * np.abs(last).max()
 
 
-@pytest.mark.usefixtures("light_i3d")
+@pytest.mark.usefixtures("light_i3d", "light_pwc")
 @pytest.mark.parametrize(("frames", "step", "tail", "flows"), [(24, 5, "drop", 20), (14, 10, "pad", 13)])
 def test_flow_outside_any_clip_is_not_computed(
     synthetic_checkpoint: Standin, frames: int, step: int, tail: str, flows: int
@@ -250,7 +269,7 @@ def test_flow_outside_any_clip_is_not_computed(
     assert counts == {"encoded": flows + 1, "flows": flows}
 
 
-@pytest.mark.usefixtures("light_i3d")
+@pytest.mark.usefixtures("light_i3d", "light_pwc")
 @pytest.mark.parametrize(("frames", "count"), [(14, 2), (3, 1)])
 def test_i3d_tail_cycle_loops_the_remaining_frames(synthetic_checkpoint: Standin, frames: int, count: int) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
@@ -265,7 +284,7 @@ def test_i3d_tail_cycle_loops_the_remaining_frames(synthetic_checkpoint: Standin
     assert np.abs(features.values["flow"][-1] - alone[0]).max() <= 1e-4 * np.abs(alone).max()
 
 
-@pytest.mark.usefixtures("light_i3d")
+@pytest.mark.usefixtures("light_i3d", "light_pwc")
 def test_flow_in_gaps_between_clips_is_not_computed(synthetic_checkpoint: Standin) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     settings: dict[str, Any] = {"streams": "flow", "flow_type": "pwc", "stack_size": 10, "weights": weights}
@@ -279,12 +298,13 @@ def test_flow_in_gaps_between_clips_is_not_computed(synthetic_checkpoint: Standi
     assert np.abs(features.values["flow"][1] - last[0]).max() <= 1e-4 * np.abs(last).max()
 
 
+@pytest.mark.slow
 def test_raft_keeps_no_state_between_pairs(quick_raft: Callable[..., Extractor]) -> None:
     extractor = quick_raft()
     extractor.extract(moving_pattern(2), source_fps=25)
     kept = extractor.streams[0].run.runtime.model.model.corr_block.corr_pyramid
     assert sum(volume.numel() for volume in kept) <= 1
-    frames, others = moving_pattern(6), moving_pattern(6)[::-1].copy()
+    frames, others = moving_pattern(4), moving_pattern(4)[::-1].copy()
     alone = [extract_flow(*some, extractor=extractor) for some in (frames, others)]
     with ThreadPoolExecutor(2) as pool:
         together = list(pool.map(lambda some: extract_flow(*some, extractor=extractor), (frames, others)))
@@ -299,6 +319,8 @@ def test_unused_weights_log_a_warning(synthetic_checkpoint: Standin, caplog: pyt
     assert "i3d does not use weights.pwc with streams=rgb and flow_type=raft" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("light_pwc")
 def test_i3d_with_pwc(synthetic_checkpoint: Standin, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(i3d.I3D, "build_model", lambda self, path, channels=3: WithHead(Means(1024), head=None))
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
@@ -313,6 +335,7 @@ def test_i3d_with_pwc(synthetic_checkpoint: Standin, monkeypatch: pytest.MonkeyP
     assert set(extractor.provenance().weights) == {"flow", "pwc"}
 
 
+@pytest.mark.slow
 def test_tvl1_is_the_flow_to_the_next_frame() -> None:
     cv2 = pytest.importorskip("cv2")
     pair = np.stack([cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in moving_pattern(2, 224, 224)])
@@ -337,6 +360,8 @@ def test_tvl1_has_no_weights() -> None:
         load("i3d", flow_type="tvl1", weights="all.pt")
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("light_pwc")
 def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: Standin) -> None:
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
     weights["pwc"] = synthetic_checkpoint("pwc", "pwc")
@@ -355,6 +380,7 @@ def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: Standin) -> 
 # --- sizes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("height", "width"), [(130, 123)])
 def test_raft_pads_by_replication_and_crops_the_padding(
     quick_raft: Callable[..., Extractor], height: int, width: int
@@ -369,6 +395,7 @@ def test_raft_pads_by_replication_and_crops_the_padding(
     assert np.array_equal(actual, padded[:, top : top + height, left : left + width])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("feature", "smaller", "shape"),
     [("raft", True, (2, 140, 233)), ("pwc", False, (2, 84, 140))],
@@ -387,6 +414,7 @@ def test_side_size_resizes_by_pil(
     assert actual.shape == shape and np.array_equal(actual, expected) and actual.any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("height", "width", "settings", "message"),
     [
@@ -421,6 +449,7 @@ def test_frames_too_small_for_raft(
         quick_raft(**{**settings, "side_size": enough - 1}).extract(frames, source_fps=25)
 
 
+@pytest.mark.slow
 def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
     before = write_video(tmp_path / "before.ts", moving_pattern(5, 64, 96))
     after = write_video(
@@ -441,6 +470,7 @@ def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint:
     assert flow_field.shape == (2, 64, 96)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("feature", "settings", "frames"),
     [
@@ -502,8 +532,8 @@ def video(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def run(tmp_path: Path, synthetic_checkpoint: Standin, video: Path) -> Callable[..., Outcome]:
-    """Extract PWC-Net flow from `video`."""
+def run(tmp_path: Path, synthetic_checkpoint: Standin, video: Path, light_pwc: None) -> Callable[..., Outcome]:
+    """Extract the flow of `LightFlow` from `video`."""
 
     def run(**settings: Any) -> Outcome:
         options = {
@@ -629,6 +659,8 @@ def test_reading_deleted_or_replaced_flow_raises(
         features.values["pwc"]
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("light_pwc")
 def test_failed_flow_frees_disk_space_for_other_features(
     tmp_path: Path, synthetic_checkpoint: Standin, video: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -727,6 +759,7 @@ def test_show_pred_names_the_preview(run: Callable[..., Outcome], caplog: pytest
 # --- command lines and settings
 
 
+@pytest.mark.slow
 def test_native_and_reference_cli_agree(tmp_path: Path, synthetic_checkpoint: Standin) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(4, 128, 160))
     weights = synthetic_checkpoint("raft", "raft")

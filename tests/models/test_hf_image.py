@@ -22,7 +22,6 @@ from video_features import SettingsError, embed_text, extract, load
 
 transformers = pytest.importorskip("transformers")
 
-pytestmark = pytest.mark.slow
 SIZE = {"height": 32, "width": 32}
 VISION = {"image_size": 32, "patch_size": 8, **SMALL}
 TEXT = {**SMALL, "vocab_size": 30, "max_position_embeddings": 20}
@@ -89,6 +88,7 @@ def largest_error(actual: npt.NDArray[np.float32], expected: torch.Tensor) -> fl
     return float(np.abs(actual - expected.numpy()).max() / expected.abs().max())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("runtime", "name"),
     [*(("torch", name) for name in ("vit", "dinov2", "dinov3", "resnet")), ("openvino", "dinov3")],
@@ -118,6 +118,7 @@ def test_features_match_library(
         assert extractor.streams[0].run.runtime.name.startswith(runtime)
 
 
+@pytest.mark.slow
 def test_image_text_similarities_match_library(
     checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]
 ) -> None:
@@ -147,6 +148,7 @@ def test_image_text_similarities_match_library(
         )
 
 
+@pytest.mark.slow
 def test_predictions_match_library(checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]) -> None:
     folder = checkpoint("vit")
     with torch.inference_mode():
@@ -158,6 +160,7 @@ def test_predictions_match_library(checkpoint: Callable[[str], Path], frames: np
     assert best.label == f"LABEL_{logits[1].argmax()}" and best.logit == pytest.approx(logits[1].max().item(), abs=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "settings", "message"),
     [
@@ -175,6 +178,7 @@ def test_settings_unsupported_by_checkpoint_are_rejected(
         load("hf_image", model_name=str(checkpoint(name)), device="cpu", **settings)
 
 
+@pytest.mark.slow
 def test_masked_autoencoder_is_rejected(tmp_path: Path) -> None:
     model = transformers.ViTMAEModel(transformers.ViTMAEConfig(decoder_hidden_size=8, **VISION))
     folder = save_random(tmp_path, model, transformers.ViTImageProcessor(size=SIZE))
@@ -182,6 +186,7 @@ def test_masked_autoencoder_is_rejected(tmp_path: Path) -> None:
         load("hf_image", model_name=str(folder), device="cpu")
 
 
+@pytest.mark.slow
 def test_detector_is_rejected_by_class_name(tmp_path: Path) -> None:
     model = transformers.YolosForObjectDetection(
         transformers.YolosConfig(num_detection_tokens=3, **{**VISION, "image_size": [32, 32]})
@@ -191,7 +196,10 @@ def test_detector_is_rejected_by_class_name(tmp_path: Path) -> None:
         load("hf_image", model_name=str(folder), device="cpu")
 
 
-@pytest.mark.parametrize(("name", "before"), [("test_vit", 1), ("test_vit2", None), ("test_resnet", None)])
+@pytest.mark.parametrize(
+    ("name", "before"),
+    [("test_vit", 1), pytest.param("test_vit2", None, marks=pytest.mark.slow), ("test_resnet", None)],
+)
 def test_timm_patch_tokens(name: str, before: int | None, tmp_path: Path) -> None:
     torch.manual_seed(0)
     model = timm.create_model(name).eval()
@@ -213,6 +221,7 @@ def test_timm_patch_tokens(name: str, before: int | None, tmp_path: Path) -> Non
         assert largest_error(extractor.extract(image[None], source_fps=25).values["timm"], values) <= 1e-5
 
 
+@pytest.mark.slow
 def test_clip_patch_tokens(tmp_path: Path) -> None:
     torch.manual_seed(0)
     vision: Any = {"layers": 3, "width": 64, "patch_size": 16, "image_size": 64}
@@ -238,6 +247,7 @@ def test_clip_patch_tokens(tmp_path: Path) -> None:
     assert largest_error(actual[2].values["clip"], hidden[0][:, 1:].reshape(1, 4, 4, 64)) <= 1e-5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [{"crop_size": 64}, {"resize": "64x64"}])
 def test_larger_input_matches_library(checkpoint: Callable[[str], Path], settings: dict[str, Any]) -> None:
     folder, images = checkpoint("dinov3"), np.random.default_rng(0).integers(0, 256, (1, 64, 64, 3), np.uint8)

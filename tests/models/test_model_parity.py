@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -10,14 +11,14 @@ import numpy as np
 import numpy.typing as npt
 import open_clip
 import pytest
+import torch
 
+from golden.make_recipes import small_clip
 from support import synthetic_weights
 from video_features import embed_text, load
 from video_features.extraction import Stream
 from video_features.models import r21d
 from video_features.models.clip import OPENAI_ARCHITECTURES
-
-pytestmark = pytest.mark.slow
 
 GOLDEN = np.load(synthetic_weights.GOLDEN / "networks.npz")
 TEXTS = ("a photo of a dog", "playing the violin, indoors")
@@ -32,7 +33,7 @@ def assert_close(actual: npt.NDArray[np.float32], expected: npt.NDArray[np.float
 @pytest.mark.parametrize(
     ("name", "runtime"),
     [
-        ("resnet18", "openvino"),
+        pytest.param("resnet18", "openvino", marks=pytest.mark.slow),
         ("resnet50", "torch"),  # the others have the same blocks
     ],
     indirect=["runtime"],
@@ -46,9 +47,11 @@ def test_resnet(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> 
 
 
 R21D_34 = "r2plus1d_34_32_ig65m_ft_kinetics"
-CLIPS: list[tuple[str, dict[str, str], str, str, tuple[int, ...], float, float]] = [
+CLIPS = [
     ("r21d", {}, "r2plus1d_18_16_kinetics", "r2plus1d_18_16_kinetics", (1, 3, 16, 112, 112), -2, 2),
-    ("r21d", {"model_name": R21D_34}, R21D_34, R21D_34, (1, 3, 32, 112, 112), -2, 2),
+    pytest.param(
+        "r21d", {"model_name": R21D_34}, R21D_34, R21D_34, (1, 3, 32, 112, 112), -2, 2, marks=pytest.mark.slow
+    ),
     ("s3d", {}, "s3d", "s3d_16", (1, 3, 16, 224, 224), 0, 1),
     ("i3d", {"streams": "rgb"}, "i3d_rgb", "i3d_rgb_10", (1, 3, 10, 224, 224), -1, 1),
     ("i3d", {"streams": "flow"}, "i3d_flow", "i3d_flow_10", (1, 2, 10, 224, 224), -1, 1),
@@ -106,6 +109,31 @@ def test_r21d_34_clip_length_follows_model_name(frames: int) -> None:
     assert (stream.window.size, stream.window.step) == (frames, frames)
 
 
+def test_clip_image_encoder(tmp_path: Path) -> None:
+    """The weights of the text encoder are zeros that take no memory."""
+    state = {}
+    for name, shape in json.loads((synthetic_weights.GOLDEN / "clip_keys.json").read_text())["clip_ViT-B_32"].items():
+        if name.startswith("visual."):
+            state[name] = torch.from_numpy(synthetic_weights.tensor(name, tuple(shape)))
+        else:
+            state[name] = torch.zeros(()).expand(shape)
+    torch.save(state, tmp_path / "clip.pth")
+    del state
+    (stream,) = load("clip", weights=tmp_path / "clip.pth", device="cpu").streams
+    features, _ = stream.run(synthetic_weights.network_input("clip_ViT-B/32", (1, 3, 224, 224), -1.8, 2.1))
+    assert_close(features, GOLDEN["clip_ViT-B_32/image_features"], 1e-4)
+
+
+def test_clip_logits_are_scaled_cosines(tmp_path: Path) -> None:
+    torch.save(small_clip(), tmp_path / "clip.pth")  # its logit_scale is 1
+    model: dict[str, Any] = {"model_name": "custom", "weights": tmp_path / "clip.pth"}
+    (stream,) = load("clip", device="cpu", show_pred=True, pred_texts=TEXTS, **model).streams
+    features, logits = stream.run(synthetic_weights.network_input("small_clip", (1, 3, 378, 378), -1.8, 2.1))
+    assert logits is not None
+    assert_close(logits, np.exp(1.0) * unit(features) @ unit(embed_text("clip", TEXTS, **model)).T, 1e-4)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ViT-B/32", "RN50"])
 def test_clip(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     case = f"clip_{name.replace('/', '_')}"
@@ -122,6 +150,7 @@ def test_clip(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> No
     assert_close(logits, np.exp(1.0) * image_golden @ text_golden.T, 1e-3)
 
 
+@pytest.mark.slow
 def test_quick_gelu_is_used_only_if_weights_were_trained_with_it(
     synthetic_checkpoint: Callable[[str, str], Path],
 ) -> None:

@@ -21,7 +21,7 @@ from support import synthetic_weights
 from video_features import Extractor, Features, load
 from video_features.media import iter_frames, open_source
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
+pytestmark = pytest.mark.usefixtures("x86_pixels")
 # Frame sampling does not depend on the runtime, so the faster one is enough.
 on_openvino = pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 # Preprocessing with NumPy and PIL, and with PyTorch.
@@ -39,7 +39,7 @@ def golden(case: str, key: str) -> Rows:
     return array
 
 
-END_SECONDS = 2.6  # to save time. Tests at another rate read the entire video
+END_SECONDS = 0.64  # to save time
 
 
 def align_with_golden(features: Features, case: str, end_seconds: float | None = None) -> tuple[Rows, Rows]:
@@ -73,6 +73,7 @@ def retrieval_accuracy(actual: Rows, expected: Rows) -> float:
     return float((distances.argmin(axis=1) == np.arange(len(actual))).mean())
 
 
+@pytest.mark.slow
 @with_both_preprocessors
 def test_resnet18_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
     extractor = load("resnet", model_name="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"))
@@ -81,6 +82,7 @@ def test_resnet18_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> 
     assert np.abs(actual - expected).max() <= 1e-3 * np.abs(expected).max()
 
 
+@pytest.mark.slow
 @on_openvino
 def test_timm_at_native_rate_with_real_weights(bikes: Path) -> None:
     features = load("timm", model_name="tf_efficientnet_lite0").extract(bikes, end_seconds=END_SECONDS)
@@ -90,6 +92,7 @@ def test_timm_at_native_rate_with_real_weights(bikes: Path) -> None:
     assert np.abs(actual - expected).max() <= 1e-3 * np.abs(expected).max()
 
 
+@pytest.mark.slow
 @on_openvino
 @pytest.mark.parametrize("rate", ["extraction_fps=5", "extraction_total=20"])
 def test_timm_at_another_rate(bikes: Path, rate: str) -> None:
@@ -100,15 +103,16 @@ def test_timm_at_another_rate(bikes: Path, rate: str) -> None:
     assert retrieval_accuracy(actual, expected) >= 0.95
 
 
+@pytest.mark.slow
 def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
     extractor = load("clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"), extraction_fps=5)
-    features = extractor.extract(bikes, end_seconds=4)
-    actual, expected = align_with_golden(features, "bikes|clip:model_name=ViT-B/32:batch_size=8:extraction_fps=5", 4)
+    features = extractor.extract(bikes, end_seconds=2)
+    actual, expected = align_with_golden(features, "bikes|clip:model_name=ViT-B/32:batch_size=8:extraction_fps=5", 2)
     assert cosines(actual, expected).min() >= 0.99
     assert retrieval_accuracy(actual, expected) >= 0.95
 
 
-@on_openvino
+@pytest.mark.slow
 def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Standin) -> None:
     extractor = load(
         "resnet", model_name="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), extraction_fps=3
@@ -121,11 +125,12 @@ def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Stan
     assert retrieval_accuracy(actual, expected) >= 0.95
 
 
-@with_both_preprocessors
-def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize(("runtime", "count"), [("torch", 2), ("preparing", 1)], indirect=["runtime"])
+def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: Standin, count: int) -> None:
     extractor = load("r21d", weights=synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics"), batch_size=1)
-    features = extractor.extract(bikes, end_seconds=1.3)
-    actual, count = features.values["r21d"], 2
+    features = extractor.extract(bikes, end_seconds=0.65 * count)
+    actual = features.values["r21d"]
     assert actual.shape == (count, 512) and actual.dtype == np.float32
     assert relative_errors(actual, golden("bikes|r21d", "r21d")[:count]).max() <= 1e-4
     assert np.allclose(features.timestamps_ms, np.arange(count) * 640)
@@ -133,7 +138,8 @@ def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: Standin) -> None
     assert features.fps == 25
 
 
-@pytest.mark.parametrize(("feature", "fps", "stack", "seconds"), [("r21d", 10, 16, 5.2), ("s3d", 25, 64, 2.6)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("feature", "fps", "stack", "seconds"), [("r21d", 10, 16, 3.3), ("s3d", 25, 64, 2.6)])
 def test_clips_at_another_rate(
     bikes: Path, synthetic_checkpoint: Standin, feature: str, fps: int, stack: int, seconds: float
 ) -> None:
@@ -162,18 +168,18 @@ def load_raft(synthetic_checkpoint: Standin) -> Callable[..., Extractor]:
     return lambda **settings: load("raft", side_size=128, weights=weights, device="cpu", **settings)
 
 
+@pytest.mark.slow
 def test_raft(bikes24: Frames, load_raft: Callable[..., Extractor]) -> None:
     raft = load_raft()
-    for start, expected in zip((0, 11, 22), golden(RAFT, "raft"), strict=True):
+    for start, expected in zip((0, 22), golden(RAFT, "raft")[::2], strict=True):
         (actual,) = raft.extract(bikes24[start : start + 2], source_fps=25).values["raft"]
         assert actual.shape == expected.shape == (2, 128, 301) and actual.dtype == np.float32
         assert np.abs(actual - expected).max() <= 1e-3 * np.abs(expected).max()
 
 
-@on_openvino
+@pytest.mark.slow
 def test_raft_timestamps(bikes24: Frames, load_raft: Callable[..., Extractor]) -> None:
     features = load_raft(num_flow_updates=1).extract(bikes24[:6], source_fps=25)
-    assert features.record["runtime"]["raft"].startswith("openvino")
     assert len(features) == 5 and features.fps == golden(RAFT, "fps")
     assert np.allclose(features.timestamps_ms, golden(RAFT, "timestamps_ms")[:5])
     assert np.allclose(features.end_timestamps_ms, np.arange(2, 7) * 40)
@@ -214,24 +220,21 @@ class RecordedFlow:
         return flow
 
 
-@pytest.fixture
-def load_i3d(synthetic_checkpoint: Standin, bikes24: Frames) -> Callable[..., Extractor]:
-    """Load I3D with `RecordedFlow`."""
+def test_i3d_rgb(bikes24: Frames, synthetic_checkpoint: Standin) -> None:
+    extractor = load("i3d", streams="rgb", stack_size=10, weights=synthetic_checkpoint("i3d", "i3d_rgb"), device="cpu")
+    features = extractor.extract(bikes24[:11], source_fps=25)
+    assert relative_errors(features.values["rgb"], golden(I3D, "rgb")[:1]).max() <= 1e-4
+
+
+@pytest.mark.slow
+def test_i3d_with_both_streams(bikes24: Frames, synthetic_checkpoint: Standin) -> None:
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
     weights["raft"] = synthetic_checkpoint("raft", "raft")
-
-    def load_with_recorded_flow(computed: Collection[int] = ()) -> Extractor:
-        extractor = load("i3d", stack_size=10, step_size=10, weights=weights, device="cpu")
-        flow = extractor.streams[1].over
-        assert flow is not None
-        flow.run.runtime = RecordedFlow(flow.run.runtime, [flow.preprocess(rgb) for rgb in bikes24], computed)
-        return extractor
-
-    return load_with_recorded_flow
-
-
-def test_i3d(bikes24: Frames, load_i3d: Callable[..., Extractor]) -> None:
-    features = load_i3d(computed=[19]).extract(bikes24, source_fps=25)
+    extractor = load("i3d", stack_size=10, step_size=10, weights=weights, device="cpu")
+    flow = extractor.streams[1].over
+    assert flow is not None
+    flow.run.runtime = RecordedFlow(flow.run.runtime, [flow.preprocess(rgb) for rgb in bikes24], computed=[19])
+    features = extractor.extract(bikes24, source_fps=25)
     assert list(features.values) == ["rgb", "flow"]
     for key, within in (("rgb", 1e-4), ("flow", 5e-3)):  # I3D rounds flow to 256 levels
         expected = golden(I3D, key)

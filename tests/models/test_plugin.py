@@ -141,8 +141,8 @@ def test_plugin_is_available_in_api_and_both_clis(video: Path, tmp_path: Path) -
             assert np.array_equal(np.load(tmp_path / folder / "motion" / "grey_one" / f"a_{key}.npy"), array)
 
 
-@pytest.mark.slow
-def test_broken_plugin_is_reported_and_others_still_work(video: Path) -> None:
+def test_broken_plugin_is_reported_and_others_still_work(video: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "_builtin_modules", lambda: {"pwc": "video_features.models.pwc"})  # all take long
     assert "broken             (not installed)" in run_command("models").output
     failed = run_command("extract", "broken", video)
     assert (
@@ -151,7 +151,7 @@ def test_broken_plugin_is_reported_and_others_still_work(video: Path) -> None:
     listed = run_command("weights", "verify")
     assert listed.exit_code == 0 and "motion grey/one" in listed.stdout
     everything = list_models()
-    assert isinstance(everything, dict) and "motion" in everything and "broken" not in everything
+    assert isinstance(everything, dict) and set(everything) == {"pwc", "motion"}
 
 
 @pytest.mark.parametrize(

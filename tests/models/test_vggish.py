@@ -24,9 +24,10 @@ from support.media_files import gray_frames, tones, write_audio
 from video_features import MediaError, SettingsError, WeightsError, extract, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
-from video_features.extraction import Extractor
+from video_features.extraction import Extractor, WithHead
 from video_features.extraction.sampling.audio_sampler import AudioSampler
 from video_features.media import AudioChunk
+from video_features.models.vggish import modeling_vggish
 from video_features.runner.request import Request
 
 GOLDEN = np.load(synthetic_weights.GOLDEN / "networks.npz")
@@ -44,9 +45,16 @@ def pca_arrays() -> dict[str, Array]:
     return published_forms.as_arrays(published_forms.state_dict("vggish", "pca"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def extractor(vggish_weights: Path) -> Extractor:
     return load("vggish", weights=vggish_weights, device="cpu")
+
+
+@pytest.fixture
+def load_with_pca(monkeypatch: pytest.MonkeyPatch) -> Callable[[Path], Extractor]:
+    """Load VGGish with a PCA file. The model before the PCA, which takes 300 MB, is left out."""
+    monkeypatch.setattr(modeling_vggish, "load", lambda path, **options: WithHead(torch.nn.Identity(), None))
+    return lambda path: load("vggish", weights={"vggish": path, "pca": path}, post_process=True, device="cpu")
 
 
 def golden_wave(rate: int, length: int) -> Array:
@@ -71,21 +79,18 @@ def relative_error(actual: Array, expected: Array) -> float:
     return float(np.abs(actual - expected).max() / np.abs(expected).max())
 
 
-@pytest.mark.slow
 def test_model_matches_reference(extractor: Extractor) -> None:
     features, logits = extractor.streams[0].run(synthetic_weights.network_input("vggish", (3, 1, 96, 64), -4, 2))
     assert logits is None
     assert relative_error(features, GOLDEN["vggish/features"]) <= 1e-4
 
 
-@pytest.mark.slow
 def test_spectrogram_matches_reference(extractor: Extractor) -> None:
     actual = examples(extractor, golden_wave(16_000, 48_000), 16_000)
     assert actual.dtype == np.float32
     assert np.abs(actual - GOLDEN["vggish_logmel_16000/examples"]).max() <= 1e-4
 
 
-@pytest.mark.slow
 def test_spectrogram_of_resampled_audio_matches_reference(extractor: Extractor) -> None:
     actual = examples(extractor, golden_wave(48_000, 96_000), 48_000)
     differences = np.abs(actual - GOLDEN["vggish_logmel_48000/examples"])
@@ -103,10 +108,8 @@ def test_surround_audio_at_48_khz(extractor: Extractor, bigbuckbunny: Path) -> N
     assert features.fps == 1 / 0.96
 
 
-@pytest.mark.slow
-def test_quantization_matches_audioset(vggish_weights: Path, pca: Path) -> None:
-    options: dict[str, Any] = {"weights": vggish_weights, "weights.pca": pca}
-    (stream,) = load("vggish", post_process=True, device="cpu", **options).streams
+def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
+    (stream,) = load_with_pca(pca).streams
     embeddings, expected = GOLDEN["vggish/features"], GOLDEN["vggish_pca/quantized"]
     actual = stream.run(embeddings)[0]
     arrays = pca_arrays()
@@ -134,7 +137,6 @@ def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: 
     }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "as_saved",
     [
@@ -146,19 +148,15 @@ def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: 
     ids=["zip", "tensors", "means as a column", "by columns, of the other byte order"],
 )
 def test_pca_file_formats_give_equal_values(
-    vggish_weights: Path, pca: Path, tmp_path: Path, as_saved: Callable[[dict[str, Array], Path], None]
+    load_with_pca: Load, pca: Path, tmp_path: Path, as_saved: Callable[[dict[str, Array], Path], None]
 ) -> None:
     as_saved(pca_arrays(), tmp_path / "pca.pth")
     embeddings = GOLDEN["vggish/features"]
-    outputs = [
-        load("vggish", weights={"vggish": vggish_weights, "pca": file}, post_process=True).streams[0].run(embeddings)[0]
-        for file in (pca, tmp_path / "pca.pth")
-    ]
+    outputs = [load_with_pca(file).streams[0].run(embeddings)[0] for file in (pca, tmp_path / "pca.pth")]
     assert np.array_equal(*outputs)
 
 
-@pytest.mark.slow
-def test_checkpoint_with_arrays_executes_no_code(vggish_weights: Path, tmp_path: Path) -> None:
+def test_checkpoint_with_arrays_executes_no_code(load_with_pca: Load, tmp_path: Path) -> None:
     class Harmful:
         def __reduce__(self) -> tuple[Any, ...]:
             return Path.touch, (tmp_path / "harm",)
@@ -166,15 +164,15 @@ def test_checkpoint_with_arrays_executes_no_code(vggish_weights: Path, tmp_path:
     path = tmp_path / "pca.pth"
     torch.save({**pca_arrays(), "more": Harmful()}, path)
     with pytest.raises(WeightsError, match=r"pca\.pth: not a checkpoint that can be read safely"):
-        load("vggish", weights={"vggish": vggish_weights, "pca": path}, post_process=True)
+        load_with_pca(path)
     assert not (tmp_path / "harm").exists()
     for other in (np.zeros(128, "V8"), np.zeros(128, object), np.zeros(128, np.int64), [0.0] * 128):
         torch.save({**pca_arrays(), "pca_means": other}, path)
         with pytest.raises(WeightsError, match=r"pca\.pth: (not a checkpoint that can be read|expected a checkpoint)"):
-            load("vggish", weights={"vggish": vggish_weights, "pca": path}, post_process=True)
+            load_with_pca(path)
     torch.save({**pca_arrays(), "pca_means": np.zeros(64, np.float32)}, path)
     with pytest.raises(WeightsError, match=r"wrong shape: pca_means \(64,\), expected \(128,\)"):
-        load("vggish", weights={"vggish": vggish_weights, "pca": path}, post_process=True)
+        load_with_pca(path)
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ import numpy.typing as npt
 import torch
 
 GOLDEN = Path(__file__).parents[1] / "golden"
+BLOCK_SIZE = 100_000  # values drawn at once: all of a large tensor would take hundreds of megabytes in float64
 
 
 def tensor(name: str, shape: tuple[int, ...]) -> npt.NDArray[np.generic]:
@@ -30,8 +31,10 @@ def tensor(name: str, shape: tuple[int, ...]) -> npt.NDArray[np.generic]:
     elif len(shape) == 1:
         value = rng.uniform(0.5, 1.5, shape) if last.endswith("weight") else 0.05 * rng.standard_normal(shape)
     else:
-        value = np.sqrt(2 / np.prod(shape[1:])) * rng.standard_normal(shape)
-    value = value.astype(np.float32)
+        value = np.empty(shape, np.float32)
+        for block in np.array_split(value.reshape(-1), 1 + value.size // BLOCK_SIZE):
+            block[:] = np.sqrt(2 / np.prod(shape[1:])) * rng.standard_normal(block.size)
+    value = value.astype(np.float32, copy=False)
     return value * np.float32(0.03) if "flow_head.conv2" in name else value
 
 
