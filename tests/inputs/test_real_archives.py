@@ -5,9 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
-import shutil
 import struct
-import subprocess
 from pathlib import Path, PurePath
 from typing import Any
 
@@ -16,6 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.changing_archive import encode, to_content
+from support.ffmpeg_cli import ffmpeg
 from support.media_files import gray_frames, write_video
 from support.platforms import portable
 from video_features import extract, find_duplicates, load_features, open_index
@@ -37,6 +36,8 @@ FOOTAGE = [
     "day/b.mov",
     "day/part 1.mp4",
     "proxy/war.mp4",
+    "takes/a.f001.mp4",
+    "takes/a.f120.mov",
 ]
 CLUTTER = [
     "#recycle/day/c.mp4",
@@ -223,6 +224,17 @@ def test_duplicates_keeps_the_best_file() -> None:
     assert [portable(os.path.relpath(video.path)) for video in result.keep] == ["v/day/original.mp4"]
 
 
+@pytest.mark.parametrize(("store", "prefer"), [("store", ["split"]), ("Render Files", [])])
+def test_target_of_a_link_is_not_its_duplicate(store: str, prefer: list[str]) -> None:
+    """Deleting the duplicates must leave the video."""
+    target = write(f"{store}/a.avi", encode(1))
+    Path("split").mkdir()
+    Path("split/b.avi").symlink_to(target.absolute())
+    list(extract([target, "split/b.avi"], "colour", output_path="out", device="cpu"))
+    (kept,) = find_duplicates("out", 0.01, with_flat=True, prefer=prefer).keep
+    assert portable(os.path.relpath(kept.path)) == f"{store}/a.avi"
+
+
 @pytest.mark.parametrize(
     ("name", "content", "step"),
     [
@@ -235,6 +247,12 @@ def test_pointer_file_fails_with_its_cause(name: str, content: str, step: str) -
     write(f"v/{name}", content.encode())
     (outcome,) = extract("v", "colour", recursive=True, device="cpu")
     assert step in outcome.reason
+
+
+def test_pointer_in_a_folder_of_frames_fails_with_its_cause() -> None:
+    write("frames/0.png", f"version https://git-lfs.github.com/spec/v1\noid sha256:{'5e' * 32}\nsize 812\n".encode())
+    (outcome,) = extract("frames", "colour", source_fps=1, device="cpu")
+    assert "git lfs pull" in outcome.reason
 
 
 def add_dolby_vision_record(path: Path, profile: int, compatibility: int) -> None:
@@ -256,9 +274,7 @@ def test_dolby_vision_without_a_base_layer_warns(
 ) -> None:
     add_dolby_vision_record(write_video(Path("a.mp4"), gray_frames(8, 64, 64), codec="libx265"), profile, compatibility)
     if suffix == "mkv":
-        if not shutil.which("ffmpeg"):
-            pytest.skip("needs the ffmpeg command")
-        subprocess.run(["ffmpeg", "-v", "error", "-i", "a.mp4", "-c", "copy", "a.mkv"], check=True)
+        ffmpeg("-i a.mp4 -c copy a.mkv")
     list(extract(f"a.{suffix}", "colour", device="cpu"))
     assert ("Dolby Vision profile" in caplog.text) == (profile == 5)
 

@@ -83,7 +83,8 @@ DOWNLOADS = SkipRule(
     folders=("*.download",),  # Safari
     files=(
         *("*.crdownload", "*.download", "*.opdownload", "*.part", "*.partial"),  # browsers; `.part` is used by many
-        *("*.part-frag*", "*.temp.*", "*.f[0-9][0-9][0-9].*", "*.fhls-*", "*.fdash-*"),  # yt-dlp, before it merges
+        *("*.part-frag*", "*.temp.*", "*.fhls-*", "*.fdash-*"),  # yt-dlp, before it merges
+        *(f"*.f[1-9][0-9][0-9].{suffix}" for suffix in ("mp4", "webm", "m4a")),  # the same, with YouTube's format IDs
         *("*.!qb", "*.!ut", "*.!bt", "*.bc!"),  # torrent clients
         *("*.!sync", "*.filepart", "*.incomplete", "*.tmp"),  # Resilio Sync, WinSCP, the Hub and others
     ),

@@ -162,7 +162,13 @@ def _rank_by_location(
         rules.add(find_rule(path.name, is_folder=False))
         is_disposable = path in proxies or bool(rules - {None, HIDDEN})
         ranks[output] = is_missing, folder_ranks.get(output, 0), is_disposable
-    return ranks
+    # A file ranks at least as high as its links. Otherwise, deleting it as a duplicate would break a kept link.
+    best_link_ranks: dict[str, LocationRank] = {}  # by target
+    for output, rank in ranks.items():
+        if output.metadata.source.is_local:
+            target = os.path.realpath(output.source)
+            best_link_ranks[target] = min(rank, best_link_ranks.get(target, rank))
+    return {output: best_link_ranks.get(output.source, rank) for output, rank in ranks.items()}
 
 
 def _get_quality_rank(video: StoredVideo) -> tuple[int, int, bool, str, str]:
