@@ -546,7 +546,7 @@ FAULTS = [
     ),
     Fault(
         "pruning removes the outputs of an unmounted disk",
-        "runner/prune.py",
+        "runner/resume/prune_scope.py",
         "num_moved > num_missing",
         "num_moved > 0",
         "runner/test_updating.py -k unmounted",

@@ -1,5 +1,6 @@
 """Exception classes, and helpers for error messages. A message names the cause, the place and the next step."""
 
+import errno
 import re
 import unicodedata
 from collections.abc import Iterator
@@ -7,6 +8,8 @@ from typing import Literal
 
 MAX_MESSAGE_CHARACTERS = 300  # of another library's error
 MAX_REPR_CHARACTERS = 100
+# These say something about a file or its name. Any other error number means that the file could not be looked at.
+VERDICT_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EOVERFLOW)
 TRACEBACK_HINT = "; --verbose shows the traceback"
 
 Fault = Literal["", "video", "storage", "model"]
@@ -94,6 +97,12 @@ def iter_causes(error: BaseException | None) -> Iterator[BaseException]:
         yield error
         seen.add(id(error))
         error = error.__cause__ or error.__context__
+
+
+def is_access_error(error: BaseException) -> bool:
+    """Return whether an error, such as EACCES, EIO or ESTALE, leaves it unknown if a file exists and is intact."""
+    causes = [cause for cause in iter_causes(error) if isinstance(cause, OSError)]
+    return any(isinstance(cause, PermissionError) or cause.errno not in (None, *VERDICT_ERRNOS) for cause in causes)
 
 
 def classify_fault(error: BaseException) -> Fault:

@@ -21,7 +21,7 @@ from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.formats.pickle import FORMAT as PICKLE
 from video_features.outputs.provenance import OutputMetadata
 from video_features.results import ClassScore, Outcome, Prediction
-from video_features.runner.resume.checker import check_output
+from video_features.runner.resume.update_decision import decide_by_name
 
 LITE0 = {"model_name": "tf_efficientnet_lite0", "device": "cpu"}
 FOLDER = Path("timm") / "tf_efficientnet_lite0"
@@ -59,10 +59,10 @@ def find_finished(sink: FileSink, name: str, *, overwrite: bool = False, **chang
     """Return the output if a run would skip it, or None if it would extract it. Raises the error of a conflict."""
     metadata = OutputMetadata.from_json(record(**changes))
     source = dataclasses.replace(metadata.source, fps=None)  # unknown before the video is opened
-    check = check_output(sink, name, metadata.provenance, source, ExtraFiles(predictions=True), overwrite=overwrite)
-    if check.error is not None:
-        raise check.error
-    return check.finished
+    action = decide_by_name(sink, name, metadata.provenance, source, ExtraFiles(predictions=True), overwrite=overwrite)
+    if action.error is not None:
+        raise action.error
+    return action.output
 
 
 def names(folder: Path) -> set[str]:
@@ -207,9 +207,9 @@ def test_output_without_the_requested_preview_counts_as_missing(tmp_path: Path) 
     write(FileSink(tmp_path, NUMPY), features())
     metadata, sink = OutputMetadata.from_json(record()), FileSink(tmp_path, NUMPY)
     source = dataclasses.replace(metadata.source, fps=None)
-    assert check_output(sink, "a", metadata.provenance, source).finished is not None
-    check = check_output(sink, "a", metadata.provenance, source, ExtraFiles(preview=True))
-    assert check.finished is None and check.error is None
+    assert decide_by_name(sink, "a", metadata.provenance, source).output is not None
+    action = decide_by_name(sink, "a", metadata.provenance, source, ExtraFiles(preview=True))
+    assert action.output is None and action.error is None
 
 
 def test_overwrite_removes_arrays_of_stale_keys(tmp_path: Path) -> None:

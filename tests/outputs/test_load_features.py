@@ -293,7 +293,7 @@ def test_loading_one_file_among_many_reads_one_sidecar(tmp_path: Path, monkeypat
     original = LocalStorage.read
     monkeypatch.setattr(LocalStorage, "read", lambda folder, name: read.append(name) or original(folder, name))
     assert load_features(tmp_path / "clip" / "ViT-B_32" / "video_3_fps.npy").source == "video_3"
-    assert [name for name in read if name.endswith(".json")] == ["video_3_clip.json"]
+    assert {name for name in read if name.endswith(".json")} == {"video_3_clip.json"}
 
 
 def damage_output(folder: Path, how: str) -> Path:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
 import os
 import shutil
+import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -14,14 +17,28 @@ import fsspec
 import numpy as np
 import pytest
 from click.testing import CliRunner, Result
+from torch.nn import Identity
 
 from plugins import colour
 from support import changing_archive
 from support.changing_archive import encode, to_content
+from support.file_calls import fail_to_read, make_read_only
 from support.media_files import gray_frames, write_video
 from support.platforms import portable
-from video_features import Outcome, SettingsError, Video, extract, iter_features, load_features, open_index, status
+from video_features import (
+    Outcome,
+    OutputError,
+    SettingsError,
+    Video,
+    extract,
+    iter_features,
+    load_features,
+    open_index,
+    status,
+)
 from video_features.cli.main import cli
+from video_features.extraction import WithHead
+from video_features.inputs.videos import Task
 from video_features.media import fingerprint
 from video_features.viewer.catalog import Catalog
 
@@ -196,14 +213,13 @@ def test_name_means_the_video_that_has_it_now(installed_families: None) -> None:
         ] == [2, 2]
 
 
-def test_swapped_names_need_overwrite_but_no_model(embedded: list[int]) -> None:
+def test_swapped_names_need_overwrite() -> None:
     write(v__a=1, v__b=2)
     run()
     write(v__a=2, v__b=1)
-    embedded.clear()
     assert summarize(run()) == [("failed", "changed")] * 2
     run(overwrite=True)
-    assert listed() == {"v/a.avi": 2, "v/b.avi": 1} and not embedded
+    assert listed() == {"v/a.avi": 2, "v/b.avi": 1}
 
 
 def test_damaged_output_is_not_copied(embedded: list[int]) -> None:
@@ -267,20 +283,21 @@ def test_short_range_does_not_read_the_whole_file(bytes_read: list[int], embedde
     path = write_large("v/a.avi")
     run(Video(path, 0, 0.2))
     embedded.clear()
-    assert summarize(run(Video(path.rename("v/b.avi"), 0, 0.2))) == [("done", "moved")] and not embedded
-    os.utime("v/b.avi", (2e9, 2e9))
-    assert "may have changed" in run(Video("v/b.avi", 0, 0.2))[0].reason
-    assert sum(bytes_read) < Path("v/b.avi").stat().st_size / 4
+    Path("v").rename("w")
+    assert summarize(run(Video("w/a.avi", 0, 0.2))) == [("skipped", "moved")] and not embedded
+    os.utime("w/a.avi", (2e9, 2e9))
+    assert "may have changed" in run(Video("w/a.avi", 0, 0.2))[0].reason
+    assert sum(bytes_read) < Path("w/a.avi").stat().st_size / 4
 
 
 def test_legacy_outputs_get_a_fingerprint_without_being_rewritten(embedded: list[int]) -> None:
     write(v__a=1, v__b=2)
-    os.utime("v/b.avi", (1e9, 1e9))
     run()
     remove_fingerprints()
     sidecar = Path("out/colour/a_colour.json").read_bytes()
-    Path("v/b.avi").rename("v/c.avi")  # found by its size and time
     embedded.clear()
+    assert summarize(run()) == [("skipped", "")] * 2
+    Path("v/b.avi").rename("v/c.avi")
     assert summarize(run()) == [("skipped", ""), ("done", "moved")]
     assert Path("out/colour/a_colour.json").read_bytes() == sidecar
     os.utime("v/a.avi", (2e9, 2e9))
@@ -289,13 +306,187 @@ def test_legacy_outputs_get_a_fingerprint_without_being_rewritten(embedded: list
 
 
 def test_legacy_outputs_with_equal_size_and_time_are_not_guessed() -> None:
-    write(v__a=1, v__b=2, w__c=3)
+    write(v__a=1, w__c=3)
     for path in Path().glob("?/*.avi"):
         os.utime(path, (1e9, 1e9))  # as from one archive
     run()
     remove_fingerprints()
     shutil.rmtree("v")
     assert to_content(run("w")[0].features.embeddings[0]) == 3
+
+
+def write_trials(*paths: str) -> None:
+    """Write videos from one archive, whose sizes, times and samples are equal. Frame 12 has the content."""
+    for content, path in enumerate(paths):
+        frames = list(gray_frames(40, 128, 128))
+        frames[12] = np.full((128, 128, 3), changing_archive.get_color(content), np.uint8)
+        Path(path).parent.mkdir(exist_ok=True)
+        write_video(Path(path), frames, codec="rawvideo", pix_fmt="bgr24")
+        os.utime(path, (1.7e9, 1.7e9))
+
+
+@pytest.mark.parametrize("deletes_first", [False, True])
+def test_equal_samples_are_no_proof_for_a_copy(deletes_first: bool) -> None:
+    write_trials("v/a.avi", "v/b.avi")
+    run(Video("v/a.avi", 0.48, 0.52))
+    if deletes_first:
+        Path("v/a.avi").unlink()
+    (outcome,) = run(Video("v/b.avi", 0.48, 0.52))
+    assert to_content(outcome.features.embeddings[0]) == 1 and len(open_index("out").videos) == 2
+
+
+def test_equal_samples_are_no_proof_for_a_move_while_the_original_exists() -> None:
+    write_trials("day1/a.avi", "day2/a.avi")
+    run(Video("day1/a.avi", 0.48, 0.52))
+    assert "belong to another video" in run(Video("day2/a.avi", 0.48, 0.52))[0].reason
+    shutil.copytree("day1", "scratch")
+    assert summarize(run(Video("scratch/a.avi", 0.48, 0.52))) == [("skipped", "moved")]
+
+
+# Changes during a run, other runs and other users
+
+
+def swap(first: str, second: str) -> None:
+    Path(first).rename("spare")
+    Path(second).rename(first)
+    Path("spare").rename(second)
+
+
+def assert_values_match_digests() -> None:
+    for features in iter_features("out"):
+        content = encode(to_content(features.embeddings[0]))
+        assert features.record["source"]["sha256"] == hashlib.sha256(content).hexdigest()
+
+
+@pytest.mark.parametrize("step", ["identify_again", "open", "check_unchanged"])
+def test_metadata_names_the_file_that_was_decoded(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1, v__b=2)
+    for path in Path("v").iterdir():
+        os.utime(path, (1e9, 1e9))
+    original = getattr(Task, step)
+
+    def swap_first(task: Task, *arguments: Any) -> Any:
+        if threading.current_thread() is not threading.main_thread():
+            swap("v/a.avi", "v/b.avi")
+        return original(task, *arguments)
+
+    monkeypatch.setattr(Task, step, swap_first)
+    (outcome,) = run("v/a.avi")
+    if step == "identify_again":  # while it was queued
+        assert to_content(outcome.features.embeddings[0]) == 2
+    else:
+        assert "changed while it was being read" in outcome.reason and not list(iter_features("out"))
+    assert_values_match_digests()
+
+
+def test_features_that_were_listed_are_not_paired_with_other_arrays(destination: dict[str, str]) -> None:
+    write(v__a=1, v__b=2)
+    run(**destination)
+    index = open_index(destination["output_path"])
+    skipped = run(**destination)[0].features
+    write(v__a=3)
+    run(**destination, overwrite=True)
+    for load in (lambda: index.load("a"), lambda: skipped):
+        with pytest.raises(OutputError, match="another run has replaced these features"):
+            load().embeddings  # noqa: B018
+    assert to_content(index.load("b").embeddings[0]) == 2
+
+
+def test_features_that_were_listed_still_load_after_a_move(destination: dict[str, str]) -> None:
+    write(v__a=1)
+    run(**destination)
+    index = open_index(destination["output_path"])
+    Path("v").rename("w")
+    run("w", **destination)
+    assert to_content(index.load("a").embeddings[0]) == 1
+
+
+def test_no_copy_is_taken_from_a_shard_that_another_run_replaced() -> None:
+    write(v__a=1, v__b=2, w__copy_a=1, w__copy_b=2)
+    for path in ("v/a.avi", "v/b.avi"):
+        run(path, on_extraction="parquet")
+    copies = extract("w", "colour", output="out", format="parquet", device="cpu")
+    next(copies)
+    write(v__b=3)
+    run("v/b.avi", on_extraction="parquet", overwrite=True)
+    assert [to_content(outcome.features.embeddings[0]) for outcome in copies] == [2]
+    assert_values_match_digests()
+
+
+def test_loading_warns_once_if_the_path_has_other_content(caplog: pytest.LogCaptureFixture) -> None:
+    write(v__a=1, v__b=2)
+    run()
+    write(v__a=3, v__b=4)
+    for _ in range(2):
+        load_features("out", video="v/a.avi")
+        open_index("out").load("b")
+    assert [portable(message.split(": ")[0])[-7:] for message in caplog.messages] == ["v/a.avi", "v/b.avi"]
+    assert "changed since extraction" in caplog.text
+
+
+@pytest.mark.parametrize("has_namesake", [False, True])
+def test_overwriting_one_changed_video_replaces_its_own_outputs(has_namesake: bool) -> None:
+    write(v__2024__a=2, **({"v__a": 1} if has_namesake else {"v__b": 1}))
+    run(recursive=True)
+    write(v__2024__a=3)
+    assert [outcome.features.name for outcome in run("v/2024/a.avi", overwrite=True)] == ["2024/a"]
+    assert sorted(listed().values()) == [1, 3] and len(list(iter_features("out"))) == 2
+
+
+def test_concurrent_runs_do_not_choose_the_same_name() -> None:
+    write(site1__a=1, site1__z=2, site2__z=3)
+    run("site1/a.avi")
+    first = extract("site1", "colour", output="out", device="cpu", recursive=True, overwrite=True)
+    next(first)
+    run("site2", recursive=True, overwrite=True)
+    assert [outcome.features.name for outcome in first] == ["z.avi"]
+    assert listed() == {"site1/a.avi": 1, "site1/z.avi": 2, "site2/z.avi": 3}
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EIO, errno.ESTALE])
+@pytest.mark.parametrize("file", ["a_colour.json", "a_colour.npy", ".parquet"])
+def test_unreadable_outputs_are_not_replaced(file: str, number: int, embedded: list[int]) -> None:
+    write(v__a=1)
+    format = "parquet" if file == ".parquet" else "numpy"
+    run(on_extraction=format)
+    embedded.clear()
+    with pytest.MonkeyPatch.context() as patch, suppress(OutputError):
+        fail_to_read(patch, file, number)
+        (outcome,) = run(on_extraction=format, overwrite=True)
+        assert (outcome.status, outcome.fault) == ("failed", "storage") and os.strerror(number) in outcome.reason
+    assert not embedded and listed() == {"v/a.avi": 1}
+
+
+def test_unreadable_video_is_neither_changed_nor_missing(monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1, v__b=2)
+    run()
+    fail_to_read(monkeypatch, "v/a.avi", errno.EIO)
+    assert run(prune=True)[0].fault == "storage"
+    video = open_index("out").videos[0]
+    assert video.name == "a" and not video.is_missing and not video.is_changed
+
+
+@pytest.mark.parametrize("forbidden", ["out/lost+found", "out/colour/theirs", "a_colour.json"])
+def test_forbidden_part_of_an_output_folder_is_a_warning(
+    forbidden: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(v__theirs__a=1, v__b=2)
+    run(recursive=True)
+    Path("out/lost+found").mkdir()
+    fail_to_read(monkeypatch, forbidden, errno.EACCES)
+    assert listed()["v/b.avi"] == 2 and "skipping the outputs there that cannot be read" in caplog.text
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_finished_run_can_be_repeated_on_a_read_only_folder(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1, v__b=2)
+    run(on_extraction=format)
+    Path("v").rename("w")
+    make_read_only(monkeypatch, Path("out"))
+    assert summarize(run("w", on_extraction=format)) == [("skipped", "moved")] * 2
+    write(w__c=3)
+    with pytest.raises(OutputError, match=r"cannot be written \(Read-only file system"):
+        run("w", on_extraction=format)
 
 
 # Videos and outputs that move together
@@ -504,7 +695,117 @@ def test_prune_keeps_the_outputs_of_a_renamed_video_that_failed() -> None:
     assert to_content(load_features("out", video="a").embeddings[0]) == 1
 
 
+@pytest.mark.parametrize("change", ["unmount", "rename"])
+def test_prune_looks_at_the_folder_as_it_is_after_the_extraction(change: str, destination: dict[str, str]) -> None:
+    write(v__a=1, v__b=2)
+    run(**destination)
+    outcomes = extract("v", "colour", device="cpu", prune=True, **destination)
+    next(outcomes)
+    if change == "unmount":
+        Path("v").rename("unplugged")
+        Path("v").mkdir()
+    else:
+        Path("v/a.avi").rename("v/holiday.avi")
+    list(outcomes)
+    assert sorted(listed(destination["output_path"]).values()) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("on_disk", "others", "is_kept"), [(3, 2, True), (2, 2, False), (20, 21, True), (19, 21, False)]
+)
+def test_prune_takes_an_empty_subfolder_for_a_disk_if_it_held_many_videos(
+    on_disk: int, others: int, is_kept: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(**{f"v__disk__day1__{k}": 1 for k in range(on_disk)}, **{f"v__{k}": 2 for k in range(others)})
+    run(recursive=True)
+    shutil.rmtree("v/disk/day1")
+    run(recursive=True, prune=True)
+    assert len(listed()) == others + on_disk * is_kept and ("remove the folder" in caplog.text) == is_kept
+    Path("v/disk").rmdir()
+    run(recursive=True, prune=True)
+    assert len(listed()) == others
+
+
+def test_prune_stays_inside_the_pattern() -> None:
+    write(v__cam1__a=1, v__cam1__b=2, v__cam2__c=3)
+    run(pattern="**/*.avi")
+    Path("v/cam1/b.avi").unlink()
+    Path("v/cam2/c.avi").unlink()
+    run(pattern="cam1/**/*.avi", prune=True)
+    assert sorted(listed()) == ["v/cam1/a.avi", "v/cam2/c.avi"]
+
+
+def test_outputs_return_to_the_original_when_its_copy_is_deleted() -> None:
+    write(archive__a=1, archive__b=2)
+    run("archive")
+    shutil.copytree("archive", "scratch")
+    run("scratch")
+    Path("scratch/a.avi").unlink()
+    run("scratch", prune=True)
+    assert listed() == {"archive/a.avi": 1, "scratch/b.avi": 2}
+
+
+def test_prune_keeps_the_time_ranges_of_a_video_that_was_renamed_out_of_sight() -> None:
+    write(v__a=1, v__b=2)
+    run(Video("v/a.avi", 0, 0.04, "goal"))
+    Path("v/sub").mkdir()
+    Path("v/a.avi").rename("v/sub/match.mov")
+    run(prune=True)
+    assert to_content(load_features("out", video="goal").embeddings[0]) == 1
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_prune_keeps_predictions_until_the_new_name_has_them(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    colour.change_stream(monkeypatch, labels=list("rgbhw"), build_model=lambda _: WithHead(Identity(), Identity()))
+    write(v__a=1)
+    run(on_extraction=format, show_pred=True)
+    Path("v/a.avi").rename("v/b.avi")
+    run(on_extraction=format, prune=True)
+    assert load_features("out", video="a").predictions
+    run(on_extraction=format, prune=True, show_pred=True)
+    assert load_features("out", video="b").predictions and not open_index("out").former_outputs
+
+
+def test_prune_keeps_the_old_name_if_the_copy_is_damaged() -> None:
+    write(v__a=1)
+    run()
+    Path("v/a.avi").rename("v/b.avi")
+    run()
+    np.save("out/colour/b_colour.npy", np.zeros((2, 5), np.float32))
+    run(prune=True)
+    assert Path("out/colour/a_colour.npy").exists()
+
+
+@pytest.mark.parametrize(("number", "remaining"), [(errno.EACCES, ["a", "sub/c"]), (errno.EIO, ["a", "b", "sub/c"])])
+def test_prune_with_a_subfolder_that_cannot_be_listed(number: int, remaining: list[str]) -> None:
+    write(v__a=1, v__b=2, v__sub__c=3)
+    run(recursive=True)
+    Path("v/b.avi").unlink()
+    Path("v/sub/c.avi").unlink()
+    with pytest.MonkeyPatch.context() as patch:
+        fail_to_read(patch, "v/sub", number)
+        run(recursive=True, prune=True)
+    assert sorted(features.name for features in iter_features("out")) == remaining
+
+
 # Reports
+
+
+def test_dry_run_prints_each_action_with_its_reason() -> None:
+    write(v__a=1, v__b=2, v__c=3)
+    run()
+    shutil.copy("v/a.avi", "v/copy.avi")
+    os.utime("v/b.avi", (2e9, 2e9))
+    Path("out/colour/c_colour.npy").unlink()
+    lines = [line.strip() for line in command("extract colour v -o out --dry-run").stdout.splitlines()]
+    assert [line for line in lines if line.startswith("would")] == [
+        "would skip: already extracted",
+        "would update the path: same content, new modification time",
+        f"would extract: {Path('out/colour/c_colour.npy')}: the file is missing",
+        f"would copy: same as {os.path.realpath('v/a.avi')}",
+    ]
+    refused = command("extract colour v/a.avi -o out --fps 5 --dry-run")
+    assert refused.exit_code == 1 and "--fps was not set and is 5" in refused.output
 
 
 def test_dry_run_predicts_the_summary(caplog: pytest.LogCaptureFixture) -> None:
@@ -567,4 +868,4 @@ def test_folder_that_was_refused_does_not_stay_failed() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(14))
 def test_random_changes(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert changing_archive.check_sequence(tmp_path, seed, monkeypatch) >= 1
+    assert changing_archive.check_sequence(tmp_path, seed, monkeypatch).total() >= 1

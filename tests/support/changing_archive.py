@@ -3,21 +3,24 @@
     PYTHONPATH=tests python -m support.changing_archive --sequences 1000
 
 Each video has one flat color, which is its content and also its embedding. All files have the same size, so only a
-fingerprint tells them apart.
+fingerprint tells them apart. Files also change during a run, two runs overlap, and file system calls fail.
 """
 
 from __future__ import annotations
 
 import argparse
+import errno
+import hashlib
 import logging
 import os
 import random
+import re
 import shutil
 import tempfile
 import threading
-from collections import Counter
-from collections.abc import Iterator
-from concurrent.futures import wait
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -25,12 +28,15 @@ from typing import Any
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
 
 from plugins import colour
+from support.file_calls import before_file_calls, make_error
 from support.media_files import write_video
 from video_features import (
     OutputError,
     SettingsError,
+    VideoFeaturesError,
     classify,
     extract,
     find_duplicates,
@@ -42,6 +48,7 @@ from video_features import (
     status,
     table,
 )
+from video_features.cli.main import cli
 from video_features.runtimes.thread_pools import get_thread_pools
 from video_features.viewer.catalog import Catalog
 
@@ -49,8 +56,13 @@ FORMATS = ("numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "l
 FOLDERS = ("cat", "dog", "dog/young")
 NAMES = ("a.avi", "b.avi", "a.AVI", "c.avi", "d.avi")
 CHANGES = ("add", "add", "rename", "move", "copy", "touch", "replace", "delete", "move_root", "move_all")
-RUNS = ("rerun", "rerun", "prune", "interrupt")
+CHANGES_DURING_A_RUN = ("rename", "move", "swap", "swap", "copy", "touch", "replace", "delete", "move_root", "unmount")
+DISTURBED_RUNS = ("interrupt", "change_during_run", "overlap_runs", "fail_file_calls")
+RUNS = ("rerun", "rerun", "prune", *DISTURBED_RUNS)
+ERRNOS = (errno.EACCES, errno.EIO, errno.ESTALE)
+STATUS_BY_ACTION = {"skip": "skipped", "update the path": "skipped", "copy": "done", "extract": "done"}
 STEPS = 12
+CALLS_PER_RUN = 250  # roughly, on the videos and the outputs
 
 
 def get_color(content: int) -> tuple[int, int, int]:
@@ -96,6 +108,15 @@ def killed_at(step: int) -> Iterator[None]:
     wait_for_preprocessing()
 
 
+@contextmanager
+def collect_removals() -> Iterator[list[str]]:
+    """Collect what `--prune` says that it removes."""
+    removals: list[str] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("video_features.runner.prune.log.info", lambda text, reason: removals.append(reason))
+        yield removals
+
+
 def wait_for_preprocessing() -> None:
     """A real kill ends these threads. Here they finish their frames, which must not count for the next run."""
     pools = get_thread_pools()
@@ -114,16 +135,22 @@ class Archive:
         self.files: dict[str, int] = {}  # {relative path: content}
         self.lost = Counter[int]()  # by content: the files that were deleted or replaced
         self.retimed = set[int]()  # the contents that have had several modification times
+        self.contents_by_path = defaultdict[str, set[int]](set)  # at any time
+        self.unmounted: Path | None = None
         self.embedded = embedded
         self.history: list[str] = []
         self._counter = self._contents = 0
         for _ in range(3):
-            self.add()
+            self.do("add")
 
     def step(self) -> None:
-        name = self.random.choice(CHANGES if self.random.random() < 0.75 else RUNS)
+        self.do(self.random.choice(CHANGES if self.random.random() < 0.65 else RUNS))
+
+    def do(self, name: str) -> None:
         self.history.append(name)
         getattr(self, name)()
+        for path, content in self.files.items():
+            self.contents_by_path[path].add(content)
 
     # Changes
 
@@ -143,6 +170,16 @@ class Archive:
     def move(self) -> None:
         path = self._choose_file()
         self._move(path, self._choose_free_path(name=path.rpartition("/")[2]))
+
+    def swap(self) -> None:
+        first, second = self._choose_file(), self._choose_file()
+        if first != second:
+            for path, target in ((first, "spare.avi"), (second, first), ("spare.avi", second)):
+                self._move(path, target)
+
+    def unmount(self) -> None:
+        self.unmounted = self.videos.rename(self.base / "unmounted")
+        self.videos.mkdir()
 
     def copy(self) -> None:
         path = self._choose_file()
@@ -202,34 +239,129 @@ class Archive:
     # Runs
 
     def interrupt(self) -> None:
-        with killed_at(self.random.randrange(14)):
+        with self._checking_outputs(), killed_at(self.random.randrange(14)):
             self.extract(self.outputs, prune=self.random.random() < 0.5)
 
+    def change_during_run(self) -> None:
+        change = self.random.choice(CHANGES_DURING_A_RUN)
+        self._disturb(lambda path: self.do(change))
+
+    def overlap_runs(self) -> None:
+        change = self.random.choice(CHANGES_DURING_A_RUN)
+        self._disturb(lambda path: self.do(change), num_runs=2)
+
+    def fail_file_calls(self) -> None:
+        number = self.random.choice(ERRNOS)
+
+        def fail(path: str) -> None:
+            self.history.append(f"{errno.errorcode[number]} {os.path.relpath(path, self.base)}")
+            # A subfolder that we may not list counts as outside the archive, so a video in it has left.
+            if number != errno.EACCES or path.lower().endswith(".avi") or not path.startswith(str(self.videos)):
+                raise make_error(number, path)
+
+        self._disturb(fail, num_times=self.random.choice([1, 1, 3, 30]))
+
+    def _disturb(self, disturb: Callable[[str], object], *, num_times: int = 1, num_runs: int = 1) -> None:
+        """Run with random settings, and call `disturb` with the path before some of the calls to the file system."""
+        remaining = self.random.randrange(CALLS_PER_RUN * num_runs)
+        lock = threading.Lock()
+
+        def count(path: str) -> None:
+            nonlocal remaining
+            is_counted = path.startswith(str(self.videos.parent)) and ".video_features" not in path
+            if is_counted and lock.acquire(blocking=False):  # not for the calls of `disturb` itself
+                try:
+                    remaining -= 1
+                    if -num_times <= remaining < 0:
+                        disturb(path)
+                finally:
+                    lock.release()
+
+        def run(settings: dict[str, Any]) -> None:
+            try:
+                list(extract(videos, "colour", device="cpu", **{**self._get_settings(self.outputs), **settings}))
+            except OSError as error:
+                if error.errno not in (*ERRNOS, errno.ENOENT):
+                    raise
+            except VideoFeaturesError:
+                pass
+
+        videos = self.videos
+        runs = [{name: self.random.random() < 0.6 for name in ("prune", "overwrite")} for _ in range(num_runs)]
+        self.history.append(str(runs))
+        with self._checking_outputs(overwrite=any(settings["overwrite"] for settings in runs)):
+            with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(num_runs) as pool:
+                before_file_calls(patch, count)
+                list(pool.map(run, runs))
+            wait_for_preprocessing()
+            if self.unmounted is not None:
+                self.videos.rmdir()
+                self.unmounted.rename(self.videos)
+                self.unmounted = None
+
+    @contextmanager
+    def _checking_outputs(self, overwrite: bool = True) -> Iterator[None]:
+        """Check that values match the content that their metadata names, and that no video loses its only output."""
+        before = self._check_saved_values()
+        yield
+        lost = (before & set(self.files.values())) - self._check_saved_values()
+        if overwrite:  # which replaces the outputs of a path that has other content now
+            lost = lost.difference(*(contents for contents in self.contents_by_path.values() if len(contents) > 1))
+        assert not lost, f"the only outputs of {lost} are gone"
+
+    def _check_saved_values(self) -> set[int]:
+        index = open_index(self.outputs)
+        contents = set()
+        for output in (*index.outputs, *index.former_outputs):
+            if output.stored_metadata is not None:
+                features = output.load(verify=True)
+                content = to_content(features.embeddings[0])
+                source = features.record["source"]
+                assert source.get("sha256") in (None, hashlib.sha256(encode(content)).hexdigest()), source
+                contents.add(content)
+        return contents
+
     def prune(self) -> None:
+        for folder in sorted(FOLDERS, reverse=True):  # an empty one would look like an unmounted disk
+            with suppress(OSError):
+                (self.videos / folder).rmdir()
         self.rerun(prune=True)
 
     def rerun(self, prune: bool = False) -> None:
+        """Run on a quiet folder, and compare the run with its dry run."""
         saved = set(self._list_saved_contents())
         self.embedded.clear()
-        planned = [one.change for one in plan(self.videos, "colour", **self._get_settings(self.outputs))]
-        outcomes = self.extract(self.outputs, prune=prune)
+        is_tidy = set(self.history).isdisjoint(DISTURBED_RUNS[1:])
+        arguments = [str(self.videos), "-r", "-o", str(self.outputs), "--format", self.format, "--overwrite"]
+        dry_run = CliRunner().invoke(cli, ["extract", "colour", *arguments, "--dry-run", *["--prune"] * prune])
+        plans = list(plan(self.videos, "colour", **self._get_settings(self.outputs)))
+        with self._checking_outputs(), collect_removals() as removals:
+            outcomes = self.extract(self.outputs, prune=prune)
         assert [outcome.reason for outcome in outcomes if outcome.status == "failed"] == []
+
+        predicted = [(STATUS_BY_ACTION[one.actions["colour"]], one.change) for one in plans]
+        assert predicted == [(outcome.status, outcome.change) for outcome in outcomes], (plans, outcomes)
+        would_remove = re.findall("^would remove (.*)", dry_run.output, re.MULTILINE)
+        assert dry_run.exit_code == 0 and sorted(would_remove) == sorted(removals), (dry_run.output, removals)
+
         new = set(self.files.values()) - saved
-        assert sorted(self.embedded) == sorted(2 * list(new)), f"embedded {self.embedded}, for two frames of {new}"
-        if "interrupt" not in self.history:  # the plan does not see an output that lacks some of its files
-            assert planned == [outcome.change for outcome in outcomes], (planned, outcomes)
+        displaced = set().union(*(contents for contents in self.contents_by_path.values() if len(contents) > 1))
+        assert new <= set(self.embedded) <= new | displaced or not is_tidy, f"embedded {self.embedded}, not {new}"
+        assert set(Counter(self.embedded).values()) <= {2} or not is_tidy, "each new content has two frames"
 
         index = open_index(self.outputs)
         missing = [video for video in index.videos if video.is_missing]
         contents = Counter(to_content(index.load(video).embeddings[0]) for video in missing)
         for content in contents - self.lost:  # a renamed file with a new time may be two files, once it is gone
-            assert self.lost[content] and content in self.retimed, "a video that only moved is listed as missing too"
+            is_explained = (self.lost[content] and content in self.retimed) or not is_tidy
+            assert is_explained, "a video that only moved is listed as missing too"
         if prune:
             assert not [video for video in missing if Path(video.path).is_relative_to(self.videos)]
 
+    def compare_with_fresh_folder(self) -> None:
         fresh = self.base / f"fresh{self._count()}"
         self.extract(fresh)
-        gone = {video.path for video in missing}
+        gone = {video.path for video in open_index(self.outputs).videos if video.is_missing}
         answers = self._ask(self.outputs, gone)
         expected = self._ask(fresh, set())
         for command, answer in answers.items():
@@ -275,8 +407,8 @@ class Archive:
         return [evaluation.support for evaluation in result.evaluations]
 
 
-def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> int:
-    """Run one sequence, and return the number of reruns that were checked."""
+def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """Run one sequence, and return how often each kind of run was checked."""
     embedded: list[int] = []
 
     def preprocess(rgb: Any) -> Any:
@@ -284,16 +416,18 @@ def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> 
         return colour.mean_and_size(rgb)
 
     colour.change_stream(monkeypatch, preprocess=preprocess)
+    for module in ("runner.scheduler", "storage.claims"):
+        monkeypatch.setattr(f"video_features.{module}.POLL_SECONDS", 0.01)
     archive = Archive(folder.resolve(), seed, embedded)
     try:
         archive.extract(archive.outputs)
         for _ in range(STEPS):
             archive.step()
-        archive.history.append("prune")
-        archive.prune()
+        archive.do("prune" if seed % 3 else "rerun")
+        archive.compare_with_fresh_folder()
     except Exception as error:
         raise AssertionError(f"seed {seed}, {archive.format}: {' '.join(archive.history)}") from error
-    return archive.history.count("rerun") + archive.history.count("prune")
+    return Counter(name for name in archive.history if name in RUNS)
 
 
 def main() -> None:
@@ -302,13 +436,13 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=0, help="The first seed.")
     arguments = parser.parse_args()
     logging.disable(logging.WARNING)
-    reruns = 0
+    runs = Counter[str]()
     for seed in range(arguments.seed, arguments.seed + arguments.sequences):
         with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
             patch.setenv("TORCH_HOME", folder)
             patch.setattr("video_features.runtimes.model_runner.has_openvino", lambda: False)
-            reruns += check_sequence(Path(folder), seed, patch)
-    print(f"{arguments.sequences} sequences passed, with {reruns} checked reruns")
+            runs += check_sequence(Path(folder), seed, patch)
+    print(f"{arguments.sequences} sequences passed, with these runs: {dict(runs.most_common())}")
 
 
 if __name__ == "__main__":

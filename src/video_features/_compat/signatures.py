@@ -184,7 +184,7 @@ def adapt_windows(windows: Any) -> None:
 
 def adapt_video_processor(video_processor: Any) -> None:
     processor = video_processor.VideoProcessor
-    processor.__init__ = adapt_function(processor.__init__, {"bookkeeping": "checker"})
+    processor.__init__ = adapt_function(processor.__init__, {"bookkeeping": "decider"})
     add_method_aliases(video_processor.WorkerConfig, {"work": "create_processor"})
 
 

@@ -138,7 +138,7 @@ def report_dry_run(request: Request) -> int:
     dry_run = DryRun(request)
     changes: Counter[str] = Counter()
     for plan in dry_run.iter_plans():
-        _print_plan(plan, request)
+        _print_plan(plan, request, with_actions=dry_run.has_outputs)
         changes[plan.change] += 1
         for name, reason in plan.reasons.items():
             if (name, reason) not in failures:
@@ -368,7 +368,7 @@ def _format_speed(outcome: Outcome) -> str:
     return f"{elapsed}, {format_realtime_factor(outcome.video_seconds, outcome.elapsed_seconds)}"
 
 
-def _print_plan(plan: Plan, request: Request) -> None:
+def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
     if plan.frames or plan.sound_seconds:
         length = "unknown length" if plan.seconds is None else f"{plan.seconds:.2f} s"
         rate = "" if plan.fps is None else f" at {plan.fps:.6g} fps"
@@ -382,6 +382,8 @@ def _print_plan(plan: Plan, request: Request) -> None:
             title = _output_name(name, request.get_feature(name), key)
             steps = pluralize(shape[0], "time step")
             click.echo(f"  {title}: {about}{source} → {about}{steps}, {shape}")
+        if with_actions and name not in plan.reasons:
+            click.echo(escape_unprintable(f"    would {plan.actions[name]}: {plan.explanations[name]}"))
     for path, arrays in plan.files.items():
         contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
         click.echo(f"  → {escape_unprintable(path)}: {', '.join(contents)}")

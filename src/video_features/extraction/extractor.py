@@ -329,12 +329,13 @@ class Extractor:
         sampler = self.sampler(source)
         return type(sampler) is FrameSampler and sampler.track is follower.track
 
-    def provenance(self) -> Provenance:
-        """Return the feature name, settings, weights and library versions that determine the embeddings."""
-        local = {stream.key: self.get_runner(stream).local_weights for stream in self.all_streams()}
-        if self.splitting is not None:
-            local |= self.splitting.local_weights
-        weights = {key: WeightsMetadata.from_weights(file) for key, file in local.items()}
+    def provenance(self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None = None) -> Provenance:
+        """Return the feature name, settings, weights and library versions that determine the embeddings.
+
+        Args:
+            get_weights: Replaces `describe_weights`, which may download them.
+        """
+        weights = (get_weights or Extractor.describe_weights)(self)
         settings = get_recorded_settings(self.settings)
         if self._placement is not None and "precision" in settings:
             settings["precision"] = self._placement.precision
@@ -347,10 +348,17 @@ class Extractor:
             settings["segments"], per = get_segmentation_settings(self.settings)
             if per is not None:
                 settings["per"] = per
-            compared = self.segmenter.provenance().get_compared_settings()
+            compared = self.segmenter.provenance(get_weights).get_compared_settings()
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
         return Provenance(self.feature, settings, weights, get_library_versions(), fast)
+
+    def describe_weights(self) -> dict[str, WeightsMetadata]:
+        """Return the checkpoint of each stream, by key."""
+        local = {stream.key: self.get_runner(stream).local_weights for stream in self.all_streams()}
+        if self.splitting is not None:
+            local |= self.splitting.local_weights
+        return {key: WeightsMetadata.from_weights(file) for key, file in local.items()}
 
     @property
     def extras(self) -> ExtraFiles:

@@ -80,7 +80,7 @@ def expand_path(
             if recursive:
                 return _scan_tree(path, output_path)
             inputs = _scan_folder(path, output_path)
-            if not inputs or not inputs[0].is_dir():
+            if not inputs or not os.path.isdir(inputs[0]):  # noqa: PTH112  # never raises
                 _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
             return _without_outputs(path, inputs, output_path) if inputs else None
         inputs = _glob(path, Glob(pattern, recursive=recursive))

@@ -92,21 +92,24 @@ class FolderWalk:
         files: The matching files.
         folders: The matching folders.
         skipped: What the skip rules have left out.
+        errors: Why some folders could not be listed.
     """
 
-    def __init__(self, root: Path, pattern: Glob, output_path: Location | None = None) -> None:
+    def __init__(self, root: Path, pattern: Glob, output_path: Location | None = None, *, warns: bool = True) -> None:
+        self._warns = warns
         self.files: list[Path] = []
         self.folders: list[Path] = []
         self.skipped = SkippedEntries(pattern.parts)
+        self.errors: list[OSError] = []
         self._pattern = pattern
         self._outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
         start = root.joinpath(*pattern.prefix)
         self._real_start = Path(os.path.realpath(start))
         self._linked = set[Path]()
-        pending = [(start, pattern.start)] if os.path.isdir(start) else []  # noqa: PTH112  # never raises
+        pending = [(start, pattern.start)]
         while pending:
             folder, positions = pending.pop()
-            if pattern.is_complete(positions):
+            if pattern.is_complete(positions) and (folder != start or os.path.isdir(start)):  # noqa: PTH112
                 self.folders.append(folder)
             if min(positions) < len(pattern.parts):
                 pending += reversed(list(self._visit(folder, positions)))
@@ -115,8 +118,11 @@ class FolderWalk:
         """Note the files of a folder, and yield the subfolders to visit."""
         try:
             entries = _list_folder(folder)
+        except (FileNotFoundError, NotADirectoryError):  # just removed, or named by the pattern
+            return
         except OSError as error:
-            _warn_unreadable(folder, error.strerror)
+            self._warn_unreadable(folder, error.strerror)
+            self.errors.append(error)
             return
         self.skipped.note_names(folder, [entry.name for entry in entries])
         for entry in entries:
@@ -132,9 +138,13 @@ class FolderWalk:
             if not is_folder:
                 self.files.append(path)
                 if entry.is_symlink() and not path.suffix and not os.path.exists(path):  # noqa: PTH110
-                    _warn_unreadable(path, "a broken symlink")  # perhaps to a disk that is not mounted
+                    self._warn_unreadable(path, "a broken symlink")  # perhaps to a disk that is not mounted
             elif not entry.is_symlink() or self._follow_link(path):
                 yield path, after
+
+    def _warn_unreadable(self, folder: Path, cause: str | None) -> None:
+        if self._warns:
+            log.warning("%s: skipped, because it cannot be listed (%s)", escape_unprintable(str(folder)), cause)
 
     def _follow_link(self, link: Path) -> bool:
         """Return False for a link to a folder that the walk reaches in another way."""
@@ -158,10 +168,6 @@ def _list_folder(folder: Path) -> list[os.DirEntry[str]]:
 def _check_searchable(folder: Path) -> None:
     """Raise OSError for a folder without the `x` permission, which can be listed although its files cannot be read."""
     os.stat(f"{folder}/.")  # noqa: PTH116  # a Path would drop the dot
-
-
-def _warn_unreadable(folder: Path, cause: str | None) -> None:
-    log.warning("%s: skipped, because it cannot be listed (%s)", escape_unprintable(str(folder)), cause)
 
 
 def walk_files(root: Path) -> list[Path]:

@@ -23,7 +23,7 @@ from ..errors import (
 )
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
 from ..media.fingerprint import Fingerprint
-from ..media.identity import Frames
+from ..media.identity import Frames, check_unchanged, read_version
 from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..outputs.file_names import get_colliding_names, is_too_long, shorten_stem
@@ -67,6 +67,7 @@ class Task:
         identity: None if `error` is set.
         change: What has happened to the video since the output folder last saw it, if it needs work.
         former_paths: Where the video was when it got outputs under another name.
+        spare_names: The names to try, in order, if `name` turns out to be another video's.
     """
 
     video: Video
@@ -76,12 +77,45 @@ class Task:
     error: Exception | None = None
     change: Change = ""
     former_paths: tuple[str, ...] = ()
-    _digests: dict[str, str | None] = field(default_factory=dict, repr=False)  # travels to the worker
+    spare_names: tuple[str, ...] = ()
+    _fingerprint: Fingerprint | None = field(default=None, repr=False)  # its digests travel to the worker
+
+    def __post_init__(self) -> None:
+        is_current = self._fingerprint is not None and self._fingerprint.identity is self.identity
+        if self.identity is not None and not is_current:
+            object.__setattr__(self, "_fingerprint", Fingerprint(self.identity))
 
     @property
     def fingerprint(self) -> Fingerprint:
-        assert self.identity is not None
-        return Fingerprint(self.identity, self._digests)
+        assert self._fingerprint is not None
+        return self._fingerprint
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the video is a file or a folder, as opposed to a URL, an array or something that was not found."""
+        return self.identity is not None and self.identity.modified_ns is not None
+
+    def identify_again(self) -> Task:
+        """Return the task for the file that is at the video's path now. It may have changed in the queue."""
+        if self.identity is None or not self.is_local:
+            return self
+        try:
+            version = read_version(to_local_path(self.video.path))
+        except (OSError, MediaError):  # `identify` explains it
+            version = None
+        if version == self.identity.version:
+            return self
+        if version is not None and version._replace(inode=self.identity.inode) == self.identity.version:
+            return replace(self, identity=replace(self.identity, inode=version.inode), former_paths=())
+        try:
+            return replace(self, identity=identify(self.video.source), former_paths=())
+        except MediaError as error:
+            return replace(self, error=error)
+
+    def check_unchanged(self) -> None:
+        """Raise MediaError if the video has changed since it was identified, or is gone."""
+        if self.identity is not None and self.is_local:
+            check_unchanged(self.identity, to_local_path(self.video.path))
 
     @property
     def location(self) -> str:

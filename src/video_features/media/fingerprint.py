@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
 from ..errors import MediaError
 from ..storage.atomic_write import hash_files
-from .identity import Identity, identify
+from .identity import Identity, check_unchanged
 from .image_folders import list_images
 
 SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
@@ -46,11 +45,16 @@ def may_be_same_content(saved: Content, current: Content) -> bool:
 
 
 def is_same_content(saved: Content, current: Content) -> bool:
-    """Compare by SHA-256 or, if none was saved, by modification time. A file is read in full only if it must be."""
+    """Compare by SHA-256 or, if none was saved, by modification time. A file is read in full only if it must be.
+
+    Only the SHA-256 is proof: files from one archive can share their size, their time and their samples.
+    """
     if not may_be_same_content(saved, current):
         return False
     if saved.sha256 is not None and current.sha256 is not None:
         return saved.sha256 == current.sha256
+    if isinstance(current, Fingerprint) and current.error is not None:
+        return False
     return has_same_time(saved, current)
 
 
@@ -86,10 +90,14 @@ class Fingerprint:
     """The digests of a file or an image folder, each computed on first use.
 
     They are None for a URL, an array and a playlist, and if the source cannot be read or no longer has `identity`.
+
+    Attributes:
+        error: Why a digest of a local source is missing.
     """
 
     identity: Identity
     digests: dict[str, str | None] = field(default_factory=dict, repr=False)
+    error: Exception | None = None
 
     @property
     def size_bytes(self) -> int | None:
@@ -120,11 +128,6 @@ class Fingerprint:
             return None
         return self._get_digest("sha256", lambda files: hash_files(files, on_block))
 
-    def assume(self, saved: Content) -> None:
-        """Take the digests that were saved for this path, size and modification time, instead of reading the file."""
-        if saved.sha256 is not None:
-            self.digests |= {"sample": saved.sample_digest, "sha256": saved.sha256}
-
     def _get_digest(self, name: str, compute: Callable[[list[Path]], str | None]) -> str | None:
         if name not in self.digests:
             self.digests[name] = self._compute_digest(compute)
@@ -135,18 +138,13 @@ class Fingerprint:
         if self.identity.modified_ns is None:  # not a local file
             return None
         path = Path(self.identity.address)
-        with suppress(OSError, MediaError):
-            if path.is_dir():
-                digest = compute(list_images(path, str(path)).paths)
-                after = identify(path)
-                state = after.size_bytes, after.modified_ns
-            else:
-                digest = compute([path])
-                status = path.stat()
-                state = status.st_size, status.st_mtime_ns
-            if state == (self.size_bytes, self.modified_ns):
-                return digest
-        return None
+        try:
+            digest = compute(list_images(path, str(path)).paths if path.is_dir() else [path])
+            check_unchanged(self.identity, path)
+        except (OSError, MediaError) as error:
+            self.error = error
+            return None
+        return digest
 
 
 def _hash_samples(files: list[Path]) -> str | None:

@@ -9,11 +9,11 @@ import sys
 import urllib.parse
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from os import PathLike
 from pathlib import Path, PurePosixPath
-from typing import IO, Any, Protocol
+from typing import IO, Any, NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -64,6 +64,7 @@ class Identity:
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. None if unknown.
         is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
+        inode: Tells two files of equal size and time apart, but only on one machine and for a short time.
     """
 
     name: str
@@ -72,6 +73,36 @@ class Identity:
     size_bytes: int | None = None
     modified_ns: int | None = None
     is_stills: bool = False
+    inode: int | None = field(default=None, compare=False)
+
+    @property
+    def version(self) -> FileVersion:
+        return FileVersion(self.size_bytes, self.modified_ns, self.inode)
+
+
+class FileVersion(NamedTuple):
+    size_bytes: int | None
+    modified_ns: int | None
+    inode: int | None
+
+
+def read_version(path: Path) -> FileVersion:
+    """Return the version of a file or an image folder, as it is now. Raises OSError or MediaError."""
+    status = path.stat()
+    if not stat.S_ISDIR(status.st_mode):
+        return FileVersion(status.st_size, status.st_mtime_ns, status.st_ino)
+    return _identify_folder(path, str(path)).version
+
+
+def check_unchanged(identity: Identity, path: Path) -> None:
+    """Raise MediaError unless what was just read from a path is the file that has this identity."""
+    try:
+        is_unchanged = read_version(path) == identity.version
+    except OSError as error:
+        cause = describe_stat_error(path, error)
+        raise MediaError(f"{identity.location}: became inaccessible while it was being read ({cause})") from error
+    if not is_unchanged:
+        raise MediaError(f"{identity.location}: changed while it was being read; run the command again")
 
 
 def as_source(value: Any) -> Any:
@@ -154,7 +185,7 @@ def identify(source: Source, *, array_name: str = "array") -> Identity:
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
     is_stills = _is_tiff_stack(path.name, lambda: path.open("rb"))
-    return Identity(path.stem, location, address, status.st_size, status.st_mtime_ns, is_stills)
+    return Identity(path.stem, location, address, status.st_size, status.st_mtime_ns, is_stills, status.st_ino)
 
 
 def _check_array(rgb: npt.NDArray[Any], name: str) -> None:
@@ -205,4 +236,6 @@ def _identify_folder(folder: Path, location: str) -> Identity:
     stats = [path.stat() for path in list_images(folder, location).paths]
     size = sum(image.st_size for image in stats)
     modified = max(image.st_mtime_ns for image in stats)
-    return Identity(Path(address).name, str(folder), address, size, modified, is_stills=True)
+    return Identity(
+        Path(address).name, str(folder), address, size, modified, is_stills=True, inode=folder.stat().st_ino
+    )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,12 +13,12 @@ from typing import IO, TYPE_CHECKING, Any
 
 import numpy as np
 
-from ..errors import DamagedError, OutputError
+from ..errors import DamagedError, OutputError, format_exception, is_access_error
 from ..media import Frame
 from ..results import Features, LazyArrays, LazyFeatures
 from ..results.predictions import dump_predictions
 from ..storage import Storage, open_storage
-from ..storage.atomic_write import create_file, translate_write_errors
+from ..storage.atomic_write import create_file, remove_temporary, translate_write_errors
 from ..storage.locations import Location, display_location
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import NpyFileBuffer, OutputBuffer, Staging
@@ -28,7 +27,7 @@ from .file_names import ExtraFiles, NameLimits, OutputPaths
 from .formats import Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
-from .readers.array_files import get_lazy_array, load_array_files
+from .readers.array_files import check_not_replaced, get_lazy_array, load_array_files
 from .readers.base import SavedOutput
 from .readers.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
 from .readers.sidecar_outputs import SidecarOutput
@@ -122,9 +121,11 @@ class FileSink:
         self.storage.publish(native | staged, self._list_replaced_files(paths, metadata) - staged.keys())
         if streamed:  # point the values at the published files
             values: dict[str, Any] = dict(arrays)
+            check = partial(check_not_replaced, self.storage, paths, metadata)
             for key in streamed:
                 file = paths.array(key, self._format)
-                values[key] = get_lazy_array(self.storage, file, tuple(metadata.shapes[key]), sizes[basename(file)])
+                shape, size = tuple(metadata.shapes[key]), sizes[basename(file)]
+                values[key] = get_lazy_array(self.storage, file, shape, size, check)
             features = replace(features, values=LazyArrays({key: values[key] for key in features.values}))
         return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
 
@@ -151,7 +152,7 @@ class FileSink:
         return LazyFeatures(load, record, features.predictions)
 
     def _read_sidecar(self, paths: OutputPaths) -> OutputMetadata | None:
-        """Return None if the sidecar is missing or damaged. Raises OutputError if another file has its name."""
+        """Return None if the sidecar is missing or damaged. Raises OutputError if it is inaccessible or foreign."""
         try:
             content = json.loads(self.storage.read(paths.sidecar))
             if _is_foreign_json(content) and not self._overwrite:
@@ -163,7 +164,10 @@ class FileSink:
             return metadata if metadata.shapes else None
         except OutputError:  # also if object storage is unreachable
             raise
-        except Exception:
+        except Exception as error:  # damage can cause an error of any type
+            if is_access_error(error):
+                location = display_location(self.storage.location(paths.sidecar))
+                raise OutputError(f"{location}: cannot be read ({format_exception(error)}), so it is kept") from error
             return None
 
     def _open(self, paths: OutputPaths, metadata: OutputMetadata, extras: ExtraFiles) -> SinkResult | None:
@@ -253,8 +257,7 @@ class FileStaging(Staging):
         for buffer in self._open_buffers:
             buffer.close()
         for path in self._paths:
-            with suppress(OSError):
-                path.unlink(missing_ok=True)
+            remove_temporary(path)
 
     def _create_path(self) -> Path:
         self._paths.append(self._new_path())

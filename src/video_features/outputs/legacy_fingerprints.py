@@ -6,6 +6,7 @@ They are kept in a log beside the outputs, because adding them to the metadata w
 from __future__ import annotations
 
 import json
+import logging
 import threading
 from contextlib import suppress
 from dataclasses import replace
@@ -13,6 +14,8 @@ from dataclasses import replace
 from ..errors import OutputError
 from ..storage import Storage
 from .provenance import SourceMetadata
+
+log = logging.getLogger(__name__)
 
 FINGERPRINTS_LOG = ".video_features/fingerprints"
 FileState = tuple[str, int | None, int | None]  # path, size and modification time
@@ -60,8 +63,10 @@ class LegacyFingerprints:
         digests = {}
         content = b""
         if self._storage is not None:
-            with suppress(OSError, OutputError):
+            try:
                 content = self._storage.read_appended(FINGERPRINTS_LOG, 0)
+            except (OSError, OutputError) as error:
+                log.debug("Comparing legacy outputs without fingerprints, because their log cannot be read: %s", error)
         for line in content.splitlines():
             with suppress(ValueError, TypeError):  # truncated by a kill
                 path, size, modified, sample_digest, sha256 = json.loads(line)

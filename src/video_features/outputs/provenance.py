@@ -198,12 +198,20 @@ class SourceMetadata:
         return is_absolute_anywhere(self.path)
 
     @property
+    def known_paths(self) -> list[str]:
+        return [*(self.former_paths or ()), self.path]
+
+    @property
     def length_seconds(self) -> float | None:
         """The duration that was read, or None if the source declares none."""
         end = self.duration_seconds
         if not end or not self.segment:
             return end
         return min(float(self.segment.end or end), end) - float(self.segment.start)
+
+    def has_segment(self, segment: Segment | None) -> bool:
+        """Compare time ranges as they are stored, as floats."""
+        return segment_as_json(self.segment) == segment_as_json(segment)
 
     @classmethod
     def from_identity(
@@ -279,6 +287,18 @@ class OutputMetadata:
     @property
     def num_steps(self) -> int:
         return next(iter(self.shapes.values()))[0]
+
+    def describes_same_values(self, other: OutputMetadata) -> bool:
+        """Return whether both are of the same content and settings. A move of the video makes no difference."""
+        one, two = self.source, other.source
+        if self.provenance.get_compared_settings() != other.provenance.get_compared_settings():
+            return False
+        if self.shapes != other.shapes or not one.has_segment(two.segment):
+            return False
+        if one.sha256 is not None and two.sha256 is not None:
+            return one.sha256 == two.sha256
+        has_same_state = (one.size_bytes, one.modified_ns) == (two.size_bytes, two.modified_ns)
+        return has_same_state and not set(one.known_paths).isdisjoint(two.known_paths)
 
     def as_json(self) -> dict[str, Any]:
         optional = {"preview_bytes": self.preview_bytes, "bytes": self.bytes}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import socket
 import time
@@ -27,6 +28,8 @@ from ..storage.atomic_write import short_hash
 from ..storage.locations import Location, display_location, parse_location, to_stored_location
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
+
+log = logging.getLogger(__name__)
 
 OUTCOMES_LOG = "outcomes"
 CONFIGS_FOLDER = "configs"
@@ -135,9 +138,11 @@ class RunLog:
         """Write `configs/NAME.yaml`. Equal settings give the same file, whichever process writes it."""
         name = f"{CONFIGS_FOLDER}/{config.name}"
         content = config.as_text().encode()
-        with suppress(OSError):  # owned by another user
+        try:
             if self._exists_locally(name) and self._storage.read(name).strip(b"\0"):  # a power failure leaves zeros
                 return
+        except (OSError, OutputError) as error:
+            log.debug("Rewriting %s, because it cannot be read: %s", name, error)
         self._storage.write(name, content)
 
     def _exists_locally(self, name: str) -> bool:
@@ -154,9 +159,13 @@ class RunLog:
             )
 
         def read(name: str) -> RunMetadata | None:
-            with suppress(OSError):  # just removed, or owned by another user
+            try:
                 return RunMetadata.parse(self._storage.read(name), self._storage.root, stats[name].modified)
-            return None
+            except (FileNotFoundError, PermissionError) as error:  # just removed, or another user's
+                log.debug("Leaving out the run %s: %s", name, error.strerror)
+                return None
+            except OSError as error:
+                raise OutputError(f"{self._storage.location(name)}: cannot be read ({error.strerror})") from error
 
         latest_first = sorted(stats, key=lambda name: stats[name].modified, reverse=True)
         runs = [run for run in self._storage.map(read, latest_first) if run is not None]

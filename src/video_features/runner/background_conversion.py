@@ -8,12 +8,12 @@ cache. If it fails or is killed, as at the end of a container, the next run conv
 
 from __future__ import annotations
 
+import logging
 import os
 import pickle
 import subprocess
 import sys
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import replace
 
 from ..extraction.extractor import run_extractors
@@ -22,6 +22,8 @@ from ..outputs.provenance import SourceMetadata
 from ..runtimes.devices import CPU
 from ..settings import RunSettings
 from .video_processor import WorkerConfig
+
+log = logging.getLogger(__name__)
 
 NICENESS = 10  # the user's next command goes first
 # The module search path comes first, so that the process imports the same code and plug-ins as the command.
@@ -39,7 +41,7 @@ def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata
     """Start converting the models of the extractors that `examples` names, and return at once."""
     run = RunSettings(show_pred=config.run.show_pred, source_fps=config.run.source_fps)
     arguments = replace(config, run=run), examples
-    with suppress(OSError):
+    try:
         process = subprocess.Popen(
             [sys.executable, "-c", PROGRAM],
             stdin=subprocess.PIPE,
@@ -52,6 +54,8 @@ def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata
         with process.stdin as pipe:
             pipe.write(pickle.dumps(sys.path) + pickle.dumps(arguments))
         process.returncode = 0  # it is meant to outlive this process, so `Popen` need not warn
+    except OSError as error:
+        log.debug("A later run converts the models, because no process can be started: %s", error)
 
 
 def convert_models(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:

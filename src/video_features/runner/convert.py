@@ -27,7 +27,7 @@ from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
 from ..storage.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard
-from .resume.checker import OutputState, check_output
+from .resume.update_decision import Verb, decide_by_name
 
 log = logging.getLogger(__name__)
 
@@ -128,16 +128,16 @@ def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -
 def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, overwrite: bool) -> Outcome:
     location = output.source
     try:
-        check = check_output(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite)
-        if check.error is not None:
-            raise check.error
+        action = decide_by_name(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite)
+        if action.error is not None:
+            raise action.error
         reason = "already converted"
-        if check.state is OutputState.MOVED:
+        if action.verb is Verb.UPDATE:
             sink.update_source(output.name, metadata.provenance, metadata.source)
-            check = check_output(sink, output.name, metadata.provenance, metadata.source)
+            action = decide_by_name(sink, output.name, metadata.provenance, metadata.source)
             reason += "; updated the path and the modification time of the video"
-        if check.finished is not None:
-            return Outcome(location, output.feature, "skipped", reason, check.finished.features, check.finished.files)
+        if action.output is not None:
+            return Outcome(location, output.feature, "skipped", reason, action.output.features, action.output.files)
         features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data
         if isinstance(sink, DatasetSink):
             step_shapes = [None if is_flow(shape) else shape[1:] for shape in features.shapes.values()]

@@ -13,31 +13,27 @@ from .._utils.logs import log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings
-from ..inputs.videos import Task, iter_tasks
+from ..inputs.videos import Task
 from ..media import MediaSource, ReadOptions, iter_samples
-from ..media.fingerprint import Fingerprint
 from ..models.loading import has_several_videos, match_labels_by_stem
 from ..outputs.readers.load_features import load_features
-from ..outputs.readers.saved_videos import get_fingerprint
 from ..results import Change, Features
 from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
-from ..settings.parsing import get_model_name
 from ..settings.recipes import Recipe
 from ..settings.visual_settings import get_min_change
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
-from .job import check_distinct_folders, collect_request_videos, resolve_folders
-from .prune import Removal, describe_removal, find_prunable
+from .job import check_distinct_folders, collect_request_videos, iter_named_tasks, resolve_folders
 from .request import Request
-from .resume.conflicts import SourceMatch, compare_sources, describe_source_conflict
-from .resume.known_videos import KnownVideos, count_missing
-from .resume.reuse import classify_change
+from .resume.known_videos import count_missing
+from .resume.predicted_folder import PredictedFolder
+from .resume.prune_scope import PruneScope
+from .resume.update_decision import Verb, decide_removals
 
 log = logging.getLogger(__name__)
 
-UNCHANGED = (SourceMatch.SAME, SourceMatch.TOUCHED)
 FileShapes = dict[str, dict[str, tuple[int, ...]]]  # {path: {array name: shape}}
 
 
@@ -63,6 +59,9 @@ class Plan:
         not_applicable: For each feature whose video or audio track is missing, the reason. If that applies to all
             features, they are in `reasons` instead.
         change: With an output folder, what has happened to the video since then, as in `Outcome.change`.
+        actions: What a run would do about each feature: "extract", "skip", "update the path", "copy" (the outputs of
+            an identical file) or "fail". Of several new files that are identical, a run extracts only the first.
+        explanations: The reason for each action.
     """
 
     location: str
@@ -76,6 +75,8 @@ class Plan:
     reasons: dict[str, str] = field(default_factory=dict)
     not_applicable: dict[str, str] = field(default_factory=dict)
     change: Change = ""
+    actions: dict[str, str] = field(default_factory=dict)
+    explanations: dict[str, str] = field(default_factory=dict)
 
 
 class AliasedDict(dict[str, Any]):
@@ -108,7 +109,7 @@ def plan_videos(request: Request) -> Iterator[Plan]:
 def _with_keys(plan: Plan, keys: dict[str, str]) -> Plan:
     """Rename the keys of a plan's dicts by {extractor name: new key}. The names remain valid as aliases."""
     changes: dict[str, Any] = {}
-    for attribute in ("frames", "sound_seconds", "shapes", "reasons", "not_applicable"):
+    for attribute in ("frames", "sound_seconds", "shapes", "reasons", "not_applicable", "actions", "explanations"):
         items = {keys.get(name, name): value for name, value in getattr(plan, attribute).items()}
         changes[attribute] = AliasedDict(items, keys)
     return replace(plan, **changes)
@@ -132,73 +133,60 @@ class DryRun:
         self._videos = collect_request_videos(request, self._folders)
         if has_several_videos(self._videos):
             match_labels_by_stem(self._extractors)
-        has_folder = self._run.writes_files and self._run.output_path is not None
-        is_list = request.list_file is not None
-        self._known = KnownVideos(self._run, self._features, self._folders, is_list=is_list) if has_folder else None
-        self._unprocessed: list[Fingerprint] = []  # failing videos, whose outputs a run would not prune
-        self._found_paths = set[str]()  # where the moved videos were
-        self._updated_paths = set[str]()  # of those that keep their output name
+        self._request = request
+        self._folder = PredictedFolder(self._extractors, self._run, self._features)
 
     @property
     def has_outputs(self) -> bool:
-        return self._known is not None and bool(self._known.index.videos)
+        return self._folder.has_outputs
 
     def iter_plans(self) -> Iterator[Plan]:
-        choose_name = None if self._known is None else self._known.choose_name
-        for task in iter_tasks(self._videos, self._run, choose_name, self._folders):
+        for task in iter_named_tasks(self._videos, self._request, self._folders, self._folder.decider.known):
             if task.error is not None:
                 reasons = dict.fromkeys(self._names, task.failed_outcome("", task.error).reason)
                 plan = Plan(task.location, reasons=reasons)
             else:
-                plan = self._compare_with_outputs(task, _plan_video(task, self._extractors, self._run, self._recipe))
-            if plan.reasons and self._run.prune:
-                fingerprint = get_fingerprint(task.video.path)
-                if fingerprint:
-                    self._unprocessed.append(fingerprint)
-            yield replace(plan, reasons={**plan.reasons, **self._weights_errors})
+                plan = self._plan_task(task)
+            reasons = {**plan.reasons, **self._weights_errors}
+            actions = {**plan.actions, **dict.fromkeys(reasons, Verb.CONFLICT.value)}
+            yield replace(plan, reasons=reasons, actions=actions, explanations={**plan.explanations, **reasons})
 
-    def _compare_with_outputs(self, task: Task, plan: Plan) -> Plan:
-        """Add to a plan how the video has changed since its extraction, and its conflicts with existing outputs."""
-        if self._known is None:
-            return plan
-        current = task.source_metadata(self._run.source_fps)
-        reasons = dict(plan.reasons)
-        matches: dict[str, SourceMatch | None] = {}
-        for extractor in self._extractors:
-            source = self._known.get_source(task.name, extractor.feature, get_model_name(extractor.settings) or "")
-            if source is None:
-                matches[extractor.name] = None
+    def _plan_task(self, task: Task) -> Plan:
+        """Combine the update decision with what the video's header says."""
+        decision = self._folder.decider.decide(task)
+        plan = _plan_video(decision.task, self._extractors, self._run, self._recipe)
+        settled = self._folder.decider.to_outcomes(decision)
+        reasons, written, changes = {}, [], []
+        for name, action in decision.actions.items():
+            if action.verb is Verb.EXTRACT and name not in plan.shapes:  # it fails, or does not apply
+                if name in plan.reasons:
+                    reasons[name] = plan.reasons[name]
                 continue
-            match = compare_sources(source.metadata, current, task.fingerprint)
-            matches[extractor.name] = match
-            if match is SourceMatch.MOVED:
-                self._updated_paths.add(source.path)
-                self._known.note_move(task)
-            conflict = describe_source_conflict(match, source.metadata, current, task.fingerprint)
-            if conflict and not self._run.overwrite:
-                reasons[extractor.name] = task.failed_outcome(extractor.feature, OutputError(conflict)).reason
-        if len(reasons) == len(self._extractors):
-            change: Change = "changed" if SourceMatch.CHANGED in matches.values() else ""
-            return replace(plan, reasons=reasons, change=change)
-        needs_work = [matches[name] for name in plan.shapes if matches[name] not in UNCHANGED]
-        has_no_output = any(match is not SourceMatch.MOVED for match in needs_work)
-        origin = self._known.find_origin(task) if has_no_output and task.fingerprint.sample_digest else []
-        self._found_paths.update(origin)
-        change = classify_change(needs_work, has_origin=bool(origin)) if needs_work else ""
-        return replace(plan, reasons=reasons, change=change)
+            if action.verb is Verb.CONFLICT:
+                reasons[name] = settled[name].reason
+            elif action.writes:
+                written.append(name)
+            changes.append(decision.get_change(name))
+        self._folder.apply(decision, written)
+        return replace(
+            plan,
+            reasons=reasons,
+            change=next(filter(None, changes), ""),
+            actions={name: action.verb.value for name, action in decision.actions.items()},
+            explanations={name: action.reason for name, action in decision.actions.items()},
+        )
 
     def find_gone_videos(self) -> tuple[list[str], int, int]:
         """After `iter_plans`, return what `prune` would remove, and how many videos would be missing and pruned."""
-        if self._known is None:
+        if not self.has_outputs:
             return [], 0, 0
-        index = self._known.index
-        removals: list[Removal] = []
-        if self._run.prune:
-            removals = find_prunable(index, self._folders, self._run, self._unprocessed)
-            removals = [(source, outputs) for source, outputs in removals if source.path not in self._updated_paths]
-        pruned = {source.path for source, _ in removals}
-        missing = count_missing(index, self._features, self._found_paths | self._updated_paths | pruned)
-        return list(map(describe_removal, removals)), missing, len(pruned)
+        index = self._folder.open_index()
+        removals = decide_removals(index, PruneScope(index, self._folders, self._run)) if self._run.prune else []
+        if removals:
+            self._folder.remove(output for removal in removals for output in removal.outputs)
+            index = self._folder.open_index()
+        num_pruned = len({removal.source.path for removal in removals})
+        return [removal.reason for removal in removals], count_missing(index, self._features), num_pruned
 
 
 def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]]:
@@ -244,7 +232,7 @@ def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSe
     for extractor in extractors:
         feature = extractor.feature
         if run.output_path is not None and feature in SEGMENTING_FEATURES.values():
-            with suppress(OutputError):
+            with suppress(OutputError):  # not saved yet
                 folder = join_location(run.output_path, feature)
                 outputs[feature] = load_features(folder, video=task.name, feature=feature)
     return outputs

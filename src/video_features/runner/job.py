@@ -8,7 +8,6 @@ import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
-from functools import cache, partial
 from itertools import takewhile, tee
 from pathlib import Path
 
@@ -49,7 +48,6 @@ from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.file_names import get_model_folder
 from ..outputs.provenance import OutputMetadata, Provenance, get_recorded_settings
-from ..outputs.readers.saved_videos import get_fingerprint
 from ..outputs.run_log import RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import Features, Outcome
@@ -65,11 +63,12 @@ from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
 from .engines.base import Observer
 from .engines.executor_factory import check_engine_output_path, choose_executor, get_local_devices, probing_in_worker
-from .prune import check_can_prune, check_folders_have_videos, find_prunable, remove_outputs
+from .prune import check_can_prune, check_folders_have_videos, remove_outputs
 from .request import Request
-from .resume.checker import ResumeChecker
 from .resume.known_videos import KnownVideos, count_missing, open_run_index
-from .resume.reuse import OutputReuser
+from .resume.output_names import OutputNames
+from .resume.prune_scope import PruneScope
+from .resume.update_decision import UpdateDecider, Verb, decide_removals
 from .scheduler import Scheduler
 from .video_processor import VideoProcessor, WorkerConfig
 
@@ -136,8 +135,8 @@ class Job:
                 _check_fits_dataset(extractor, sink)
         check_engine_output_path(run, self.root)
         self._config.with_weights(extractors)
-        warn_once = cache(partial(log.warning, "%s; recomputing"))  # a video may be checked several times
-        self._checker = ResumeChecker(extractors, sink, run.source_fps, overwrite=run.overwrite, on_damage=warn_once)
+        known = None if self.root is None else KnownVideos(run, self.features)
+        self._decider = UpdateDecider(extractors, sink, run, known)
         if run.show_pred:
             warn_without_classes(extractors)
         for extractor in extractors:
@@ -149,11 +148,9 @@ class Job:
         if self.root is None:
             self._check_needs_no_files()
         self._run_log = None if self.root is None else RunLog(self.root)
-        self._processor = VideoProcessor(self._checker, run)
+        self._processor = VideoProcessor(self._decider, run)
         self.total: int | None = None
         self._has_outcomes = False
-        is_list = self._request.list_file is not None
-        self._known = None if self.root is None else KnownVideos(run, self.features, self._folders, is_list=is_list)
         if run.streams_list and not run.retry_failed:
             inputs = self._list_videos() if run.prune else self._request.videos
             self.videos: Iterable[Video] = _reject_arrays(
@@ -171,20 +168,15 @@ class Job:
         if not self.total:
             why_empty = f"shard {run.shard} is empty" if run.shard else "the list is empty"
             log.warning("no videos to extract: %s", "none has failed" if run.retry_failed else why_empty)
-        first = next(iter_tasks(videos, run, folders=self._folders), None)
-        if first is not None and devices and not run.in_processes and self._needs_model(first):
+        if devices and not run.in_processes and self._starts_with_extraction():
             self._processor.load(devices[0])  # fail early if a checkpoint does not match its model
 
-    def _needs_model(self, task: Task) -> bool:
-        """Return False if a video is finished, or may get its features from the outputs of another name."""
-        if not self._run.recursive and self._checker.is_finished(task):  # with it, the task lacks its name
-            return False
-        if task.identity is None:  # it fails without being opened
-            return False
-        if self._known is None:
-            return True
-        labels = [provenance.model_label for provenance in self._checker.provenance.values()]
-        return not all(self._known.list_names(task, label) for label in labels)
+    def _starts_with_extraction(self) -> bool:
+        first = next(self._iter_tasks(), None)
+        return first is not None and self._decider.decide(first).has(Verb.EXTRACT)
+
+    def _iter_tasks(self) -> Iterator[Task]:
+        return iter_named_tasks(self.videos, self._request, self._folders, self._decider.known)
 
     def outcomes(self, observer: Observer | None = None) -> Iterator[Outcome]:
         """Yield each video's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable.
@@ -202,29 +194,20 @@ class Job:
     def _run_videos(self, observer: Observer) -> Iterator[Outcome]:
         """Register the run and schedule its videos; then pack, prune and write the files of the recipe."""
         run = self._run
-        if self._run_log is not None and not run.retry_failed:
-            videos = None if run.streams_list else list(self.videos)
-            provenances = list(self._checker.provenance.values())
-            self._run_log.register_run(RunMetadata(provenances, run, videos, folders=self._folders, names=self.names))
+        write_error = self._register_run()
         # A streamed list has a single scheduler, which assigns the videos to its workers, so it needs no claims.
-        storage = None if run.streams_list else self._checker.sink.storage
+        storage = None if run.streams_list else self._decider.sink.storage
         claims = None if storage is None else storage.open_claims(run.claim_seconds)
         executor = choose_executor(self._config, self._processor, observer)
-        reuser = None if self._known is None else OutputReuser(self._checker, self._known, run)
-        scheduler = Scheduler(self._checker, executor, claims, self._run_log, observer, reuser)
-        packer = create_background_packer(self._checker.sink, self._checker.provenance.values(), run.claim_seconds)
-        choose_name = None if self._known is None else self._known.choose_name
-        tasks = iter_tasks(self.videos, run, choose_name, self._folders)
-        has_saved_settings = False
-        failed_paths: list[str] = []
+        scheduler = Scheduler(self._decider, executor, claims, self._run_log, observer, write_error)
+        packer = create_background_packer(self._decider.sink, self._decider.provenance.values(), run.claim_seconds)
+        has_saved_settings = write_error is not None
         with nullcontext() if packer is None else closing(packer):
-            for outcome in scheduler.outcomes(tasks):
+            for outcome in scheduler.outcomes(self._iter_tasks()):
                 self._has_outcomes = True
                 if not has_saved_settings and outcome.error != OutputError.__name__:  # a refused run changes nothing
                     has_saved_settings = True
                     self._save_settings()
-                if run.prune and outcome.status == "failed":
-                    failed_paths.append(outcome.location)
                 if run.on_extraction == "print" and outcome.features:
                     _print_features(outcome.features)
                 if packer is not None:
@@ -233,17 +216,33 @@ class Job:
             if packer is not None:
                 packer.finish()
         if run.prune:
-            self._prune(failed_paths)
+            self._prune()
         self._write_benchmark_files()
         # Listing the outputs would be out of proportion for one video, or for a list of them in object storage.
         is_large_run = bool(self._folders) or (isinstance(self.root, Path) and (self.total or 0) > 1)
-        if is_large_run and reuser is not None and reuser.has_local_videos:
-            with suppress(VideoFeaturesError):  # the outcomes have reported it
+        if is_large_run and self.root is not None and scheduler.has_local_videos:
+            try:
                 self.num_missing = count_missing(open_run_index(run, self.features), self.features)
+            except VideoFeaturesError as error:
+                log.debug("Not counting the missing videos: %s", error)
+
+    def _register_run(self) -> WriteError | None:
+        """Add the run to the log. If the folder is read-only, return the error: the run may have nothing to write."""
+        if self._run_log is None or self._run.retry_failed:
+            return None
+        videos = None if self._run.streams_list else list(self.videos)
+        provenances = list(self._decider.provenance.values())
+        metadata = RunMetadata(provenances, self._run, videos, folders=self._folders, names=self.names)
+        try:
+            self._run_log.register_run(metadata)
+        except WriteError as error:
+            log.debug("The run is not logged: %s", error)
+            return error
+        return None
 
     def suggest_fast(self) -> None:
         """Log a hint if `fast` would speed up this run."""
-        for extractor in self._checker.extractors:
+        for extractor in self._decider.extractors:
             if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self._devices)):
                 log.info("%s runs faster here with fast (--fast), with practically the same results", extractor.name)
                 return
@@ -265,22 +264,20 @@ class Job:
             log.info("Converting %s to OpenVINO in the background, for faster later runs", " and ".join(examples))
             start_conversion(self._config, examples)
 
-    def _prune(self, failed_paths: Iterable[str]) -> None:
+    def _prune(self) -> None:
         index = open_run_index(self._run, self.features, with_unfinished=True)
-        fingerprints = (get_fingerprint(path) for path in failed_paths)
-        unprocessed = [fingerprint for fingerprint in fingerprints if fingerprint]
-        removals = find_prunable(index, self._folders, self._run, unprocessed)
+        scope = PruneScope(index, self._folders, self._run)
+        removals = decide_removals(index, scope)
         if self._recipe is not None and isinstance(self.root, Path):
-            names = {output.name for _, outputs in removals for output in outputs}
+            names = {output.name for removal in removals for output in removal.outputs}
             remove_benchmark_files(self._recipe, self.root, names, self._run)
-        remove_outputs(removals, self._run)
-        self.num_pruned = len({source.path for source, _ in removals})
+        self.num_pruned = len({removal.source.path for removal in remove_outputs(removals, scope, self._run)})
 
     def _write_benchmark_files(self) -> None:
         recipe = self._recipe
         if recipe is None or not isinstance(self.root, Path) or not self._has_outcomes:
             return
-        count = write_benchmark_files(recipe, self.root, self._checker.provenance.values(), self._run)
+        count = write_benchmark_files(recipe, self.root, self._decider.provenance.values(), self._run)
         if count:
             log.info("Wrote %s of %s into %s", pluralize(count, "file"), recipe.name, self.root / recipe.name)
 
@@ -289,7 +286,7 @@ class Job:
         if self._run_log is None or self._run.retry_failed:
             return
         by_name, left_to_fast = {}, {}
-        for extractor in self._checker.extractors:
+        for extractor in self._decider.extractors:
             name, settings = _get_config_section(self._request, extractor)
             by_name[name] = settings
             if is_fast(settings):
@@ -305,12 +302,12 @@ class Job:
         if self._folders:  # without the folders of frames, which are videos themselves
             paths = {video.key()[0] for video in videos}
             self._folders[:] = [folder for folder in self._folders if str(folder) not in paths]
-        if get_label_files(self._checker.extractors):
+        if get_label_files(self._decider.extractors):
             self._match_labels(videos)
-        check_segment_tables(self._checker.extractors, videos)
+        check_segment_tables(self._decider.extractors, videos)
         if not self._run.retry_failed or self._run_log is None:
             return videos
-        failed = self._run_log.list_failed_videos(self._checker.provenance.values())
+        failed = self._run_log.list_failed_videos(self._decider.provenance.values())
         keys = {video.recorded_key() for video in failed}
         return [video for video in videos if video.recorded_key() in keys] if videos else failed
 
@@ -318,7 +315,7 @@ class Job:
         """With several videos, apply each label file only to the video with its stem, here and in the workers."""
         if has_several_videos(videos):
             self._config = replace(self._config, has_several_videos=True)
-            match_labels_by_stem(self._checker.extractors)
+            match_labels_by_stem(self._decider.extractors)
 
     def _remove_new_folders(self) -> None:
         for folder in self._new_folders:
@@ -331,7 +328,7 @@ class Job:
             raise SettingsError(f"retry_failed: no outcomes are recorded in {path}; check the output_path")
 
     def _check_needs_no_files(self) -> None:
-        if any(extractor.extras.preview for extractor in self._checker.extractors):
+        if any(extractor.extras.preview for extractor in self._decider.extractors):
             raise SettingsError(
                 "preview writes a video next to the features, so it needs an output_path (-o) and a format with files "
                 "per video, such as numpy"
@@ -358,6 +355,16 @@ def collect_request_videos(request: Request, folders: Sequence[Location]) -> lis
     if run.prune:
         check_folders_have_videos(folders, videos)
     return videos
+
+
+def iter_named_tasks(
+    videos: Iterable[Video], request: Request, folders: Sequence[Location], known: KnownVideos | None
+) -> Iterator[Task]:
+    """Yield a run's tasks, with names that no other video in the output folder has."""
+    if known is None:
+        return iter_tasks(videos, request.run, folders=folders)
+    names = OutputNames(known, request.run, folders, is_list=request.list_file is not None)
+    return iter_tasks(videos, request.run, names.choose_name, folders)
 
 
 def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) -> None:

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Hashable, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import cache
 from typing import Any
 
 from ..errors import WriteError
@@ -18,9 +19,9 @@ from ..storage.claims import Claim, ClaimManager
 from ..storage.concurrency import map_concurrently
 from .engines.base import Completed, Executor, Observer
 from .health import RunHealth
-from .resume.checker import ResumeChecker
 from .resume.legacy_audit import LegacyOutputAudit
-from .resume.reuse import OutputReuser
+from .resume.output_updater import OutputUpdater
+from .resume.update_decision import Decision, UpdateDecider, Verb
 
 log = logging.getLogger(__name__)
 
@@ -32,35 +33,41 @@ POLL_SECONDS = 0.5  # between attempts to claim videos that other processes hold
 class Scheduler:
     """Submits tasks to an executor, and yields their outcomes.
 
-        task -> check outputs -> claim -> reuse outputs -> submit -> log the outcomes -> release the claim -> yield
-                 |                |
-                 |                +- held by another process: defer, then check again
-                 +- done or conflicting: log and yield
+        task -> look up outputs -> claim -> decide -> update or copy -> submit -> log -> release the claim -> yield
+                 |                 |
+                 |                 +- held by another process: defer, then look again
+                 +- nothing to write: log and yield
                  +- perhaps a copy of a video in progress: wait for that one
 
     Without `claims`, other processes that write to the same folder are ignored.
+
+    Args:
+        write_error: Why the output folder is read-only. It is raised for the first video that needs new arrays.
     """
 
     def __init__(
         self,
-        checker: ResumeChecker,
+        decider: UpdateDecider,
         executor: Executor,
         claims: ClaimManager | None,
         run_log: RunLog | None,
         observer: Observer,
-        reuser: OutputReuser | None = None,
+        write_error: WriteError | None = None,
     ) -> None:
-        self._reuser = reuser
-        self._checker = checker
-        self._legacy_audit = LegacyOutputAudit(checker, run_log)
+        self._write_error = write_error
+        self._updater = OutputUpdater(decider)
+        self._warn_once = cache(log.warning)  # a video may be looked up several times
+        self.has_local_videos = False
+        self._decider = decider
+        self._legacy_audit = LegacyOutputAudit(decider, run_log)
         self._observer = observer
         self._executor = executor
         self._claims = claims
         self._run_log = run_log
         history = run_log
-        if run_log is not None and not run_log.has_read and checker.sink.root is not None:
-            history = RunLog(checker.sink.root)  # a streamed run reads the log only if its model fails
-        self._health = RunHealth(checker.provenance, history, shares_videos=claims is not None)
+        if run_log is not None and not run_log.has_read and decider.sink.root is not None:
+            history = RunLog(decider.sink.root)  # a streamed run reads the log only if its model fails
+        self._health = RunHealth(decider.provenance, history, shares_videos=claims is not None)
         self._claims_held: dict[str, Claim] = {}  # by task name
         self._running_names: set[str] = set()  # tasks in progress without a claim; a later task may have the same name
         self._deferred: deque[Task] = deque()  # claimed by another process, or named like a task in progress
@@ -82,23 +89,21 @@ class Scheduler:
             WriteError: The output folder has become unwritable.
             VideoFeaturesError: No worker can run a model.
         """
-        storage = self._checker.sink.storage
+        storage = self._decider.sink.storage
         concurrency = 1 if storage is None else storage.concurrency
-        remaining = map_concurrently(self._check, tasks, concurrency)
+        remaining = map_concurrently(self._look_up, tasks, concurrency)
         has_more = True
         try:
             while True:
                 while has_more and self._accepts_more():
-                    checked = next(remaining, None)
-                    if checked is None:
+                    looked_up = next(remaining, None)
+                    if looked_up is None:
                         has_more = False
                         break
-                    task, finished = checked
-                    yield from self._report(task, self._start(task, finished))
+                    yield from self._start(*looked_up)
                     yield from self._collect(timeout=0)
                 for task in self._take_deferred():
-                    finished = self._checker.known_outcomes(task, with_moved=False)
-                    yield from self._report(task, self._start(task, finished))
+                    yield from self._start(*self._look_up(task))
                 if self._released and self._executor.has_room():
                     continue
                 if self._executor.is_idle() and not self._deferred and not has_more:
@@ -112,8 +117,7 @@ class Scheduler:
                 if self._run_log is not None:
                     stack.callback(self._run_log.close)
                 stack.callback(self._flush_log)
-                if self._reuser is not None:
-                    stack.callback(self._reuser.close)
+                stack.callback(self._updater.close)
                 if self._claims is not None:
                     stack.callback(self._claims.close)
                 for claim in self._claims_held.values():
@@ -125,45 +129,82 @@ class Scheduler:
             return False
         return self._executor.has_room() and (self._claims is not None or len(self._deferred) < MAX_DEFERRED)
 
-    def _check(self, task: Task) -> tuple[Task, dict[str, Outcome]]:
-        """Return a task with its known outcomes. Runs ahead of the main loop, in threads."""
-        return task, self._audit(task, self._checker.known_outcomes(task, with_moved=False))
+    def _look_up(self, task: Task) -> tuple[Decision, dict[str, Outcome]]:
+        """Return a first decision, with its outcomes if it writes nothing. Runs ahead of the main loop, in threads."""
+        decision = self._decider.look_up(task)
+        return decision, {} if decision.writes else self._audit(task, self._decider.to_outcomes(decision))
 
     def _audit(self, task: Task, outcomes: dict[str, Outcome]) -> dict[str, Outcome]:
         return {name: self._legacy_audit.audit(task, outcome) for name, outcome in outcomes.items()}
 
-    def _start(self, task: Task, outcomes: dict[str, Outcome]) -> list[Outcome]:
-        """Return a task's known `outcomes` if they cover all features. Otherwise submit or defer it, and return []."""
+    def _start(self, first: Decision, outcomes: dict[str, Outcome]) -> Iterator[Outcome]:
+        """Report a task if it needs no model. Otherwise submit or defer it."""
+        decision = self._decider.avoid_taken_name(first)
+        task = decision.task
         if task.name in self._running_names:  # names in a streamed list are not checked for uniqueness
             self._deferred.append(task)
-            return []
-        if len(outcomes) == len(self._checker.extractors):
-            return list(outcomes.values())
-        if self._waits_for_similar(task):
-            return []
-        if self._claims is not None:
-            claim = self._claims.claim(self._checker.sidecar_paths(task))
-            if claim is None:
-                self._deferred.append(task)
-                return []
-            self._claims_held[task.name] = claim
-            outcomes |= self._failed_elsewhere(task, self._checker.provenance.keys() - outcomes.keys())
-        if self._reuser is not None:
-            task, reused = self._reuser.reuse(task, self._checker.provenance.keys() - outcomes.keys())
-            outcomes |= self._audit(task, reused)
-        if len(outcomes) == len(self._checker.extractors):
-            return [outcomes[name] for name in self._checker.provenance]
+            return
+        if self._write_error is not None and self._needs_new_arrays(decision):
+            raise self._write_error
+        if decision.writes and self._write_error is None:
+            if self._waits_for_similar(task) or not self._claim(task):
+                return
+            decision = self._decider.decide(task.identify_again())
+            if decision.task.name != task.name:  # another process has just given the name to another video
+                self._release(task)
+                self._deferred.append(decision.task)
+                return
+            outcomes = self._audit(decision.task, self._updater.carry_out(decision))
+            outcomes |= self._failed_elsewhere(task, decision.actions.keys() - outcomes.keys())
+        elif decision is not first or decision.writes:
+            outcomes = self._audit(task, self._decider.to_outcomes(decision))
+        self._log_decision(decision)
+        if len(outcomes) == len(decision.actions):
+            yield from self._report(decision.task, [outcomes[name] for name in decision.actions])
+        else:
+            self._submit(decision, outcomes)
+
+    def _needs_new_arrays(self, decision: Decision) -> bool:
+        """A feature that does not apply to a video has no outputs, so each run tries it again."""
+        missing = [name for name, action in decision.actions.items() if action.verb is Verb.EXTRACT]
+        logged = (self._last_logged(decision.task, name) for name in missing)
+        return any(outcome is None or outcome.status != NOT_APPLICABLE for outcome in logged)
+
+    def _claim(self, task: Task) -> bool:
+        """Claim a task's outputs, or defer it and return False."""
+        if self._claims is None:
+            return True
+        claim = self._claims.claim(self._decider.list_sidecar_paths(task))
+        if claim is None:
+            self._deferred.append(task)
+            return False
+        self._claims_held[task.name] = claim
+        return True
+
+    def _release(self, task: Task) -> None:
+        claim = self._claims_held.pop(task.name, None)
+        if claim is not None:
+            claim.release()
+
+    def _log_decision(self, decision: Decision) -> None:
+        for name, action in decision.actions.items():
+            log.debug("%s: %s: %s (%s)", decision.task.location, name, action.verb.value, action.reason)
+            if action.damage is not None:
+                self._warn_once("%s; recomputing", action.damage)
+
+    def _submit(self, decision: Decision, settled: dict[str, Outcome]) -> None:
+        unsettled = next(name for name in decision.actions if name not in settled)
+        task = replace(decision.task, change=decision.get_change(unsettled))
         if self._executor.keeps_order:
             self._in_progress[task.index] = None
         if self._run_log is not None and self._claims is None:
             self._running_names.add(task.name)
-        self._finished_at_start[task.index] = outcomes
+        self._finished_at_start[task.index] = settled
         self._executor.submit(task)
-        return []
 
     def _waits_for_similar(self, task: Task) -> bool:
         """Hold back a possible copy of a video in progress, so that it can reuse that video's outputs."""
-        if self._reuser is None or task.index in self._similarity_keys or task.fingerprint.sample_digest is None:
+        if self._run_log is None or task.index in self._similarity_keys or task.fingerprint.sample_digest is None:
             return False
         key = task.fingerprint.size_bytes, task.fingerprint.sample_digest, task.video.segment
         self._similarity_keys[task.index] = key
@@ -193,7 +234,7 @@ class Scheduler:
         for name in names:
             logged = self._last_logged(task, name)
             if logged and logged.is_new and logged.fault == "video":
-                feature = self._checker.provenance[name].feature
+                feature = self._decider.provenance[name].feature
                 failures[name] = Outcome(
                     task.location,
                     feature,
@@ -239,18 +280,17 @@ class Scheduler:
 
     def _report(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
         """Log the outcomes, release the task's claim, and yield the outcomes that are next in order."""
-        if not outcomes:
-            return
         outcomes = [outcome.with_name(task.name) for outcome in outcomes]
         claim = self._claims_held.pop(task.name, None)
         self._running_names.discard(task.name)
         self._release_similar(task)
         self._health.add(task, outcomes)
-        if self._reuser is not None:
-            self._reuser.remember(task, outcomes)
+        self.has_local_videos |= task.is_local
+        if self._write_error is None:
+            self._updater.remember(task, outcomes)
         try:
             self._pending_entries += [
-                outcome_to_log_entry(outcome, task.video, self._checker.provenance[outcome.extractor_name].model_name)
+                outcome_to_log_entry(outcome, task.video, self._decider.provenance[outcome.extractor_name].model_name)
                 for outcome in outcomes
                 if not self._is_logged(task, outcome)
             ]
@@ -294,11 +334,11 @@ class Scheduler:
     def _last_logged(self, task: Task, name: str) -> LoggedOutcome | None:
         if self._run_log is None or not self._run_log.has_read:
             return None
-        provenance = self._checker.provenance[name]
+        provenance = self._decider.provenance[name]
         return self._run_log.get_latest_outcome(provenance.feature, provenance.model_name, task.video)
 
     def _flush_log(self) -> None:
-        if self._run_log is not None and self._pending_entries:
-            entries, self._pending_entries = self._pending_entries, []
+        entries, self._pending_entries = self._pending_entries, []
+        if self._run_log is not None and entries and self._write_error is None:
             self._run_log.append(entries)
         self._flushed_at = time.monotonic()

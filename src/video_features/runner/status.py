@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import partial
@@ -13,7 +12,7 @@ from typing import Any
 
 from ..errors import (
     LongNameError,
-    OutputError,
+    MediaError,
     SettingsError,
     VideoFeaturesError,
     escape_unprintable,
@@ -22,7 +21,6 @@ from ..errors import (
     pluralize,
 )
 from ..inputs.videos import Task
-from ..media.timeline.frame_rates import as_fraction
 from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.legacy_fingerprints import LegacyFingerprints
@@ -38,9 +36,9 @@ from ..storage.concurrency import map_concurrently
 from ..storage.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
-from .resume.checker import OutputCheck, OutputState, check_output
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
+from .resume.update_decision import Action, Verb, decide_by_name, is_up_to_date
 
 
 @dataclass
@@ -169,20 +167,19 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
             report.done += 1
     fingerprints = LegacyFingerprints(sink.storage)
 
-    def check_task(task: Task) -> tuple[Task, OutputCheck]:
+    def decide(task: Task) -> tuple[Task, Action]:
         if task.error is not None:
-            return task, OutputCheck(OutputState.MISSING)
+            return task, Action.conflict(task.error)
         source = task.source_metadata(run.source_fps)
-        return task, check_output(
+        return task, decide_by_name(
             sink, task.name, provenance, source, content=task.fingerprint, fingerprints=fingerprints
         )
 
-    for task, check in map_concurrently(check_task, iter_expected_tasks(others, index), concurrency):
-        if check.damage is not None:
-            report.damaged.append(check.damage)
-        is_pending = task.error is None and check.state in (OutputState.MISSING, OutputState.DAMAGED)
-        holder = get_claim_holder(sink, task.name, provenance) if is_pending else None
-        _count_video(report, task, check, holder, group.get_latest_outcome(task.video))
+    for task, action in map_concurrently(decide, iter_expected_tasks(others, index), concurrency):
+        if action.damage is not None:
+            report.damaged.append(action.damage)
+        holder = get_claim_holder(sink, task.name, provenance) if action.verb is Verb.EXTRACT else None
+        _count_video(report, task, action, holder, group.get_latest_outcome(task.video))
     if isinstance(sink, DatasetSink):  # an unreadable shard cannot be attributed to videos
         report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
     report.damaged.sort()
@@ -190,28 +187,14 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
 
 
 def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run: RunSettings) -> bool:
-    """Return whether the index has an intact output of a local video, with the run's settings and format."""
     video = expected.saved_video
-    if video is None or not expected.outputs or not video.sources[0].metadata.is_local or video.is_changed:
-        return False
-    wanted = provenance.get_compared_settings()
-    for output in expected.outputs:
-        metadata = output.metadata
-        if metadata.provenance.get_compared_settings() != wanted or metadata.provenance.is_approximation_of(provenance):
-            continue
-        has_other_rate = run.source_fps is not None and metadata.source.fps != float(as_fraction(run.source_fps))
-        if has_other_rate and not video.is_missing:
-            continue  # a conflict only for images, which the check of a rerun detects
-        with suppress(OutputError):  # that check reports it
-            if sink.is_intact(output):
-                return True
-    return False
+    return video is not None and any(is_up_to_date(video, output, sink, provenance, run) for output in expected.outputs)
 
 
 def _count_video(
-    report: Status, task: Task, check: OutputCheck, holder: ClaimHolder | None, logged: LoggedOutcome | None
+    report: Status, task: Task, action: Action, holder: ClaimHolder | None, logged: LoggedOutcome | None
 ) -> None:
-    """Add a video to one of the report's counts, by its output, the process that holds it and its last outcome."""
+    """Add a video to one of the report's counts, by its action, the process that holds it and its last outcome."""
 
     def categorize(error: Exception) -> str:
         return failure_category(failure_reason(error, task.location), task.location)
@@ -220,11 +203,11 @@ def _count_video(
     logged_status = None if logged is None else logged.status
     if task.error is not None:
         report.failed[categorize(task.error)] += 1
-    elif check.finished is not None or (check.lacks_metadata and logged_status == "skipped"):
+    elif action.verb in (Verb.SKIP, Verb.UPDATE) or (action.lacks_metadata and logged_status == "skipped"):
         report.done += 1  # arrays without metadata count once a run has compared them with the video
-    elif check.error is not None:
-        counts = report.failed if isinstance(check.error, LongNameError) else report.conflicting
-        counts[categorize(check.error)] += 1
+    elif action.error is not None:
+        counts = report.failed if isinstance(action.error, LongNameError | MediaError) else report.conflicting
+        counts[categorize(action.error)] += 1
     elif holder is not None:
         report.under_way.append(f"{escape_unprintable(task.location)} ({holder})")
     elif logged is not None and logged.status == "failed":

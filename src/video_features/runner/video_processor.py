@@ -30,7 +30,7 @@ from ..runtimes.thread_pools import set_num_cores
 from ..runtimes.timing import timed
 from ..settings import FeatureSettings, RunSettings
 from ..weights import LocalWeights
-from .resume.checker import ResumeChecker
+from .resume.update_decision import UpdateDecider
 
 log = logging.getLogger(__name__)
 
@@ -91,19 +91,19 @@ class WorkerConfig:
             set_num_cores(threads)
         run = self.run
         extractors = self.with_weights(self.build())
-        return VideoProcessor(ResumeChecker(extractors, create_sink(run), run.source_fps, overwrite=run.overwrite), run)
+        return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run)
 
 
 class VideoProcessor:
     """Extracts features from one video after another, keeping the models in memory.
 
     Attributes:
-        checker: Finds the features that are already done. It also holds the extractors and the sink.
+        decider: Finds the features that are already done. It also holds the extractors and the sink.
         batches: Holds the last windows of a video until the next video fills their batch.
     """
 
-    def __init__(self, checker: ResumeChecker, run: RunSettings) -> None:
-        self.checker = checker
+    def __init__(self, decider: UpdateDecider, run: RunSettings) -> None:
+        self.decider = decider
         self.batches = Batcher(across_videos=run.batch_across_videos)
         self._is_loaded = False
 
@@ -116,7 +116,7 @@ class VideoProcessor:
         if self._is_loaded:
             return
         with timed("loading networks"):  # a key of the JSON output of --profile
-            for extractor in self.checker.extractors:
+            for extractor in self.decider.extractors:
                 models = ", ".join(stream.model for stream in extractor.all_streams())
                 if models:
                     runtime = describe_runtime(extractor.placement(device))
@@ -129,6 +129,8 @@ class VideoProcessor:
     def read(self, task: Task, on_progress: ProgressCallback) -> VideoInProgress:
         """Decode a video to its end, for every feature that is not done yet.
 
+        The file is identified before it is opened and after it was read, so its metadata names what was decoded.
+
         Args:
             task: The video and its output name.
             on_progress: Called with the seconds decoded so far, and the duration or None.
@@ -136,13 +138,17 @@ class VideoProcessor:
         Returns:
             The video, whose last windows may still wait in `batches`. Its `finish` method writes the features.
         """
-        video = VideoInProgress(task, self.checker)
-        video.outcomes = self.checker.known_outcomes(task)
-        extractors = [extractor for extractor in self.checker.extractors if extractor.name not in video.outcomes]
+        task = task.identify_again()
+        video = VideoInProgress(task, self.decider)
+        decision = self.decider.look_up(task)
+        settled = {name: action for name, action in decision.actions.items() if not action.writes}
+        video.outcomes = self.decider.to_outcomes(replace(decision, actions=settled))
+        extractors = [extractor for extractor in self.decider.extractors if extractor.name not in video.outcomes]
         try:
             if extractors:
-                with task.open(self.checker.source_fps) as source:
+                with task.open(self.decider.run.source_fps) as source:
                     self._read(video, source, self._select_readable(video, source, extractors), on_progress)
+                video.confirm_identity()
         except Exception as error:  # any error fails this video only
             video.cancel()
             video.fail(extractors, error)
@@ -167,7 +173,7 @@ class VideoProcessor:
             except MediaError as error:  # other features can still be extracted
                 video.fail([extractor], error)
         for extractor, reason in without_track:
-            if len(without_track) == len(self.checker.extractors):  # the file is of no use to this run
+            if len(without_track) == len(self.decider.extractors):  # the file is of no use to this run
                 video.fail([extractor], MediaError(f"{reason}{reason.HINT}"))
             else:
                 video.mark_not_applicable(extractor, reason)
@@ -209,12 +215,13 @@ class VideoProcessor:
         video.get_warnings = source.warnings.texts
         if first_pass:
             feed_pipelines(source, first_pass, partial(report, ""))
-        if self.checker.sink.root is not None:
+        if self.decider.sink.root is not None:
             self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.read_seconds, duration))
         for segments, feature in SEGMENTING_FEATURES.items():
             if feature not in passes:
                 continue
             self.batches.flush_all()
+            video.confirm_identity()  # the shots or sentences are written now
             segmenter = passes[feature][0].segmenter
             assert segmenter is not None
             outcome = video.outcome(segmenter.name)
@@ -246,7 +253,7 @@ class VideoProcessor:
             seconds = None  # the entire video
             if segments:
                 seconds = sum(float((segment.end or end or 0) - segment.start) for segment in segments)
-            settings = self.checker.provenance[extractor.name].settings
+            settings = self.decider.provenance[extractor.name].settings
             if reads_most_of_file(settings, source.identity.size_bytes, seconds, end):
                 video.task.fingerprint.compute_sha256(on_block)
 
@@ -261,7 +268,7 @@ class VideoProcessor:
         pipelines = []
         for extractor in extractors:
             name = extractor.name
-            staging = self.checker.sink.stage(video.task.name, self.checker.provenance[name], extractor.extras)
+            staging = self.decider.sink.stage(video.task.name, self.decider.provenance[name], extractor.extras)
             video.staging[name] = staging
             try:
                 video.pipelines[name] = extractor.create_pipeline(source, staging, self.batches, shots)
@@ -280,7 +287,7 @@ class VideoInProgress:
         has_device_failed: Whether the device failed, after which this process cannot use it again.
     """
 
-    def __init__(self, task: Task, checker: ResumeChecker) -> None:
+    def __init__(self, task: Task, decider: UpdateDecider) -> None:
         self.task = task
         self.outcomes: dict[str, Outcome] = {}
         self.pipelines: dict[str, FeaturePipeline] = {}
@@ -288,7 +295,8 @@ class VideoInProgress:
         self.read_seconds = 0.0
         self.get_warnings: Callable[[], tuple[str, ...]] = tuple
         self.has_device_failed = False
-        self._checker = checker
+        self._decider = decider
+        self._digests: dict[str, str | None] = {}
         self._started_at = time.monotonic()
 
     @property
@@ -303,7 +311,14 @@ class VideoInProgress:
                 self.outcome(name)
         finally:
             self.cancel()
-        return [self.outcomes[extractor.name] for extractor in self._checker.extractors]
+        return [self.outcomes[extractor.name] for extractor in self._decider.extractors]
+
+    def confirm_identity(self) -> None:
+        """Take the video's fingerprint. Raises MediaError if the file has changed since it was identified."""
+        if self._decider.sink.root is not None and self.pipelines:
+            fingerprint = self.task.fingerprint
+            self._digests = {"sha256": fingerprint.known_sha256, "sample_digest": fingerprint.sample_digest}
+            self.task.check_unchanged()
 
     def outcome(self, name: str) -> Outcome:
         """Return an extractor's outcome. If it has none yet, wait for its embeddings and write them."""
@@ -329,7 +344,7 @@ class VideoInProgress:
         values = {stream.key: stream.make_empty_values() for stream in extractor.streams}
         name = extractor.name
         shapes = {key: list(array.shape) for key, array in values.items()}
-        metadata = {**self._checker.provenance[name].as_json(), "shapes": shapes}
+        metadata = {**self._decider.provenance[name].as_json(), "shapes": shapes}
         texts: list[str] | None = [] if extractor.has_texts else None
         features = Features(values, np.zeros(0), np.zeros(0), fps=np.nan, record=metadata, texts=texts)
         reason = failure_reason(error, self.task.video.shown)
@@ -347,12 +362,12 @@ class VideoInProgress:
 
     def _write(self, name: str) -> Outcome:
         """Wait for an extractor's embeddings, write them, and return its outcome: done or failed."""
-        feature = self._checker.provenance[name].feature
+        feature = self._decider.provenance[name].feature
         result = self.pipelines[name].finish()
         if isinstance(result, Features):
             try:
                 with timed("writing"):
-                    written = self._checker.sink.write(self.task.name, self._with_identity(result), self.staging[name])
+                    written = self._decider.sink.write(self.task.name, self._with_identity(result), self.staging[name])
                 return Outcome(
                     self.task.location, feature, "done", "", written.features, written.files, extractor_name=name
                 )
@@ -363,13 +378,9 @@ class VideoInProgress:
 
     def _with_identity(self, features: Features) -> Features:
         """Add what identifies the video after a move to the metadata."""
-        if self._checker.sink.root is None:
+        if self._decider.sink.root is None:
             return features
-        fingerprint = self.task.fingerprint
-        identity = {
-            "sha256": fingerprint.known_sha256,
-            "sample_digest": fingerprint.sample_digest,
-            "former_paths": list(self.task.former_paths),
-        }
+        address = features.record["source"]["path"]
+        identity = {**self._digests, "former_paths": [path for path in self.task.former_paths if path != address]}
         source = features.record["source"] | {name: value for name, value in identity.items() if value}
         return replace(features, record={**features.record, "source": source})

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import errno
 import hashlib
+import logging
 import os
 import shutil
 import time
 import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
 from ..errors import WriteError
+
+log = logging.getLogger(__name__)
 
 IN_USE_ERRORS = (5, 32)  # Windows: ERROR_ACCESS_DENIED, ERROR_SHARING_VIOLATION
 IN_USE_PAUSES_SECONDS = tuple(0.01 * 2**k for k in range(10))  # 10 s in total: a virus scan of a checkpoint is slow
@@ -51,8 +54,18 @@ def remove_stale_temporaries(*paths: Path) -> None:
     for folder, folder_prefixes in prefixes.items():
         for temporary in folder.glob(".*.tmp"):
             if temporary.name.partition("-")[0] in folder_prefixes:
-                with suppress(OSError):  # the next run tries again
-                    temporary.unlink(missing_ok=True)
+                remove_temporary(temporary)
+
+
+def remove_temporary(path: Path) -> None:
+    """Remove a temporary file or folder if it exists. A failure must not hide the error that led to the cleanup."""
+    try:
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink(missing_ok=True)
+    except OSError as error:
+        log.debug("Leaving the temporary file %s in place: %s", path, error)
 
 
 def _temporary_prefix(path: Path) -> str:
@@ -68,11 +81,7 @@ def atomic_write(path: Path) -> Iterator[Path]:
         yield temporary
         atomic_replace(temporary, path)
     finally:
-        with suppress(OSError):
-            if temporary.is_dir():
-                shutil.rmtree(temporary)
-            else:
-                temporary.unlink(missing_ok=True)
+        remove_temporary(temporary)
 
 
 def create_file(path: Path) -> IO[bytes]:

@@ -8,13 +8,13 @@ import posixpath
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import IO, TypeVar
 
-from .atomic_write import fsync_path, translate_write_errors
+from .atomic_write import fsync_path, remove_temporary, translate_write_errors
 from .claims import ClaimHolder, ClaimManager, read_claim_holder
 from .concurrency import map_concurrently
 from .locations import Location, join_location
@@ -69,7 +69,7 @@ class Storage(ABC):
 
     @abstractmethod
     def size(self, name: str) -> int | None:
-        """Return a file's size in bytes, or None if it is missing."""
+        """Return a file's size in bytes, or None if it is missing. Raises OutputError if that is unknown."""
 
     @abstractmethod
     def read(self, name: str, end: int | None = None) -> bytes:
@@ -113,8 +113,7 @@ class Storage(ABC):
             if local_folder is not None:
                 fsync_path(local_folder)
         finally:
-            with suppress(OSError):
-                path.unlink(missing_ok=True)
+            remove_temporary(path)
 
     def write(self, name: str, content: bytes) -> None:
         """Write a small file atomically."""

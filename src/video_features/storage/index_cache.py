@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import sqlite3
 import threading
@@ -14,6 +15,8 @@ from pathlib import Path
 from .atomic_write import short_hash
 from .disk_cache import cache_folder
 from .locations import Location, absolute_path, display_location
+
+log = logging.getLogger(__name__)
 
 CHUNK_FORMAT = 4  # version of the chunk layouts in analysis/search/ and of the listing
 LISTING_KEY = "listing"  # the other keys are versions of outputs
@@ -35,8 +38,10 @@ class IndexCache:
     def __init__(self, root: Location) -> None:
         self._lock = threading.Lock()
         self._databases = [_connect("")]  # SQLite deletes an unnamed database itself, even after a kill
-        with suppress(OSError, sqlite3.Error):
+        try:
             self._databases.insert(0, _open_cache_file(_get_cache_path(root)))
+        except (OSError, sqlite3.Error) as error:
+            log.debug("Using a temporary index cache: %s", error)
 
     def get(self, key: str, number: int) -> bytes | None:
         for db in self._databases:
@@ -98,7 +103,7 @@ def _open_cache_file(path: Path) -> sqlite3.Connection:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(0o600)  # other users of a shared cache may have no access to the features
     for other in path.parent.glob("*.sqlite"):
-        with suppress(OSError):
+        with suppress(OSError):  # another user's, or just removed
             if time.time() - other.stat().st_mtime > MAX_IDLE_SECONDS:
                 other.unlink()
     try:

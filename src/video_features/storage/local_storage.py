@@ -5,18 +5,21 @@ The file system must support exclusive creation and renaming. Locks, links and t
 
 from __future__ import annotations
 
+import logging
 import os
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from datetime import datetime, timezone
 from pathlib import Path, PurePosixPath
 from typing import IO
 
-from ..errors import OutputError
+from ..errors import OutputError, is_access_error
 from .atomic_write import atomic_replace, fsync_path, remove_file, temporary_path, translate_write_errors
 from .base import FileStat, Storage
 from .file_lock import file_lock
 from .locations import absolute_path
+
+log = logging.getLogger(__name__)
 
 
 class LocalStorage(Storage):
@@ -41,8 +44,8 @@ class LocalStorage(Storage):
                             is_folder[entry.name] = False
                         elif entry.is_dir() and not self._is_link_cycle(folder, entry):
                             is_folder[entry.name] = True
-                    except OSError:  # a symlink to itself, or to an unmounted disk
-                        continue
+                    except OSError as error:  # a symlink to itself, or to an unmounted disk
+                        log.debug("Skipping %s: %s", entry.path, error.strerror)
         except OSError as error:
             _raise_unless_missing(error)
         return is_folder
@@ -61,7 +64,7 @@ class LocalStorage(Storage):
         try:
             with os.scandir(self._root / folder) as entries:
                 for entry in entries:
-                    with suppress(OSError):  # another process has removed it
+                    with suppress(FileNotFoundError):  # another process has removed it
                         if not entry.is_dir():
                             stats[prefix + entry.name] = _stat(entry.path)
                         elif recursive and not entry.is_symlink():
@@ -71,14 +74,19 @@ class LocalStorage(Storage):
         return stats
 
     def folder_version(self, folder: str) -> int | None:
-        with suppress(OSError):
-            return (self._root / folder).stat().st_mtime_ns
-        return 0
+        status = self._stat_if_exists(folder)
+        return 0 if status is None else status.st_mtime_ns
 
     def size(self, name: str) -> int | None:
+        status = self._stat_if_exists(name)
+        return None if status is None else status.st_size
+
+    def _stat_if_exists(self, name: str) -> os.stat_result | None:
         try:
-            return os.stat(self._prefix + name).st_size  # noqa: PTH116
-        except OSError:
+            return os.stat(self._prefix + name)  # noqa: PTH116
+        except OSError as error:
+            if is_access_error(error):
+                raise OutputError(f"{self.location(name)}: cannot be read ({error.strerror})") from error
             return None
 
     def read(self, name: str, end: int | None = None) -> bytes:
@@ -125,21 +133,34 @@ class LocalStorage(Storage):
                 return file.read()
         except FileNotFoundError:
             return b""
+        except OSError as error:
+            raise OutputError(f"{self.location(name)}.jsonl: cannot be read ({error.strerror})") from error
 
     def add_suffix(self, name: str, suffix: str) -> None:
-        with suppress(OSError):
+        with _leaving_for_next_run():
             atomic_replace(self._root / name, self._root / f"{name}{suffix}")
 
     def remove(self, names: Iterable[str]) -> None:
         for name in names:
-            with suppress(OSError):
-                (self._root / name).unlink(missing_ok=True)
+            with _leaving_for_next_run():
+                (self._root / name).unlink()
 
     def remove_unchanged(self, stats: Mapping[str, FileStat]) -> None:
         for name, stat in stats.items():
-            with suppress(OSError):
+            with _leaving_for_next_run():
                 if _stat(self._root / name) == stat:
                     (self._root / name).unlink()
+
+
+@contextmanager
+def _leaving_for_next_run() -> Iterator[None]:
+    """For cleaning up: a file that cannot be removed or set aside does no harm."""
+    try:
+        yield
+    except FileNotFoundError:
+        pass
+    except OSError as error:
+        log.debug("Leaving %s in place: %s", error.filename, error.strerror)
 
 
 def _raise_unless_missing(error: OSError) -> None:

@@ -119,12 +119,6 @@ def local_address(path: str | os.PathLike[str], folders: Iterable[Location] = ()
     return str(Path(os.path.realpath(path.parent), path.name))
 
 
-def is_behind_broken_link(path: str) -> bool:
-    """Return whether a path or one of its folders is a link without a target, as after `git annex drop`."""
-    nearest = next((part for part in (Path(path), *Path(path).parents) if os.path.lexists(part)), None)
-    return nearest is not None and not os.path.exists(nearest)  # noqa: PTH110  # never raises
-
-
 def why_not_a_file(path: Path) -> str:
     """Explain why a path is not a regular file, or return "". Never opens it, because a named pipe would block."""
     try:

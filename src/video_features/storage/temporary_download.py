@@ -9,13 +9,14 @@ import shutil
 import socket
 import tempfile
 import weakref
-from contextlib import suppress
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 from ..errors import DamagedError, OutputError
+from .atomic_write import remove_temporary
 from .claims import is_process_dead
 from .filesystems import describe_url_error, open_filesystem
 from .locations import display_location
@@ -33,6 +34,7 @@ class TemporaryDownload:
     url: str
     size_bytes: int | None = None  # the expected size, if known
     path: Path | None = None
+    check: Callable[[], None] | None = None  # raises if the object has been replaced by another
 
     def __call__(self) -> Path:
         if self.path is not None:
@@ -44,6 +46,8 @@ class TemporaryDownload:
             filesystem.get_file(address, str(path))
         except Exception as error:  # each backend raises its own types
             raise OutputError(f"{name}: cannot be read ({describe_url_error(error, self.url)})") from error
+        if self.check is not None:
+            self.check()
         size = path.stat().st_size
         if self.size_bytes not in (None, size):
             raise DamagedError.at(name, f"expected {self.size_bytes} bytes, found {size}")
@@ -72,5 +76,4 @@ def _remove_leftovers() -> None:
 
 def _remove(folder: str, creator_pid: int) -> None:
     if os.getpid() == creator_pid:  # after a fork, the parent may still be using the folder
-        with suppress(OSError):
-            shutil.rmtree(folder)
+        remove_temporary(Path(folder))

@@ -29,7 +29,7 @@ from ...inputs.tables.cells import cell_text, path_exists
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import SavedVideo, may_hold, split_path
+from ...outputs.readers.saved_videos import FileState, SavedVideo, get_file_state, split_path
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results import Features
 from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_steps
@@ -361,7 +361,8 @@ def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVid
     moved = {}
     for video in gone:
         metadata = video.sources[0].metadata
-        paths = [path for path in by_size[metadata.size_bytes] if may_hold(path, metadata)]
+        candidates = by_size[metadata.size_bytes]
+        paths = [path for path in candidates if get_file_state(path, metadata) is FileState.PRESENT]
         if not paths and video.is_missing:  # the folder was moved or copied, and the content cannot be compared
             paths = _find_by_ending(video, root)
         if paths or video.is_missing:

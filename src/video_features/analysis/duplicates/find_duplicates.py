@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-import os
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
@@ -16,7 +15,6 @@ import numpy as np
 
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
-from ...outputs.file_names import SHORTENED_STEM_BYTES, shorten_stem
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
@@ -258,9 +256,8 @@ def _list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo])
     for duplicate in duplicates:
         dropped[duplicate.output].add(tuple(duplicate.times[0]))
     by_shot = any(duplicate.is_shot for duplicate in duplicates)
-    name_counts = Counter(PurePosixPath(output.name).name.casefold() for output in videos)
     for output in videos:
-        entry = _to_list_entry(output, name_counts)
+        entry = _to_list_entry(output)
         if output not in dropped:
             yield entry
         elif by_shot:
@@ -271,14 +268,10 @@ def _list_kept(videos: Sequence[SavedOutput], duplicates: Sequence[StoredVideo])
                     yield replace(shot, id=shot.named(entry.id)) if entry.id else shot
 
 
-def _to_list_entry(output: SavedOutput, name_counts: Counter[str]) -> Video:
-    """Return a `Video` that gets the same output name again. A name that repeats starts with its folders."""
+def _to_list_entry(output: SavedOutput) -> Video:
+    """Return a `Video` that resolves to the same output name when it is extracted again."""
     path = output.source or output.name
     name = PurePosixPath(output.name).name
-    if name_counts[name.casefold()] > 1:
-        name = output.name.replace("/", "_")
-        if len(os.fsencode(name)) > SHORTENED_STEM_BYTES:
-            name = shorten_stem(name)
     segment = output.metadata.source.segment
     start = end = None
     if segment:

@@ -19,13 +19,15 @@ from tarfile import TarError
 from tokenize import TokenError
 from typing import Any
 
-from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception
+from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception, is_access_error
 from ...results import Features
 from ...storage import FileStat, Storage
 from ...storage.locations import Location, display_location
 from ..checksums import checksum_features, checksum_texts
 from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
+from ..provenance import OutputMetadata
+from ..readers.array_files import REPLACED_MESSAGE
 from ..readers.output_folder import OutputFolder
 from .shard_index import NewerIndexError, ShardEntry, ShardIndex
 
@@ -143,15 +145,22 @@ class ShardedDataset:
 
     def load(self, video: ShardVideo, *, verify: bool = False) -> Features:
         """Read a video, even if it was packed since it was found. See `ShardFiles.read`."""
-        with suppress(FileNotFoundError):
+        try:
             return self._read(video, verify)
-        self.shards.refresh()
-        moved = self.find(video.entry.name, video.entry.metadata.provenance.feature)
-        if moved is not None:
-            with suppress(FileNotFoundError):
-                return self._read(moved, verify)
-        location = display_location(self.location(video))
-        raise DamagedError.at(video.entry.name, f"its features are no longer in {location}")
+        except FileNotFoundError:
+            return self.load_by_name(video.entry.name, video.entry.metadata, verify=verify)
+
+    def load_by_name(self, name: str, metadata: OutputMetadata, *, verify: bool = False) -> Features:
+        """Read a video wherever it is now. Raises OutputError if its name has other features than `metadata`."""
+        for _ in range(2):  # it may have been packed since the last listing
+            video = self.find(name, metadata.provenance.feature)
+            if video is not None and metadata.describes_same_values(video.entry.metadata):
+                with suppress(FileNotFoundError):
+                    return self._read(video, verify)
+            self.refresh()
+        if video is None:
+            raise DamagedError.at(name, f"its features are no longer in {display_location(self.shards.location)}")
+        raise OutputError(f"{display_location(self.location(video))}: {name}: {REPLACED_MESSAGE}")
 
     def verify(self, video: ShardVideo) -> None:
         """Read a video in full. Raises DamagedError, or OutputError if its file is inaccessible.
@@ -210,14 +219,17 @@ class ShardFiles:
     def __reduce__(self) -> Any:
         return type(self), (self._storage, self._folder, self._format)  # another process reads the indexes again
 
+    @property
+    def location(self) -> Location:
+        return self._storage.location(self._folder)
+
     def find(self, name: str) -> ShardVideo | None:
         """Return the latest version of a video, or None."""
         with self.lookup_lock:  # only one thread reads the indexes
-            if name not in self._videos:
-                version = self._storage.folder_version(self._folder)
-                if version != self._folder_version:
-                    self.refresh()
-                    self._folder_version = version
+            version = self._storage.folder_version(self._folder)
+            if version != self._folder_version:
+                self.refresh()
+                self._folder_version = version
             return self._videos.get(name)
 
     def refresh(self, folder: OutputFolder | None = None) -> None:
@@ -284,7 +296,10 @@ class ShardFiles:
         location = display_location(self._storage.location(video.file))
         with self._read_lock:
             try:
-                arrays = self._get_reader(video.file).read_video(entry.key, video.start, entry.metadata.num_steps)
+                reader = self._get_reader(video.file)
+                if not video.is_packed and entry.id not in reader.index:  # unlike shards, such files are rewritten
+                    raise FileNotFoundError(video.file)
+                arrays = reader.read_video(entry.key, video.start, entry.metadata.num_steps)
                 features = entry.to_features(arrays)
             except (VideoFeaturesError, FileNotFoundError):
                 raise
@@ -347,6 +362,8 @@ def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> Shar
 
 def _is_corruption(error: Exception) -> bool:
     """Return whether an error comes from a file's content, as opposed to permissions or the network."""
+    if is_access_error(error):
+        return False
     if type(error) is OSError:  # h5py and pyarrow report corruption without an errno
         return error.errno is None
     return isinstance(error, CORRUPTION_ERRORS) or type(error) is RuntimeError  # h5py raises the latter

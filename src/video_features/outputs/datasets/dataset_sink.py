@@ -155,11 +155,15 @@ class DatasetSink:
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         """Write the video again, because other tools read its path from the rows. Packing drops the old version."""
-        features = self._load(name, provenance, verify=True)
-        write_copy(self, name, features, replace(OutputMetadata.from_json(features.record), source=source))
+        dataset = self.get_dataset(provenance)
+        video = dataset.find(name, provenance.feature)
+        if video is None:
+            raise OutputError(f"{name}: the features are no longer in {self.get_folder(provenance)}")
+        features = dataset.load(video, verify=True)
+        write_copy(self, name, features, replace(video.entry.metadata, source=source))
 
     def stored(self, name: str, features: Features) -> Features:
-        load = partial(self._load, name, OutputMetadata.from_json(features.record).provenance)
+        load = partial(self._load, name, OutputMetadata.from_json(features.record))
         return LazyFeatures(load, features.record, features.predictions)
 
     def _open(self, dataset: ShardedDataset, video: ShardVideo, extras: ExtraFiles) -> SinkResult | None:
@@ -177,12 +181,5 @@ class DatasetSink:
         features = LazyFeatures(load, metadata.as_json(), video.entry.parsed_predictions)
         return SinkResult(features, (self.storage.location(self.get_folder(metadata.provenance)),))
 
-    def _load(self, name: str, provenance: Provenance, *, verify: bool = False) -> Features:
-        dataset = self.get_dataset(provenance)
-        video = dataset.find(name, provenance.feature)
-        if video is None:  # packed since the last listing
-            dataset.refresh()
-            video = dataset.find(name, provenance.feature)
-        if video is None:
-            raise OutputError(f"{name}: the features are no longer in {self.get_folder(provenance)}")
-        return dataset.load(video, verify=verify)
+    def _load(self, name: str, metadata: OutputMetadata) -> Features:
+        return self.get_dataset(metadata.provenance).load_by_name(name, metadata)

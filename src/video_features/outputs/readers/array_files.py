@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import io
+import json
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from posixpath import basename
 from typing import IO, Any
 
 import numpy as np
 
-from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception
+from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception, is_access_error
 from ...results import SCALE_SUFFIX, TEXTS_KEY, DeferredArray, Features, LazyArrays
 from ...results.predictions import load_predictions
 from ...storage import Storage
@@ -26,6 +27,7 @@ from ..file_names import ExtraFiles, OutputPaths
 from ..formats import Format
 from ..provenance import OutputMetadata
 
+REPLACED_MESSAGE = "another run has replaced these features; load them again"
 NPY_HEADER_BYTES = 1 << 13  # far more than any `.npy` header needs
 _NPY_HEADER_LOCK = threading.Lock()  # see `load_npy`
 
@@ -40,10 +42,14 @@ def load_array_files(
     *,
     verify: bool = False,
 ) -> Features:
-    """Load the files that the metadata lists. Raises DamagedError if one is missing or damaged.
+    """Load the files that the metadata lists.
 
     The `.npy` values with `mapped_keys` are memory-mapped, as are all `.npy` values from object storage. With `verify`,
     every file that has a checksum is read in full and compared.
+
+    Raises:
+        DamagedError: A file is missing or damaged.
+        OutputError: A file is inaccessible, or the output has been replaced since the metadata was read.
     """
     sizes = metadata.bytes or {}
     checksums = (metadata.checksums or {}) if verify else {}
@@ -52,7 +58,8 @@ def load_array_files(
         name = paths.array(key, format)
         checksum = checksums.get(basename(name))
         if key in metadata.shapes and format.is_npy and (key in mapped_keys or storage.local_path(name) is None):
-            array = get_lazy_array(storage, name, tuple(metadata.shapes[key]), sizes.get(basename(name)))
+            check = partial(check_not_replaced, storage, paths, metadata)
+            array = get_lazy_array(storage, name, tuple(metadata.shapes[key]), sizes.get(basename(name)), check)
             if checksum is not None:
                 local_file = array if isinstance(array, Path) else array.fetch()
                 with local_file.open("rb") as file:
@@ -60,7 +67,7 @@ def load_array_files(
             return array
         return read_array(storage, name, format, checksum)
 
-    with translate_read_errors(storage, paths.sidecar):
+    with _unreplaced(storage, paths, metadata), translate_read_errors(storage, paths.sidecar):
         arrays = dict(zip(metadata.arrays, storage.map(load, metadata.arrays), strict=True))
         features = _assemble_features(arrays, metadata)
         if extras.preview and (storage.size(paths.preview) or 0) != metadata.preview_bytes:
@@ -74,6 +81,25 @@ def load_array_files(
         with open_stored_file(storage, paths.predictions) as file:
             _compare_checksum(storage, file, paths.predictions, checksums.get(basename(paths.predictions)))
             return replace(features, predictions=load_predictions(file.read().decode()))
+
+
+@contextmanager
+def _unreplaced(storage: Storage, paths: OutputPaths, metadata: OutputMetadata) -> Iterator[None]:
+    """Raise OutputError unless the files that the block has read belong to `metadata`."""
+    try:
+        yield
+    except DamagedError:
+        check_not_replaced(storage, paths, metadata)  # the arrays of another video have other shapes and checksums
+        raise
+    check_not_replaced(storage, paths, metadata)
+
+
+def check_not_replaced(storage: Storage, paths: OutputPaths, metadata: OutputMetadata) -> None:
+    """Call this after reading arrays. That is enough, because a writer removes the sidecar before it touches them."""
+    with translate_read_errors(storage, paths.sidecar):
+        current = OutputMetadata.from_json(json.loads(storage.read(paths.sidecar)))
+    if not metadata.describes_same_values(current):
+        raise OutputError(f"{display_location(storage.location(paths.sidecar))}: {REPLACED_MESSAGE}")
 
 
 def _assemble_features(arrays: dict[str, Any], metadata: OutputMetadata) -> Features:
@@ -98,7 +124,7 @@ def _assemble_features(arrays: dict[str, Any], metadata: OutputMetadata) -> Feat
 
 @contextmanager
 def translate_read_errors(storage: Storage, name: str) -> Iterator[None]:
-    """Turn errors from reading a file into DamagedError, or into OutputError if access is denied."""
+    """Turn errors from reading a file into DamagedError, or into OutputError if its content is unknown."""
     try:
         yield
     except VideoFeaturesError:
@@ -106,7 +132,7 @@ def translate_read_errors(storage: Storage, name: str) -> Iterator[None]:
     except Exception as error:  # each format raises its own types
         path = display_location(storage.location(name))
         cause = f"features cannot be read ({format_exception(error)})"
-        if isinstance(error, PermissionError):
+        if is_access_error(error):
             raise OutputError(f"{path}: {cause}") from error
         raise DamagedError.at(path, cause) from error
 
@@ -138,14 +164,21 @@ def _compare_checksum(storage: Storage, file: IO[bytes], name: str, expected: st
 
 
 def get_lazy_array(
-    storage: Storage, name: str, shape: tuple[int, ...] | None = None, size: int | None = None
+    storage: Storage,
+    name: str,
+    shape: tuple[int, ...] | None = None,
+    size: int | None = None,
+    check: Callable[[], None] | None = None,
 ) -> Path | DeferredArray:
-    """Return a `.npy` file in a form that `LazyArrays` maps on access. Pass `shape` and `size` if they are known."""
+    """Return a `.npy` file in a form that `LazyArrays` maps on access.
+
+    Pass `shape` and `size` if they are known. A remote file is accepted only if `check` passes after its download.
+    """
     path = storage.local_path(name)
     if path is not None:
         return path
     shape = shape or read_npy_header(io.BytesIO(storage.read(name, NPY_HEADER_BYTES)))[0]
-    return DeferredArray(shape, TemporaryDownload(str(storage.location(name)), size))
+    return DeferredArray(shape, TemporaryDownload(str(storage.location(name)), size, check=check))
 
 
 def read_npy_header(file: IO[bytes]) -> tuple[tuple[int, ...], np.dtype[Any]]:

@@ -18,6 +18,7 @@ from ...results.vectors import Vectors, has_vector_shapes, to_vectors
 from ...storage.locations import Location, display_location
 from ..provenance import OutputMetadata, SourceMetadata
 
+PREDICTIONS, PREVIEW = "predictions", "preview"  # see `SavedOutput.contents`
 VECTOR_BLOCK_SIZE = 1 << 20  # array elements that are read at once
 
 
@@ -57,6 +58,11 @@ class SavedOutput(ABC):
     def suffix(self) -> str:
         """The suffix of its format's files, such as `.npy`."""
         return PurePath(str(self.files[0])).suffix
+
+    @property
+    def contents(self) -> set[str]:
+        """What it holds: the suffix of each of its formats, and PREDICTIONS and PREVIEW if it has them."""
+        return {self.suffix, PREDICTIONS} if self.has_predictions else {self.suffix}
 
     @property
     def local_folder(self) -> str | None:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from ...errors import OutputError
+from ...errors import OutputError, is_access_error
 from ...results import Features
 from ...storage import open_storage
 from ...storage.locations import Location, display_location, join_location
@@ -82,8 +82,10 @@ def iter_dataset_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Ite
         if name.endswith(UNPACKED_FORMAT.suffix) and not SHARD_NAME_PATTERN.fullmatch(name):
             try:
                 outputs = list_shard_outputs(folder.location, name)
-            except OutputError:  # just packed, or some other safetensors file
-                continue
+            except OutputError as error:
+                if is_access_error(error):
+                    raise
+                continue  # just packed, or some other safetensors file
             yield from (output for output in outputs if output.version not in seen_ids)
 
 

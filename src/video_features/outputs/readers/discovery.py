@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import chain, takewhile
+from itertools import takewhile
 from pathlib import Path
 
 from ...errors import DamagedError, OutputError
@@ -56,7 +56,7 @@ def iter_outputs(
     root = OutputFolder(open_storage(location), cache=cache, with_unfinished=with_unfinished)
     if subfolders is None:
         return _walk_outputs(root)
-    return chain.from_iterable(_walk_outputs(folder) for folder in root.list_subfolders() if folder.name in subfolders)
+    return _walk_subfolders(folder for folder in root.list_subfolders() if folder.name in subfolders)
 
 
 def iter_named_outputs(location: Location, names: Sequence[str]) -> Iterator[list[SavedOutput]]:
@@ -115,8 +115,19 @@ def _walk_outputs(
         yield from _iter_array_outputs(OutputFolder(folder.storage, folder.name, only_files=names))
     else:
         yield from _iter_array_outputs(folder)
-    for subfolder in folder.list_subfolders():
-        yield from _walk_outputs(subfolder, seen_ids, videos, try_default_path=try_default_path)
+    yield from _walk_subfolders(folder.list_subfolders(), seen_ids, videos, try_default_path=try_default_path)
+
+
+def _walk_subfolders(
+    folders: Iterable[OutputFolder],
+    seen_ids: Collection[str] = (),
+    videos: Sequence[str] = (),
+    *,
+    try_default_path: bool = False,
+) -> Iterator[SavedOutput]:
+    for folder in folders:
+        with folder.skipping_forbidden():
+            yield from _walk_outputs(folder, seen_ids, videos, try_default_path=try_default_path)
 
 
 def _iter_array_outputs(folder: OutputFolder) -> Iterator[SavedOutput]:

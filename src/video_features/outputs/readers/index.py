@@ -8,7 +8,7 @@ import os
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, lru_cache
 from os import PathLike, fspath
 from pathlib import Path
 
@@ -26,10 +26,12 @@ from .base import SavedOutput
 from .catalog import list_outputs
 from .expected_videos import list_run_groups
 from .feature_set import FeatureSet
-from .saved_videos import SavedVideo, choose_outputs, group_by_video
+from .saved_videos import FileState, SavedVideo, choose_outputs, get_file_state, group_by_video
 from .video_names import Match, VideoNames
 
 log = logging.getLogger(__name__)
+
+CHANGED_WARNING = "%s: changed since extraction; run `extract --overwrite` on it"
 
 
 def open_index(path: str | PathLike[str]) -> OutputIndex:
@@ -187,6 +189,7 @@ class OutputIndex:
             choices = " or ".join(f"feature={output.model_label!r}" for output in outputs)
             raise SettingsError(f"{self.name} has several features of {video.name}; choose one with {choices}")
         self.warn_about_other_settings([outputs[0].model_label])
+        warn_if_changed(outputs[0])
         features = outputs[0].load().with_name(outputs[0].name)
         if start_seconds is None and end_seconds is None:
             return features
@@ -271,7 +274,7 @@ class OutputIndex:
         else:
             paths = {video.path for video in videos if video.is_changed}
         if paths:
-            log.warning("%s: changed since extraction; run `extract --overwrite` on it", _describe_paths(paths))
+            log.warning(CHANGED_WARNING, _describe_paths(paths))
 
     def warn_about_other_settings(self, labels: Iterable[str]) -> None:
         """Log one warning for each of these models of which some videos have outputs with different settings."""
@@ -294,6 +297,18 @@ class OutputIndex:
 
     def _in_file_order(self, outputs: Iterable[SavedOutput]) -> list[SavedOutput]:
         return sorted(outputs, key=self._positions.__getitem__)
+
+
+def warn_if_changed(output: SavedOutput) -> None:
+    """Warn if the path of an output's video holds other content now, once: a program may load it in every epoch."""
+    metadata = output.stored_metadata
+    if metadata is not None and get_file_state(metadata.source.path, metadata.source) is FileState.REPLACED:
+        _warn_about_changed_path(metadata.source.path)
+
+
+@lru_cache(maxsize=4096)
+def _warn_about_changed_path(path: str) -> None:
+    log.warning(CHANGED_WARNING, escape_unprintable(path))
 
 
 def prefer_entire_videos(videos: Sequence[SavedVideo]) -> list[SavedVideo]:

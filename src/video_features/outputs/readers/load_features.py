@@ -22,7 +22,7 @@ from ...storage.locations import EMPTY_PATH_MESSAGE, Location, display_location,
 from .base import SavedOutput
 from .catalog import list_outputs
 from .discovery import is_folder, is_output_file_in, iter_named_outputs, iter_outputs, list_outputs_of_file
-from .index import OutputIndex, open_index, prefer_entire_videos
+from .index import OutputIndex, open_index, prefer_entire_videos, warn_if_changed
 from .saved_videos import SavedVideo, drop_copies
 from .video_names import list_likely_output_names
 
@@ -77,6 +77,7 @@ def load_features(
         filters = "".join(f" of {display_location(name)!r}" for name in (feature, video) if name is not None)
         hint = _suggest_arguments(location, video, feature)
         raise OutputError(f"{path_text}: no finished outputs{filters} were found in this folder or below it{hint}")
+    warn_if_changed(outputs[0])
     features = _load_as(outputs[0], to)
     return features.with_name(features.name, feature)
 
@@ -222,7 +223,9 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
     first_outputs: dict[tuple[str, str], SavedOutput | None] = {}  # by model; None after its one warning
     first_match: SavedOutput | None = None
     other_features = set[str]()
-    for output in open_index(folder).outputs:
+    index = open_index(folder)
+    index.warn_about_changed()
+    for output in index.outputs:
         if not output.matches(feature):
             other_features.add(suggest_selector(output.feature, output.model_name))
             continue

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
 
+from ...errors import OutputError, iter_causes
 from ...storage import FileStat, Storage
 from ...storage.locations import Location, absolute_path
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 CachedFile = tuple[str, Any]  # the version of a file, and its parsed content
@@ -52,6 +57,16 @@ class OutputFolder:
         """`{name: is a folder}`"""
         return self.storage.list_folder(self.name) if self.only_files is None else dict.fromkeys(self.only_files, False)
 
+    @contextmanager
+    def skipping_forbidden(self) -> Iterator[None]:
+        """Turn a denied permission into a warning, one per folder: outputs may lie beside other users' files."""
+        try:
+            yield
+        except OutputError as error:
+            if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
+                raise
+            _warn_once(self.local_path, str(error))
+
     def restrict_to(self, names: Iterable[str]) -> OutputFolder:
         """Return a view with those of the named files that exist. Checks each file instead of listing the folder."""
         names = list(names)
@@ -76,7 +91,7 @@ class OutputFolder:
             return None if stat is None else f"{stat.size_bytes} {stat.version}"
         try:
             status = os.stat(f"{self.local_path}/{name}")  # noqa: PTH116  # a Path takes longer than the system call
-        except OSError:
+        except OSError:  # the caller then reads the file, which reports the cause
             return None
         return f"{status.st_size} {status.st_ino} {status.st_mtime_ns}"
 
@@ -126,3 +141,13 @@ class OutputFolder:
             file_version = unchanged[name][0] if name in unchanged else self.get_file_version(name)
             version += f" {name} {file_version}"
         return version
+
+
+_warned_folders = set[str]()
+
+
+def _warn_once(folder: str, problem: str) -> None:
+    """A run lists its folder several times, and a program may do so for each video."""
+    level = logging.DEBUG if folder in _warned_folders else logging.WARNING
+    _warned_folders.add(folder)
+    log.log(level, "%s; skipping the outputs there that cannot be read", problem)

@@ -10,15 +10,17 @@ Nothing is written here. `extract` records that a video has moved, and `prune` r
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from functools import cache, cached_property
 from pathlib import Path
 
-from ...errors import MediaError
+from ...errors import MediaError, is_access_error
 from ...media.fingerprint import Fingerprint, has_same_time, is_same_content, may_be_same_content
 from ...media.identity import identify
 from ...media.timeline.segments import Segment
@@ -27,6 +29,17 @@ from ...weights.digests import get_file_digests
 from ..legacy_fingerprints import LegacyFingerprints
 from ..provenance import SourceMetadata
 from .base import SavedOutput
+
+log = logging.getLogger(__name__)
+
+
+class FileState(Enum):
+    """What is at a path now, compared with the file that an output has recorded."""
+
+    PRESENT = auto()
+    REPLACED = auto()  # other content
+    MISSING = auto()
+    UNKNOWN = auto()  # a URL or an array, a denied permission, an I/O error
 
 
 @dataclass(eq=False, repr=False)
@@ -68,18 +81,18 @@ class SavedVideo:
     @property
     def former_paths(self) -> list[str]:
         """Where the video was before it was moved or renamed."""
-        paths = (path for source in self.sources for path in source.known_paths)
+        paths = (path for source in self.sources for path in source.metadata.known_paths)
         return [path for path in dict.fromkeys(paths) if path != self.path]
 
     @property
     def is_changed(self) -> bool:
         """Whether the file has other content than at extraction. A file with a new modification time is read, once."""
-        return any(source.is_changed for source in self.sources if not source.is_former)
+        return any(source.verified_state is FileState.REPLACED for source in self.sources if not source.is_former)
 
     @property
     def looks_changed(self) -> bool:
         """Like `is_changed`, judged by the size and a few kilobytes."""
-        return any(source.is_gone and not source.is_missing for source in self.sources if not source.is_former)
+        return any(source.state is FileState.REPLACED for source in self.sources if not source.is_former)
 
     @property
     def file_key(self) -> Hashable:
@@ -97,30 +110,19 @@ class SavedSource:
     is_missing: bool = False
     is_former: bool = False  # the video has moved on, and other outputs have its current path
 
+    @cached_property
+    def state(self) -> FileState:
+        """What was at `path` when this was first asked, judged by the size, the time and a few kilobytes."""
+        return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata)
+
+    @cached_property
+    def verified_state(self) -> FileState:
+        """Like `state`, but a file with a new modification time is read in full."""
+        return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata, in_full=True)
+
     @property
-    def known_paths(self) -> list[str]:
-        return [*(self.metadata.former_paths or ()), self.metadata.path]
-
-    @cached_property
     def is_gone(self) -> bool:
-        """Whether the file is missing, or another file has evidently taken its place."""
-        return self.is_missing or (self.metadata.is_local and not may_hold(self.path, self.metadata))
-
-    @cached_property
-    def is_changed(self) -> bool:
-        if self.is_missing or not self.metadata.is_local or _has_same_size_and_time(self.path, self.metadata):
-            return False
-        current = get_fingerprint(self.path)
-        if current is None or current.size_bytes != self.metadata.size_bytes:
-            return True
-        if has_same_time(self.metadata, current):
-            return False
-        if self.metadata.sha256 is None or not may_be_same_content(self.metadata, current) or Path(self.path).is_dir():
-            return not is_same_content(self.metadata, current)
-        try:
-            return get_file_digests(Path(self.path), with_git_blob=False, reread=False).sha256 != self.metadata.sha256
-        except OSError:
-            return True
+        return self.state in (FileState.MISSING, FileState.REPLACED)
 
 
 def get_file_key(output: SavedOutput) -> Hashable:
@@ -138,25 +140,42 @@ def get_fingerprint(path: str) -> Fingerprint | None:
         return None
 
 
-def may_hold(path: str, metadata: SourceMetadata) -> bool:
-    """Return whether the file at a path has the size in the metadata, and its modification time or sample digest."""
-    if _has_same_size_and_time(path, metadata):
-        return True
-    current = get_fingerprint(path)
-    if current is None or current.size_bytes != metadata.size_bytes:
-        return False
-    if has_same_time(metadata, current):
-        return True
-    return metadata.sample_digest is not None and metadata.sample_digest == current.sample_digest
+def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False) -> FileState:
+    """Compare the file at a path with a saved source. If their sizes and times are equal, that takes one `stat`.
 
-
-def _has_same_size_and_time(path: str, metadata: SourceMetadata) -> bool:
-    """A shortcut for the usual case of an untouched file."""
+    Otherwise samples are compared and, with `in_full`, the SHA-256.
+    """
+    if not metadata.is_local:
+        return FileState.UNKNOWN
     try:
         status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
-    except (OSError, ValueError):
+        if (status.st_size, status.st_mtime_ns) == (metadata.size_bytes, metadata.modified_ns):
+            return FileState.PRESENT
+        is_same = _has_content(Fingerprint(identify(path)), metadata, in_full=in_full)
+    except (OSError, ValueError, MediaError) as error:
+        if is_access_error(error):
+            log.debug("%s cannot be compared with its outputs: %s", path, error)
+            return FileState.UNKNOWN
+        return FileState.REPLACED if isinstance(error, MediaError) else FileState.MISSING
+    return FileState.PRESENT if is_same else FileState.REPLACED
+
+
+def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) -> bool:
+    """Raises OSError or MediaError if the file cannot be read."""
+    if file.size_bytes != metadata.size_bytes:
         return False
-    return (status.st_size, status.st_mtime_ns) == (metadata.size_bytes, metadata.modified_ns)
+    if has_same_time(metadata, file):
+        return True
+    is_same = metadata.sample_digest is not None and metadata.sample_digest == file.sample_digest
+    if is_same and in_full:
+        path = Path(file.identity.address)
+        if metadata.sha256 is None or path.is_dir():
+            is_same = is_same_content(metadata, file)
+        else:
+            is_same = metadata.sha256 == get_file_digests(path, with_git_blob=False, reread=False).sha256
+    if file.error is not None:
+        raise file.error
+    return is_same
 
 
 def split_path(path: str) -> list[str]:
@@ -243,7 +262,7 @@ class _SourceLocator:
                             source.path = path
 
     def _locate(self, source: SavedSource) -> None:
-        """Look beside the outputs, in case both were moved, then at the recorded path, then in moved folders."""
+        """Look beside the outputs, in case both were moved, then at the recorded paths, then in moved folders."""
         source.path = source.metadata.path
         output = source.outputs[0]
         if source.metadata.sample_digest is None:
@@ -253,6 +272,9 @@ class _SourceLocator:
             return
         if _exists(source.path):
             return
+        # The outputs follow a copy of their video, which may be deleted before the original.
+        if any(self._try_path(source, path) for path in reversed(source.metadata.former_paths or ())):
+            return
         folder, _, name = source.path.replace("\\", "/").rpartition("/")
         moved_folders = self._list_moved_folders(folder, output.local_folder)
         source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
@@ -261,7 +283,7 @@ class _SourceLocator:
         """Move the source to `path` if its file is there, and return whether it is."""
         if path in self._saved_paths and not self._is_known_move(source, path):  # a copy with its own outputs
             return False
-        if not _exists(path) or not may_hold(path, source.metadata):
+        if get_file_state(path, source.metadata) is not FileState.PRESENT:
             return False
         source.path = path
         return True
@@ -302,10 +324,8 @@ def _exists(path: str) -> bool:
     """A path that cannot be checked, for lack of permission or of a connection, does not count as missing."""
     try:
         os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
-    except (FileNotFoundError, NotADirectoryError, ValueError):
-        return False
-    except OSError:
-        pass
+    except (OSError, ValueError) as error:
+        return is_access_error(error)
     return True
 
 
@@ -353,7 +373,7 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
         output = listed
         if source.metadata.path != video.path and source.metadata.is_local:
             metadata = listed.metadata.source
-            former_paths = [path for path in (*(metadata.former_paths or ()), metadata.path) if path != video.path]
+            former_paths = [path for path in metadata.known_paths if path != video.path]
             output = listed.with_source(replace(metadata, path=video.path, former_paths=former_paths))
             positions[output] = positions[listed]
         if replacing and _get_file_kind(output) in replacing:
@@ -371,8 +391,18 @@ def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
 
 
 def _get_file_kind(output: SavedOutput) -> Hashable:
-    """Equal for outputs that can replace each other in the files of a folder."""
+    """Equal for outputs with the same values in the same format."""
     return _get_output_kind(output), output.suffix
+
+
+def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
+    """Of two outputs of one content, return whether the first holds all that the other does."""
+    one, two = output.metadata, other.metadata
+    if not one.source.has_segment(two.source.segment) or one.source.segments != two.source.segments:
+        return False
+    if one.provenance.is_approximation_of(two.provenance):
+        return False
+    return _get_output_kind(output) == _get_output_kind(other) and output.contents >= other.contents
 
 
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
@@ -388,7 +418,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
     """
     successors = {}
     for group in _iter_linked_sources(sources):
-        group.sort(key=lambda source: (source.is_gone, -len(source.known_paths)))
+        group.sort(key=lambda source: (source.is_gone, -len(source.metadata.known_paths)))
         current = group[0]  # preferably one that exists, and then the one that has moved most often
         by_segment: dict[Segment | None, SavedSource] = {}
         for source in group:
@@ -398,7 +428,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
             if source.is_gone and successor is not source:
                 successors[source] = successor
             elif source.is_gone:  # a time range that was not extracted again follows its file
-                source.path, source.is_missing, source.is_gone = current.path, current.is_missing, current.is_gone
+                source.path, source.is_missing, source.state = current.path, current.is_missing, current.state
     return successors
 
 

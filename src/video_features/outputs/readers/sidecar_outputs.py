@@ -15,7 +15,7 @@ from ..file_names import ExtraFiles, OutputPaths, get_model_folder
 from ..formats import SIDECAR_SUFFIX, Format, list_array_formats
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
 from .array_files import load_array_files
-from .base import SavedOutput
+from .base import PREDICTIONS, PREVIEW, SavedOutput
 from .output_folder import OutputFolder
 
 
@@ -65,6 +65,14 @@ class SidecarOutput(SavedOutput):
         return basename(OutputPaths(self.folder.name, self.stem, self.feature).predictions) in self.folder.files
 
     @property
+    def contents(self) -> set[str]:
+        paths = OutputPaths("", self.stem, self.feature)
+        key = next(iter(self.sidecar.shapes))
+        files = {format.suffix: paths.array(key, format) for format in list_array_formats()}
+        files |= {PREDICTIONS: paths.predictions, PREVIEW: paths.preview}
+        return {content for content, file in files.items() if file in self.folder.files}
+
+    @property
     def suffix(self) -> str:
         return self.format.suffix
 
@@ -99,9 +107,15 @@ def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_na
 def iter_sidecars(folder: OutputFolder) -> Iterator[tuple[str, str, OutputMetadata]]:
     """Yield the file name, the video's stem and the metadata of each readable sidecar in a folder, sorted by name."""
     names = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
-    for name, sidecar in zip(names, folder.storage.map(partial(read_sidecar, folder), names), strict=True):
+    for name, sidecar in zip(names, folder.storage.map(partial(_read_if_permitted, folder), names), strict=True):
         if sidecar is not None:
             yield name, *sidecar
+
+
+def _read_if_permitted(folder: OutputFolder, name: str) -> tuple[str, OutputMetadata] | None:
+    with folder.skipping_forbidden():
+        return read_sidecar(folder, name)
+    return None
 
 
 def read_sidecar(folder: OutputFolder, name: str) -> tuple[str, OutputMetadata] | None:

@@ -62,7 +62,7 @@ def choose_executor(config: WorkerConfig, processor: VideoProcessor, observer: O
     if config.run.engine == "ray":
         from .ray.ray_executor import RayExecutor
 
-        return RayExecutor(config, observer, on_worker_lost=processor.checker.remove_temporary_files)
+        return RayExecutor(config, observer, on_worker_lost=processor.decider.remove_temporary_files)
     return create_local_executor(config, processor, observer)
 
 
@@ -71,5 +71,5 @@ def create_local_executor(
 ) -> Executor:
     """Create an executor for this machine: worker processes or a thread. `threads` limits a single process's CPUs."""
     if config.run.in_processes:
-        return ProcessExecutor(config, observer, processor.checker.remove_temporary_files, threads=threads)
+        return ProcessExecutor(config, observer, processor.decider.remove_temporary_files, threads=threads)
     return ThreadExecutor(processor, choose_device(config.run.device), observer, config.max_in_progress)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from datetime import datetime, timezone
 from enum import Enum, auto
 from pathlib import Path
@@ -13,7 +12,8 @@ from ..._utils.option_names import preferred_option
 from ...errors import redact_location
 from ...media.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
-from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, segment_as_json
+from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from ...outputs.readers.saved_videos import FileState, get_file_state, get_fingerprint
 
 MAX_NAMED_SETTINGS = 3
 
@@ -43,20 +43,27 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
         # A link keeps its own path, whereas legacy outputs have that of its target.
         has_link = os.path.realpath(current.path) != current.path or Path(path).is_symlink()
         match = SourceMatch.MOVED if has_link else SourceMatch.SAME
-    else:
-        # Without a digest, the size and the time are enough only for a file that has left its old place.
-        is_comparable = stored.sample_digest is not None or not os.path.exists(path)  # noqa: PTH110  # never raises
-        if not is_comparable or not is_same_content(stored, content):
-            return SourceMatch.OTHER_VIDEO
+    elif is_same_content(stored, content) and (stored.sha256 is not None or _is_original_of(stored, content)):
         match = SourceMatch.MOVED
-    is_same_segment = segment_as_json(stored.segment) == segment_as_json(current.segment)  # as stored, as floats
-    return match if is_same_segment else SourceMatch.OTHER_SEGMENT
+    else:
+        return SourceMatch.OTHER_VIDEO
+    return match if stored.has_segment(current.segment) else SourceMatch.OTHER_SEGMENT
+
+
+def _is_original_of(stored: SourceMetadata, content: Content) -> bool:
+    """Without a SHA-256, the name, size, time and samples are enough only for a file that has left its old place."""
+    state = get_file_state(stored.path, stored)
+    original = get_fingerprint(stored.path) if state is FileState.PRESENT else None
+    if original is None:
+        return state is FileState.MISSING
+    return original.sha256 is not None and original.sha256 == content.sha256
 
 
 def _is_same_file(path: str, other: str) -> bool:
-    with suppress(OSError, ValueError):
+    try:
         return os.path.samefile(path, other)  # noqa: PTH121
-    return False
+    except (OSError, ValueError):  # then their contents are compared
+        return False
 
 
 def describe_source_conflict(

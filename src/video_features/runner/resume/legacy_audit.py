@@ -10,8 +10,8 @@ from ...inputs.videos import Task
 from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION
 from ...outputs.run_log import RunLog
 from ...results import Outcome
-from .checker import ResumeChecker
 from .legacy_defects import find_legacy_defect, has_legacy_ranges, list_missing_corrections, may_have_decoding_defect
+from .update_decision import UpdateDecider
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
@@ -20,9 +20,9 @@ log = logging.getLogger(__name__)
 class LegacyOutputAudit:
     """Checks each legacy output against its video. A `skipped` entry in the run log marks the output as audited."""
 
-    def __init__(self, checker: ResumeChecker, run_log: RunLog | None) -> None:
-        self._checker = checker
-        self._extractors = {extractor.name: extractor for extractor in checker.extractors}
+    def __init__(self, decider: UpdateDecider, run_log: RunLog | None) -> None:
+        self._decider = decider
+        self._extractors = {extractor.name: extractor for extractor in decider.extractors}
         self._run_log = run_log
         self._has_warned = False
 
@@ -31,7 +31,7 @@ class LegacyOutputAudit:
         if not self.needs_audit(task, outcome):
             return outcome
         assert outcome.features is not None
-        probe = VideoProbe(task, self._extractors[outcome.extractor_name], self._checker.source_fps)
+        probe = VideoProbe(task, self._extractors[outcome.extractor_name], self._decider.run.source_fps)
         defect = find_legacy_defect(probe, outcome.features)
         if defect is None:
             return outcome
@@ -48,7 +48,7 @@ class LegacyOutputAudit:
         if outcome.features is None:
             return False
         metadata = outcome.features.record
-        model = self._checker.provenance[outcome.extractor_name].model_name
+        model = self._decider.provenance[outcome.extractor_name].model_name
         corrections = list_missing_corrections(self._extractors[outcome.extractor_name], metadata)
         may_have_defect = may_have_decoding_defect(task, metadata)
         if not corrections and not may_have_defect:

@@ -18,6 +18,7 @@ from ...settings import RunSettings
 from ...storage.claims import ClaimHolder
 from ...storage.locations import is_remote
 from .known_videos import KnownVideos
+from .output_names import OutputNames
 
 
 @dataclass(frozen=True)
@@ -68,8 +69,8 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
         yield task if task.error else replace(task, name=expected.outputs[0].name)
     for group in by_run.values():
         run = group[0].run
-        known = KnownVideos(run.settings, (), run.folders, index)
-        yield from iter_tasks((expected.video for expected in group), run.settings, known.choose_name, run.folders)
+        names = OutputNames(KnownVideos(run.settings, index=index), run.settings, run.folders)
+        yield from iter_tasks((expected.video for expected in group), run.settings, names.choose_name, run.folders)
 
 
 def get_claim_holder(sink: Sink, name: str, provenance: Provenance) -> ClaimHolder | None:

@@ -7,7 +7,6 @@ import os
 import socket
 import time
 from collections import deque
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -20,6 +19,8 @@ from ...video_processor import VideoProcessor, WorkerConfig
 from ..base import Completed, Observer
 from ..channel import LogForwarder, LogMessage
 from ..executor_factory import create_local_executor
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -70,8 +71,10 @@ class RayWorker:
         route_hub_logs()
         # The driver has already logged the building of the extractors.
         logging.getLogger(PACKAGE).setLevel(logging.DEBUG if self._is_verbose else logging.WARNING)
-        with suppress(OSError):
+        try:
             os.chdir(self._folder)
+        except OSError as error:
+            log.debug("Relative paths will not work, because the driver's folder cannot be entered: %s", error)
         self.stop()  # a bundle that Ray reported as lost may still be running
         root = self._config.run.output_path
         if isinstance(root, Path) and not (root / ".video_features").is_dir():  # which the driver has created
@@ -116,7 +119,7 @@ class RayWorker:
     def _without_arrays(self, completed: Completed) -> list[Outcome]:
         """Return the outcomes with lazy features, so that no arrays are sent to the driver."""
         assert self._processor is not None
-        sink, name = self._processor.checker.sink, completed.task.name
+        sink, name = self._processor.decider.sink, completed.task.name
         return [  # empty features have no files
             replace(outcome, features=sink.stored(name, outcome.features)) if outcome.features else outcome
             for outcome in completed.outcomes

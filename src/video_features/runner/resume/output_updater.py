@@ -1,0 +1,140 @@
+"""Carries out the actions that need no model: it writes a moved video's new path, or copies an output.
+
+Each is one atomic write under the video's claim, so a kill leaves nothing to repair.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from contextlib import ExitStack
+from dataclasses import replace
+
+from ...errors import OutputError, WriteError, escape_unprintable
+from ...inputs.videos import Task
+from ...media.fingerprint import reads_most_of_file
+from ...outputs.base import write_copy
+from ...outputs.file_names import OutputPaths
+from ...outputs.provenance import OutputMetadata, SourceMetadata
+from ...results import Outcome
+from ...results.vectors import SEGMENTING_FEATURES
+from .update_decision import Action, Decision, UpdateDecider, Verb
+
+log = logging.getLogger(__name__)
+
+MAX_UNSAVED_FINGERPRINTS = 1000  # the most that a killed run has to recompute
+
+
+def _needs_sha256(metadata: OutputMetadata) -> bool:
+    """Return whether an output covers so much of its video that the whole file, not a sample, should be hashed."""
+    source = metadata.source
+    seconds = None if source.segment is None else source.length_seconds or 0
+    if source.segments and metadata.provenance.settings.get("segments") not in SEGMENTING_FEATURES:
+        seconds = sum(end - start for start, end in source.segments)
+    return reads_most_of_file(metadata.provenance.settings, source.size_bytes, seconds, source.duration_seconds)
+
+
+class OutputUpdater:
+    """Settles the features of a video that the output folder already has in some form. The scheduler calls it."""
+
+    def __init__(self, decider: UpdateDecider) -> None:
+        self._decider = decider
+        self._sink = decider.sink
+        self._unsaved_fingerprints = 0
+
+    def carry_out(self, decision: Decision) -> dict[str, Outcome]:
+        """Return the outcomes of all features that need no model. The caller must hold the task's claim."""
+        task = decision.task
+        outcomes = {}
+        for extractor in self._decider.extractors:
+            name, action = extractor.name, decision.actions[extractor.name]
+            try:
+                if action.verb is Verb.UPDATE:
+                    action = self._update_source(task, name, action)
+                if action.verb is Verb.COPY:
+                    outcome = self._copy(task, name, action, with_preview=extractor.extras.preview)
+                    outcomes[name] = replace(outcome, change=decision.get_change(name))
+                else:
+                    outcomes |= self._decider.to_outcomes(Decision(task, {name: action}))
+            except (OutputError, OSError) as error:
+                if isinstance(error, WriteError):
+                    outcomes[name] = task.failed_outcome(extractor.feature, error, name)
+                else:
+                    log.warning("%s; extracting %s instead", error, escape_unprintable(task.location))
+        if self._decider.known is not None:
+            self._decider.known.note_move(decision.updated_name, decision.origin)
+        return outcomes
+
+    def _update_source(self, task: Task, name: str, action: Action) -> Action:
+        """Write the video's new path and time into its output's metadata, and return the action with that output."""
+        assert action.output is not None
+        metadata = OutputMetadata.from_json(action.output.features.record)
+        source = self._describe_source(task, metadata, metadata.source.known_paths)
+        self._sink.update_source(task.name, metadata.provenance, source)
+        updated = self._decider.look_up(task).actions[name]
+        return replace(action, output=updated.output) if updated.output is not None else updated
+
+    def _copy(self, task: Task, name: str, action: Action, *, with_preview: bool) -> Outcome:
+        assert action.output is not None
+        features = action.output.features
+        metadata = OutputMetadata.from_json(features.record)
+        source = self._describe_source(task, metadata, task.former_paths)
+        storage = self._decider.verifying_sink.storage
+        with ExitStack() as stack:
+            preview = None
+            if with_preview and storage is not None:
+                preview_path = OutputPaths.for_video(action.original_name, metadata.provenance).preview
+                preview = stack.enter_context(storage.open(preview_path))
+            written = write_copy(self._sink, task.name, features, replace(metadata, source=source), preview)
+        stored = self._sink.stored(task.name, written.features)
+        feature, reason = metadata.provenance.feature, escape_unprintable(action.reason)
+        return Outcome(task.location, feature, "done", reason, stored, written.files, extractor_name=name)
+
+    def _describe_source(self, task: Task, metadata: OutputMetadata, former_paths: Iterable[str]) -> SourceMetadata:
+        """Return the source of an output with the same content as a task's video, as it is now."""
+        assert task.identity is not None
+        identity = task.identity
+        sha256 = self._decider.fingerprints.complete(metadata.source).sha256
+        if not sha256 and _needs_sha256(metadata):
+            sha256 = task.fingerprint.sha256
+        return replace(
+            metadata.source,
+            path=identity.address,
+            modified_ns=identity.modified_ns,
+            sample_digest=task.fingerprint.sample_digest,
+            sha256=sha256,
+            former_paths=[path for path in dict.fromkeys(former_paths) if path != identity.address] or None,
+        )
+
+    def remember(self, task: Task, outcomes: Iterable[Outcome]) -> None:
+        """Note a video's finished outputs for its copies, and give those of older releases a fingerprint."""
+        if self._decider.known is None or not task.is_local:
+            return
+        for outcome in outcomes:
+            if outcome.status not in ("done", "skipped") or outcome.features is None:
+                continue
+            metadata = outcome.features.record
+            if metadata["source"].get("size_bytes") is None:  # arrays without metadata
+                continue
+            source = self._decider.fingerprints.complete(SourceMetadata.from_json(metadata["source"]))
+            if source.sample_digest is None and outcome.status == "skipped":
+                source = self._add_fingerprint(task, OutputMetadata.from_json(metadata))
+            self._decider.known.add(task.name, self._decider.provenance[outcome.extractor_name].model_label, source)
+
+    def _add_fingerprint(self, task: Task, metadata: OutputMetadata) -> SourceMetadata:
+        fingerprints = self._decider.fingerprints
+        sample_digest = task.fingerprint.sample_digest
+        sha256 = task.fingerprint.sha256 if _needs_sha256(metadata) else None
+        if sample_digest is not None and task.fingerprint.error is None:
+            fingerprints.add(metadata.source, sample_digest, sha256)
+            self._unsaved_fingerprints += 1
+            if self._unsaved_fingerprints % MAX_UNSAVED_FINGERPRINTS == 0:
+                self.close()
+        return fingerprints.complete(metadata.source)
+
+    def close(self) -> None:
+        """Save the fingerprints that legacy outputs have been given so far."""
+        try:
+            self._decider.fingerprints.save()
+        except WriteError as error:
+            log.debug("The next run computes the fingerprints of legacy outputs again: %s", error)

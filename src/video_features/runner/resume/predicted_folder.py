@@ -1,0 +1,144 @@
+"""`PredictedFolder`: an output folder as it would be after some decisions. A dry run uses it instead of writing."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from ...errors import OutputError
+from ...extraction import Extractor
+from ...inputs.videos import Task
+from ...outputs.base import NullSink
+from ...outputs.file_names import ExtraFiles
+from ...outputs.formats import DatasetFormat, Format, find_format
+from ...outputs.provenance import OutputMetadata, SourceMetadata, WeightsMetadata
+from ...outputs.readers.base import PREDICTIONS, PREVIEW, SavedOutput
+from ...outputs.readers.dataset_outputs import DatasetOutput
+from ...outputs.readers.index import OutputIndex
+from ...outputs.sink_factory import DEFAULT_FORMAT, create_sink
+from ...results import Features
+from ...settings import RunSettings
+from ...settings.parsing import get_model_name
+from ...storage.locations import Location
+from ...weights.resolve import find_local_weights
+from .known_videos import KnownVideos, list_run_outputs
+from .update_decision import Action, Decision, UpdateDecider, Verb
+
+
+class PredictedFolder:
+    """The listing of a run's output folder, to which decisions are applied in memory.
+
+    Attributes:
+        has_outputs: Whether the real folder has any.
+        decider: Decides as the run would. Weights that are not on this machine are assumed to be the saved ones.
+    """
+
+    def __init__(self, extractors: Sequence[Extractor], run: RunSettings, features: Sequence[str]) -> None:
+        self._run = run
+        self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)  # with the model's label
+        self._saved_weights: dict[str, dict[str, WeightsMetadata]] = {}  # by the model's label
+        has_folder = run.writes_files and run.output_path is not None
+        for output in list_run_outputs(run, features, with_unfinished=True) if has_folder else ():
+            self._by_name[output.name, output.model_label].append(output)
+            if output.stored_metadata is not None:
+                self._saved_weights.setdefault(output.model_label, output.stored_metadata.provenance.weights)
+        self.has_outputs = bool(self._by_name)
+        sink = create_sink(run, cache_listings=True) if self.has_outputs else NullSink()
+        known = KnownVideos(run, features, self.open_index()) if has_folder else None
+        provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
+        self.decider = UpdateDecider(extractors, sink, run, known, provenance)
+
+    def _get_weights(self, extractor: Extractor) -> dict[str, WeightsMetadata]:
+        label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()
+        if self.has_outputs and all(find_local_weights(stream.weights) for stream in extractor.all_streams()):
+            return extractor.describe_weights()
+        return self._saved_weights.get(label, {})
+
+    def open_index(self) -> OutputIndex:
+        assert self._run.output_path is not None
+        return OutputIndex(self._run.output_path, [output for named in self._by_name.values() for output in named])
+
+    def apply(self, decision: Decision, names: Collection[str]) -> None:
+        """Carry out the actions of the extractors with these names."""
+        if not self.has_outputs or self.decider.known is None:
+            return
+        for extractor in self.decider.extractors:
+            if extractor.name in names:
+                self._write(decision.task, extractor, decision.actions[extractor.name])
+        self.decider.known.note_move(decision.updated_name, decision.origin)
+
+    def _write(self, task: Task, extractor: Extractor, action: Action) -> None:
+        format = find_format(self._run.on_extraction or DEFAULT_FORMAT)
+        provenance = self.decider.provenance[extractor.name]
+        outputs = self._by_name[task.name, provenance.model_label]
+        contents = _list_contents(format, extractor.extras)
+        for replaced in [output for output in outputs if _is_replaced_by(output, format)]:
+            outputs.remove(replaced)
+            if action.verb is Verb.UPDATE:
+                contents |= replaced.contents
+        source = task.source_metadata(self._run.source_fps)
+        former_paths = task.former_paths
+        if action.output is not None:
+            saved = SourceMetadata.from_json(action.output.features.record["source"])
+            source = replace(source, segments=saved.segments, sha256=saved.sha256)
+            if action.verb is Verb.UPDATE:
+                former_paths = tuple(saved.known_paths)
+        others = [path for path in former_paths if path != source.path]
+        source = replace(source, sample_digest=task.fingerprint.sample_digest, former_paths=others or None)
+        outputs.append(_PredictedOutput(task.name, OutputMetadata(provenance, source, {}), format.suffix, contents))
+
+    def remove(self, outputs: Iterable[SavedOutput]) -> None:
+        for output in outputs:
+            self._by_name[output.name, output.model_label].remove(output)
+
+
+def _is_replaced_by(output: SavedOutput, format: Format | DatasetFormat) -> bool:
+    """Of the outputs with one name and model, all array formats share a sidecar. Each dataset format has its own."""
+    if isinstance(format, DatasetFormat):
+        return output.suffix == format.suffix
+    return not isinstance(output, DatasetOutput)
+
+
+def _list_contents(format: Format | DatasetFormat, extras: ExtraFiles) -> set[str]:
+    contents = {format.suffix}
+    if extras.predictions:
+        contents.add(PREDICTIONS)
+    if extras.preview:
+        contents.add(PREVIEW)
+    return contents
+
+
+@dataclass(eq=False)
+class _PredictedOutput(SavedOutput):
+    _name: str
+    _metadata: OutputMetadata
+    _suffix: str
+    _contents: set[str]
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    @property
+    def feature(self) -> str:
+        return self._metadata.provenance.feature
+
+    @property
+    def files(self) -> list[Location]:
+        return [f"{self._name}{self._suffix}"]
+
+    @property
+    def version(self) -> str:
+        return f"predicted {self.model_label} {self._name}"
+
+    @property
+    def stored_metadata(self) -> OutputMetadata:
+        return self._metadata
+
+    @property
+    def contents(self) -> set[str]:
+        return self._contents
+
+    def load(self, *, verify: bool = False) -> Features:
+        raise OutputError(f"{self._name}: a dry run computes no features")

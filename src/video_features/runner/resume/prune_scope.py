@@ -1,0 +1,195 @@
+"""`PruneScope`: what the input folders of a run prove about the files that its output folder has recorded."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache, cached_property
+from pathlib import Path, PurePath
+
+from ...errors import escape_unprintable, pluralize
+from ...inputs.folder_walk import FolderWalk, Glob, get_scan_coverage
+from ...media.image_folders import IMAGE_SUFFIXES
+from ...outputs.provenance import SourceMetadata
+from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.saved_videos import (
+    FileState,
+    SavedSource,
+    get_file_state,
+    get_fingerprint,
+    get_relative_location,
+    split_path,
+)
+from ...settings import RunSettings
+from ...storage.locations import Location, is_system_file
+
+log = logging.getLogger(__name__)
+
+MIN_VIDEOS_ON_A_DISK = 20  # an empty folder that held as many, or most of the videos, is taken for a mount point
+PathParts = tuple[str, ...]
+
+
+class PruneScope:
+    """The files that a run may prune: those in its folders, and those that were there before a folder moved."""
+
+    def __init__(self, index: OutputIndex, folders: Sequence[Location], run: RunSettings) -> None:
+        self._videos = index.videos
+        self._run = run
+        self._roots = [Path(os.path.realpath(folder)) for folder in folders]
+        self._get_former_roots = cache(self._find_former_roots)
+        self._group_by_sample = cache(self._read_samples)
+        self._unmounted = set[Path]()
+
+    def is_gone(self, source: SavedSource) -> bool:
+        """Return whether a scan of the folders would find a file, and it is not there. Each call looks again."""
+        if not source.metadata.is_local:
+            return False
+        if get_file_state(source.path, source.metadata) not in (FileState.MISSING, FileState.REPLACED):
+            return False
+        for root in self._roots:
+            for name in self._list_places(source, root):
+                coverage = get_scan_coverage(root, PurePath(*name), self._run.pattern, recursive=self._run.recursive)
+                if coverage.is_covered and not self._is_unmounted(root, root.joinpath(*name)):
+                    return True
+        return False
+
+    def find_files(self, content: SourceMetadata) -> set[str] | None:
+        """Return the paths that may have this content, in the folders or in the index. None if that is unknown."""
+        if self._files_by_size is None:
+            return None
+        by_sample = self._group_by_sample(content.size_bytes)
+        samples = list(by_sample) if content.sample_digest is None else [content.sample_digest, None]
+        return {path for sample in samples for path in by_sample.get(sample, ())}
+
+    def _read_samples(self, size: int | None) -> dict[str | None, list[str]]:
+        """Return the paths with a size by their sample digest, which is None if a file cannot be read."""
+        assert self._files_by_size is not None
+        by_sample = defaultdict[str | None, list[str]](list)
+        for path in self._files_by_size.get(size, ()):
+            fingerprint = get_fingerprint(path)
+            by_sample[None if fingerprint is None else fingerprint.sample_digest].append(path)
+        for source in self._saved_by_size.get(size, ()):
+            if not source.is_gone:
+                by_sample[source.metadata.sample_digest].append(source.path)
+        return by_sample
+
+    @cached_property
+    def _saved_by_size(self) -> dict[int | None, list[SavedSource]]:
+        by_size = defaultdict[int | None, list[SavedSource]](list)
+        for video in self._videos:
+            if video.sources and video.sources[0].metadata.is_local:
+                by_size[video.sources[0].metadata.size_bytes].append(video.sources[0])
+        return by_size
+
+    @cached_property
+    def _files_by_size(self) -> dict[int | None, list[str]] | None:
+        """All that is in the folders now, whatever the pattern: a video may have been renamed since the run began."""
+        by_size = defaultdict[int | None, list[str]](list)
+        try:
+            for root in self._roots:
+                # One walk misses a file that moves into a folder that it has passed.
+                first, second = (_measure_files(root, self._run.output_path) for _ in range(2))
+                for path, size in first.items() | second.items():
+                    by_size[size].append(str(path))
+        except OSError as error:
+            text = "nothing is pruned, because %s cannot be read (%s); prune again later"
+            log.warning(text, escape_unprintable(str(error.filename)), error.strerror)
+            return None
+        return by_size
+
+    def _is_unmounted(self, root: Path, path: Path) -> bool:
+        """Return whether a missing file was in a folder that is now empty, like the mount point of a disk."""
+        folder = next((parent for parent in path.parents if os.path.lexists(parent)), root)
+        num_videos = self._videos_by_folder[folder]
+        is_large = num_videos >= MIN_VIDEOS_ON_A_DISK or num_videos > self._videos_by_folder[root] / 2
+        if not (is_large or folder == root) or not _is_empty(folder):
+            return False
+        if folder not in self._unmounted:
+            self._unmounted.add(folder)
+            log.warning(
+                "%s: is empty, like the mount point of a disk, so the outputs of its %s are kept; if they were "
+                "deleted on purpose, remove the folder and prune again",
+                escape_unprintable(str(folder)),
+                pluralize(num_videos, "video"),
+            )
+        return True
+
+    @cached_property
+    def _videos_by_folder(self) -> Counter[Path]:
+        """How many files with outputs are, or were last, below each folder."""
+        parents = Counter(os.path.dirname(path) for path in {video.path for video in self._videos})  # noqa: PTH120
+        counts = Counter[Path]()
+        for parent, count in parents.items():
+            for folder in (Path(parent), *Path(parent).parents):
+                counts[folder] += count
+        return counts
+
+    def _list_places(self, source: SavedSource, root: Path) -> list[PathParts]:
+        """Return where below a folder a file would be, given that the folder may have moved."""
+        parts, root_parts = tuple(split_path(source.path)), tuple(split_path(str(root)))
+        places = [_strip_prefix(parts, root_parts)]
+        beside_outputs = tuple(split_path(get_relative_location(source.outputs[0]) or ""))
+        for former, is_evident in self._get_former_roots(root_parts).items():
+            name = _strip_prefix(parts, former)
+            if is_evident or beside_outputs == root_parts + name:
+                places.append(name)
+        return [name for name in places if name]
+
+    def _find_former_roots(self, root: PathParts) -> dict[PathParts, bool]:
+        """Return the folders from which videos have moved to the same place in `root`.
+
+        Each comes with whether it has evidently moved as a whole: it is gone, and most of its videos are in `root`.
+        """
+        moved: Counter[PathParts] = Counter()  # the number of videos, by former folder
+        folder_paths: dict[PathParts, str] = {}
+        for video in self._videos:
+            name = _strip_prefix(tuple(split_path(video.path)), root)
+            if not name or video.is_missing:
+                continue
+            for path in video.former_paths:
+                parts = tuple(split_path(path))
+                if parts[-len(name) :] == name:
+                    former = parts[: -len(name)]
+                    moved[former] += 1
+                    folder_paths[former] = path[: -len("/".join(name))]
+        missing = [tuple(split_path(video.path)) for video in self._videos if video.is_missing]
+        roots = {}
+        for former, num_moved in moved.items():
+            num_missing = sum(1 for parts in missing if _strip_prefix(parts, former))
+            roots[former] = num_moved > num_missing and not os.path.lexists(folder_paths[former])
+        return roots
+
+
+def _strip_prefix(parts: PathParts, prefix: PathParts) -> PathParts:
+    """Return the part of a path below a folder, which is empty if the path is not below it."""
+    return parts[len(prefix) :] if parts[: len(prefix)] == prefix else ()
+
+
+def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
+    """Return the size of each file and folder of frames below a folder. Raises OSError if some may be hidden."""
+    walk = FolderWalk(root, Glob(None, recursive=True), output_path, warns=False)
+    for error in walk.errors:
+        if not isinstance(error, PermissionError):  # another user's subfolder is as good as outside
+            raise error
+    if _is_empty(root):
+        raise FileNotFoundError(errno.ENOENT, "is its disk mounted?", str(root))
+    sizes = defaultdict[Path, int](int)
+    for file in walk.files:
+        with suppress(FileNotFoundError):  # a broken link, or just renamed
+            sizes[file] = file.stat().st_size
+            if file.suffix.lower() in IMAGE_SUFFIXES and not is_system_file(file.name):
+                sizes[file.parent] += sizes[file]
+    return sizes
+
+
+def _is_empty(folder: Path) -> bool:
+    """A folder that cannot be listed counts as empty, which is the answer that keeps outputs."""
+    try:
+        with os.scandir(folder) as entries:
+            return all(is_system_file(entry.name) for entry in entries)
+    except OSError:
+        return True

@@ -1,0 +1,462 @@
+"""The update decision: what a run does about one feature of one video, or about one saved output, and why.
+
+    stored under the video's output name                   action      with `overwrite`
+    -----------------------------------------------------  ----------  ---------------------------------
+    the same video and settings, files intact              SKIP        EXTRACT if it has a legacy defect
+    the same, but with another path or modification time   UPDATE      EXTRACT if it has a legacy defect
+    the same, but files truncated or corrupt               EXTRACT     EXTRACT
+    nothing, another format, or an interrupted write       EXTRACT     EXTRACT
+    the reference tool's arrays, which match the run       SKIP        EXTRACT
+    other content, settings, weights or arrays             CONFLICT    EXTRACT
+    unknown, because it cannot be read                     CONFLICT    CONFLICT
+
+A video whose name belongs to another video takes a different name, if it has one. EXTRACT becomes COPY if an output
+under another name has the video's SHA-256 and the run's settings. With `prune`, an output is a `Removal` if its file
+is gone, and no existing file needs it.
+
+Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
+again, and carries them out. These invariants hold:
+
+1. Saved values come from the content that their metadata names. See `VideoProcessor.read`.
+2. Unknown is not absent: a denied permission, an I/O error or an empty mount point never means missing or damaged.
+3. Replacing or removing needs proof at that moment, not from a listing at the start of the run.
+4. When in doubt, keep the output and compute again.
+5. An unchanged video is decided by its own outputs. Only other videos need the listing of the folder.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from functools import cached_property
+from pathlib import Path
+from typing import Any, cast
+
+from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError, escape_unprintable, is_access_error
+from ...extraction import Extractor
+from ...inputs.videos import Task
+from ...media.fingerprint import Content, Fingerprint, may_be_same_content
+from ...media.timeline.frame_rates import as_fraction
+from ...outputs.base import BareArrays, Sink, SinkResult
+from ...outputs.file_names import ExtraFiles
+from ...outputs.legacy_fingerprints import LegacyFingerprints
+from ...outputs.provenance import Provenance, SourceMetadata
+from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.saved_videos import FileState, SavedSource, SavedVideo, can_replace
+from ...outputs.sink_factory import create_sink
+from ...results import Change, Outcome
+from ...settings import RunSettings
+from ...storage.atomic_write import remove_stale_temporaries
+from ...storage.locations import display_location
+from .bare_arrays import find_array_mismatch, find_unverifiable_setting
+from .conflicts import SourceMatch, compare_sources, describe_settings_conflict, describe_source_conflict
+from .known_videos import KnownVideos
+from .legacy_defects import find_legacy_defect
+from .prune_scope import PruneScope
+from .video_probe import VideoProbe
+
+log = logging.getLogger(__name__)
+
+SKIPPED_WITHOUT_METADATA = "outputs exist, without metadata; overwrite (--overwrite) extracts them again"
+KEPT_HINT = "they are kept: choose another output_path (-o), or set overwrite (--overwrite) to replace them"
+NO_EXTRAS = ExtraFiles()
+
+
+class Verb(Enum):
+    SKIP = "skip"
+    UPDATE = "update the path"
+    COPY = "copy"
+    EXTRACT = "extract"
+    CONFLICT = "fail"
+
+
+@dataclass(frozen=True)
+class Action:
+    """What to do about one feature of one video.
+
+    Attributes:
+        output: For SKIP and UPDATE, the video's own output. For COPY, the one that is named `original_name`.
+        error: For CONFLICT, why the output must not be written.
+        match: How the video compares with that of the output under its name, if there is one.
+        damage: The location and cause of the damage, if any was found.
+        lacks_metadata: Whether the action refers to arrays without metadata.
+    """
+
+    verb: Verb
+    reason: str
+    output: SinkResult | None = None
+    error: Exception | None = None
+    match: SourceMatch | None = None
+    original_name: str = ""
+    damage: str | None = None
+    lacks_metadata: bool = False
+
+    @classmethod
+    def conflict(cls, error: Exception, **details: Any) -> Action:
+        return cls(Verb.CONFLICT, str(error), error=error, **details)
+
+    @property
+    def writes(self) -> bool:
+        return self.verb in (Verb.UPDATE, Verb.COPY, Verb.EXTRACT)
+
+
+@dataclass(frozen=True)
+class Decision:
+    """The actions for a video, by extractor name. `task` has the output name that they refer to."""
+
+    task: Task
+    actions: dict[str, Action]
+    origin: SavedSource | None = None  # the file that the video was before a rename
+
+    @property
+    def writes(self) -> bool:
+        return any(action.writes for action in self.actions.values())
+
+    @property
+    def updated_name(self) -> str | None:
+        """The output name, if outputs under it get a new path."""
+        return self.task.name if self.has(Verb.UPDATE) else None
+
+    def has(self, verb: Verb) -> bool:
+        return any(action.verb is verb for action in self.actions.values())
+
+    def has_match(self, match: SourceMatch) -> bool:
+        return any(action.match is match for action in self.actions.values())
+
+    def get_change(self, name: str) -> Change:
+        """Return what has happened to the video, as the outcome of an extractor reports it."""
+        action = self.actions[name]
+        if action.verb is Verb.UPDATE:
+            return "moved" if action.match is SourceMatch.MOVED else ""
+        if action.verb in (Verb.SKIP, Verb.CONFLICT):
+            return "changed" if action.match is SourceMatch.CHANGED else ""
+        if self.origin is not None or self.has_match(SourceMatch.MOVED):
+            return "moved"
+        return "changed" if self.has_match(SourceMatch.CHANGED) else "new"
+
+
+class UpdateDecider:
+    """Decides about the videos of a run. No model has to be loaded for this.
+
+    Args:
+        known: The other videos in the output folder. Without it, only the outputs under a video's name count.
+        provenance: By extractor name. By default that of the extractors, which needs their weights.
+    """
+
+    def __init__(
+        self,
+        extractors: Sequence[Extractor],
+        sink: Sink,
+        run: RunSettings,
+        known: KnownVideos | None = None,
+        provenance: Mapping[str, Provenance] | None = None,
+    ) -> None:
+        self.extractors = extractors
+        self.sink = sink
+        self.run = run
+        self.known = known
+        self.provenance = provenance or {extractor.name: extractor.provenance() for extractor in extractors}
+        self.fingerprints = LegacyFingerprints(sink.storage)
+
+    def decide(self, task: Task) -> Decision:
+        return self._reuse_other_outputs(self.avoid_taken_name(self.look_up(task)))
+
+    def look_up(self, task: Task) -> Decision:
+        """The first step of `decide`: judge by the outputs under the task's name. Any thread may call this."""
+        if task.error is not None:
+            return Decision(task, dict.fromkeys(self.provenance, Action.conflict(task.error)))
+        source = task.source_metadata(self.run.source_fps)
+        actions = {}
+        for extractor in self.extractors:
+            actions[extractor.name] = decide_by_name(
+                self.sink,
+                task.name,
+                self.provenance[extractor.name],
+                source,
+                extractor.extras,
+                overwrite=self.run.overwrite,
+                probe=VideoProbe(task, extractor, self.run.source_fps),
+                content=task.fingerprint,
+                fingerprints=self.fingerprints,
+            )
+        return Decision(task, actions)
+
+    def avoid_taken_name(self, decision: Decision) -> Decision:
+        """The second step: move to another output name, rather than fail or replace the outputs of another video."""
+        task = decision.task
+        is_taken = decision.has_match(SourceMatch.OTHER_VIDEO)
+        if is_taken and task.spare_names:
+            renamed = replace(task, name=task.spare_names[0], spare_names=task.spare_names[1:])
+            return self.avoid_taken_name(self.look_up(renamed))
+        # `v/2024/a.mp4`, given by itself, is named `a`. A run on all of `v` may have named it `2024/a`.
+        may_replace = self.run.overwrite and decision.has(Verb.EXTRACT)
+        if self.known is not None and (is_taken or may_replace):
+            name = self.known.find_qualified_name(task, only_if_changed=not is_taken)
+            if name is not None:
+                return self.look_up(replace(task, name=name))
+        return decision
+
+    def _reuse_other_outputs(self, decision: Decision) -> Decision:
+        """The last step: look for the video's content under other names."""
+        if self.known is None or not decision.has(Verb.EXTRACT) or not decision.task.is_local:
+            return decision
+        origin = self.known.find_origin(decision.task)
+        former_paths = () if origin is None else tuple(origin.metadata.known_paths)
+        task = replace(decision.task, former_paths=former_paths)
+        actions = dict(decision.actions)
+        for extractor in self.extractors:
+            action = actions[extractor.name]
+            if action.verb is Verb.EXTRACT and extractor.table is None:  # a table gives each path its own segments
+                names = self.known.list_names(task, self.provenance[extractor.name].model_label)
+                actions[extractor.name] = self._choose_original(task, extractor, names, action)
+        return Decision(task, actions, origin)
+
+    def _choose_original(self, task: Task, extractor: Extractor, names: Iterable[str], extract: Action) -> Action:
+        provenance = self.provenance[extractor.name]
+        current = task.source_metadata(self.run.source_fps)
+        probe = VideoProbe(task, extractor, self.run.source_fps)
+        fallback = extract
+        for name in names:
+            try:
+                stored = self.verifying_sink.find(name, provenance, extractor.extras)
+                if stored is None or not self._is_same_input(stored.metadata.source, task):
+                    continue
+                conflict = describe_settings_conflict(stored.metadata, provenance, current)
+                if conflict and task.former_paths and not self.run.overwrite:  # as it would fail under its old name
+                    fallback = Action.conflict(OutputError(conflict))
+                original = None if conflict else stored.open()
+            except OutputError as error:
+                log.debug("%s: not copying the outputs named %s: %s", task.location, name, error)
+                continue
+            if original is not None and not find_legacy_defect(probe, original.features):
+                old_path = task.former_paths[-1] if task.former_paths else None
+                reason = f"moved from {old_path}" if old_path else f"same as {stored.metadata.source.path}"
+                return replace(extract, verb=Verb.COPY, reason=reason, output=original, original_name=name)
+        return fallback
+
+    def _is_same_input(self, source: SourceMetadata, task: Task) -> bool:
+        sha256 = self.fingerprints.complete(source).sha256
+        return sha256 is not None and sha256 == task.fingerprint.sha256 and source.has_segment(task.video.segment)
+
+    @cached_property
+    def verifying_sink(self) -> Sink:
+        """Sees what workers have just written. It verifies, so that a copy's checksum never vouches for damage."""
+        return create_sink(replace(self.run, verify=True))
+
+    def to_outcomes(self, decision: Decision) -> dict[str, Outcome]:
+        """Return the outcomes, by extractor name, of the features that need no model and no new arrays."""
+        task, outcomes = decision.task, {}
+        for name, action in decision.actions.items():
+            feature = self.provenance[name].feature
+            if action.error is not None:
+                outcome = task.failed_outcome(feature, action.error, name)
+            elif action.output is not None and action.verb is not Verb.COPY:
+                features, files = action.output.features, action.output.files
+                reason = escape_unprintable(action.reason)
+                outcome = Outcome(task.location, feature, "skipped", reason, features, files, extractor_name=name)
+            else:
+                continue
+            change = decision.get_change(name)
+            outcomes[name] = replace(outcome, change=change) if change else outcome
+        return outcomes
+
+    def list_sidecar_paths(self, task: Task) -> list[Path]:
+        """Return the local files, one per feature, that mark a video's outputs as complete."""
+        storage = self.sink.storage
+        if storage is None:
+            return []
+        names = (self.sink.record(task.name, provenance) for provenance in self.provenance.values())
+        paths = (storage.local_path(name) for name in names)
+        return [path for path in paths if path is not None]
+
+    def remove_temporary_files(self, tasks: Iterable[Task]) -> None:
+        """Clean up after a process that died while it worked on these tasks."""
+        remove_stale_temporaries(*(path for task in tasks for path in self.list_sidecar_paths(task)))
+
+
+def decide_by_name(
+    sink: Sink,
+    name: str,
+    provenance: Provenance,
+    source: SourceMetadata,
+    extras: ExtraFiles = NO_EXTRAS,
+    *,
+    overwrite: bool = False,
+    probe: VideoProbe | None = None,
+    content: Content | None = None,
+    fingerprints: LegacyFingerprints | None = None,
+) -> Action:
+    """Compare what a sink holds under `name` with what a run would write there. This is the table above.
+
+    Args:
+        provenance: The run's settings and weights.
+        source: The video as it is now.
+        extras: Files that must exist in addition to the features.
+        probe: Opens the video when the stored files alone cannot settle the question. Without it, another tool's
+            arrays always conflict, and legacy outputs are not checked for defects.
+        content: Reads the video if its path or time differs from the stored one. By default, `source` has the digests.
+        fingerprints: Has the digests that legacy outputs lack.
+    """
+    content = content or source
+    defect_probe = probe if overwrite else None
+    extract = Action(Verb.EXTRACT, "no outputs yet")
+    try:
+        if getattr(type(sink), "find", Sink.find) is Sink.find:  # the legacy interface, in which the sink decides
+            finished = cast(Any, sink).existing(name, provenance, source, extras)
+            return _decide_on_finished(finished, SourceMatch.SAME, source, defect_probe) if finished else extract
+        try:
+            stored = sink.find(name, provenance, extras)
+            if stored is None:
+                arrays = None if overwrite else sink.find_bare_arrays(name, provenance)
+                if arrays:
+                    return _decide_on_bare_arrays(arrays, probe)
+            else:
+                saved = fingerprints.complete(stored.metadata.source) if fingerprints else stored.metadata.source
+                match = compare_sources(saved, source, content)
+                if isinstance(content, Fingerprint) and content.error is not None:
+                    return Action.conflict(_explain_unreadable(content))
+                extract = Action(
+                    Verb.EXTRACT, "saved in another format, or without predictions or preview", match=match
+                )
+                conflict = describe_source_conflict(match, saved, source, content)
+                conflict = conflict or describe_settings_conflict(stored.metadata, provenance, source)
+                if conflict and not overwrite:
+                    return Action.conflict(OutputError(conflict), match=match)
+                if conflict:
+                    extract = replace(extract, reason=f"overwriting: {conflict.partition('; ')[0]}")
+                elif finished := stored.open():
+                    return _decide_on_finished(finished, match, saved, defect_probe)
+        except DamagedError as error:
+            extract = replace(extract, reason=error.problem, damage=error.problem)
+        sink.check_name(name, provenance, extras)
+    except OutputError as error:
+        return Action.conflict(error, damage=extract.damage)
+    return extract
+
+
+def _explain_unreadable(video: Fingerprint) -> Exception:
+    assert video.error is not None
+    if not isinstance(video.error, OSError):
+        return video.error
+    error = MediaError(f"{video.identity.location}: cannot be compared with its outputs ({video.error.strerror})")
+    error.__cause__ = video.error
+    return error
+
+
+def _decide_on_finished(
+    finished: SinkResult, match: SourceMatch, saved: SourceMetadata, defect_probe: VideoProbe | None
+) -> Action:
+    """Keep a matching output even with `overwrite`, so that such a run can resume, unless it has a legacy defect."""
+    defect = defect_probe and find_legacy_defect(defect_probe, finished.features)
+    if defect:
+        return Action(Verb.EXTRACT, f"overwriting: {defect}", match=match)
+    if match is SourceMatch.MOVED:
+        return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
+    if match is SourceMatch.TOUCHED:
+        return Action(Verb.UPDATE, "same content, new modification time", finished, match=match)
+    return Action(Verb.SKIP, "already extracted", finished, match=match)
+
+
+def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Action:
+    """Decide on arrays without metadata, which an interrupted run or the reference tool has written."""
+    files = tuple(arrays.output.files)
+    message = (
+        f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}; {KEPT_HINT}"
+    )
+    error: VideoFeaturesError = OutputError(message)
+    mismatch = None
+    if probe is not None:
+        try:
+            features = arrays.output.load()
+            mismatch = find_array_mismatch(features, probe)
+        except VideoFeaturesError as read_error:  # of the arrays or of the video
+            if is_access_error(read_error):
+                return Action.conflict(read_error, lacks_metadata=True)
+            error = OutputError(f"{read_error}; {KEPT_HINT}") if isinstance(read_error, OutputError) else read_error
+        else:
+            if not arrays.is_native:  # the reference tool's
+                mismatch = mismatch or find_unverifiable_setting(probe.extractor)
+                if not mismatch:
+                    return Action(Verb.SKIP, SKIPPED_WITHOUT_METADATA, SinkResult(features, files), lacks_metadata=True)
+            error = OutputError(f"{message} ({mismatch})")
+    if arrays.is_native and mismatch is None:
+        return Action(Verb.EXTRACT, "its outputs were not finished")
+    return Action.conflict(error, lacks_metadata=True)
+
+
+def is_up_to_date(video: SavedVideo, output: SavedOutput, sink: Sink, wanted: Provenance, run: RunSettings) -> bool:
+    """Return True if a listed output needs no extraction, without looking it up again. The video may be missing.
+
+    With False, `decide_by_name` has the answer.
+    """
+    metadata = output.metadata
+    has_other_rate = run.source_fps is not None and metadata.source.fps != float(as_fraction(run.source_fps))
+    if not metadata.source.is_local or video.is_changed or (has_other_rate and not video.is_missing):
+        return False
+    try:
+        return not describe_settings_conflict(metadata, wanted, metadata.source) and sink.is_intact(output)
+    except OutputError:
+        return False
+
+
+@dataclass(frozen=True)
+class Removal:
+    """The outputs of a file that is gone.
+
+    Attributes:
+        gone: The file whose absence is the reason: `source` or, if the video was renamed and then deleted, its last.
+        replacements: The outputs that take their place, for the existing files that may have the same content.
+    """
+
+    source: SavedSource
+    gone: SavedSource
+    outputs: list[SavedOutput] = field(default_factory=list)
+    replacements: list[SavedOutput] = field(default_factory=list)
+
+    @property
+    def reason(self) -> str:
+        """`a (clip, shots): /videos/a.mp4 is gone`"""
+        names = " and ".join(dict.fromkeys(output.name for output in self.outputs))
+        features = ", ".join(dict.fromkeys(output.feature for output in self.outputs))
+        verb = "has moved" if self.source.is_former else "is gone"
+        return escape_unprintable(f"{names} ({features}): {self.source.path} {verb}")
+
+
+def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
+    """Return the outputs of files that are gone from the scope, except for those that an existing file still needs."""
+    at_path = defaultdict[str, list[SavedSource]](list)
+    for video in index.videos:
+        at_path[video.path] += [source for source in video.sources if not source.is_former]
+
+    def iter_own_outputs(path: str, content: SourceMetadata) -> Iterator[SavedOutput]:
+        for source in at_path.get(path, ()):
+            if may_be_same_content(source.metadata, content) and source.verified_state is not FileState.REPLACED:
+                yield from source.outputs
+
+    removals = []
+    for video in index.videos:
+        is_deleted = video.is_missing and scope.is_gone(video.sources[0])
+        for source in video.sources:
+            if not is_deleted and not (source.is_former and scope.is_gone(source)):
+                continue
+            holders = scope.find_files(source.metadata)
+            if holders is None:
+                continue
+            if not is_deleted:
+                holders.add(video.path)
+            own_outputs = [list(iter_own_outputs(path, source.metadata)) for path in holders]
+            removal = Removal(source, gone=video.sources[0] if is_deleted else source)
+            for output in source.outputs:
+                replacements = [next((own for own in held if can_replace(own, output)), None) for held in own_outputs]
+                if all(replacements):
+                    removal.outputs.append(output)
+                    removal.replacements.extend(filter(None, replacements))
+                else:
+                    log.debug("Keeping %s (%s): an existing file may have no other", output.name, output.feature)
+            if removal.outputs:
+                removals.append(removal)
+    return removals

@@ -1,0 +1,68 @@
+"""Intercepts the calls that look at files, to change the files in between or to fail as a file system does."""
+
+from __future__ import annotations
+
+import builtins
+import errno
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+# In Python 3.10, `Path` keeps its own references to the functions of `os` and `io`.
+CALLS = ((os, "stat"), (os, "scandir"), (builtins, "open"), (Path, "stat"), (Path, "open"))
+
+
+def before_file_calls(patch: pytest.MonkeyPatch, hook: Callable[[str], object]) -> None:
+    """Call `hook` with the absolute path before each `stat`, listing and `open` in Python. It may raise."""
+
+    def wrap(function: Any) -> Any:
+        def hooked(path: Any = ".", *arguments: Any, **keywords: Any) -> Any:
+            if isinstance(path, (str, os.PathLike)):
+                hook(os.path.abspath(path))  # noqa: PTH100
+            return function(path, *arguments, **keywords)
+
+        return hooked
+
+    for module, name in CALLS:
+        patch.setattr(module, name, wrap(getattr(module, name)))
+
+
+def make_error(number: int, path: str) -> OSError:
+    return OSError(number, os.strerror(number), path)
+
+
+def fail_to_read(patch: pytest.MonkeyPatch, ending: str, number: int) -> None:
+    """Let each of these calls fail for the paths with an ending. Unlike `chmod`, this also works for root."""
+
+    def fail(path: str) -> None:
+        if path.replace(os.sep, "/").endswith(ending):
+            raise make_error(number, path)
+
+    before_file_calls(patch, fail)
+
+
+def make_read_only(patch: pytest.MonkeyPatch, folder: Path) -> None:
+    """Refuse to create, open for writing, replace or remove files below a folder."""
+    root = str(folder.absolute())
+
+    def wrap(function: Any, writes: Callable[..., bool]) -> Any:
+        def guarded(path: Any, *arguments: Any, **keywords: Any) -> Any:
+            is_inside = isinstance(path, (str, os.PathLike)) and str(Path(path).absolute()).startswith(root)
+            if is_inside and writes(path, *arguments, **keywords):
+                raise make_error(errno.EROFS, os.fspath(path))
+            return function(path, *arguments, **keywords)
+
+        return guarded
+
+    def opens_for_writing(path: Any, mode: str = "r", *arguments: Any, **keywords: Any) -> bool:
+        return mode.strip("bt") != "r"
+
+    patch.setattr(Path, "open", wrap(Path.open, opens_for_writing))
+    patch.setattr(builtins, "open", wrap(open, opens_for_writing))
+    patch.setattr(os, "open", wrap(os.open, lambda path, flags, *_, **__: bool(flags & (os.O_WRONLY | os.O_RDWR))))
+    patch.setattr(Path, "mkdir", wrap(Path.mkdir, lambda path, *_, **__: not path.exists()))
+    for name in ("replace", "unlink"):
+        patch.setattr(Path, name, wrap(getattr(Path, name), lambda *_, **__: True))
