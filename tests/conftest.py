@@ -34,7 +34,7 @@ from video_features.extraction import WithHead
 from video_features.media.rendering.frame_converter import FrameConverter
 from video_features.models import r21d, registry
 from video_features.models.vggish import modeling_vggish as vggish
-from video_features.runtimes import thread_pools
+from video_features.runtimes import devices, thread_pools
 
 CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
@@ -220,6 +220,15 @@ def cache(shared_folder: Path) -> Iterator[None]:
     """Keep the checkpoints and converted models of the tests apart from the user's cache."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TORCH_HOME", str(shared_folder / "torch"))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def one_pci_scan() -> Iterator[None]:
+    """Look for this machine's NVIDIA cards once: every extraction looks four times, an eighth of a short one."""
+    scan = devices._has_nvidia
+    has_nvidia = scan(Path("/"))
+    with mock.patch.object(devices, "_has_nvidia", lambda root: has_nvidia if root == Path("/") else scan(root)):
         yield
 
 

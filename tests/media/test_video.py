@@ -336,7 +336,6 @@ def test_a_file_cut_in_the_middle_is_truncated(tmp_path: Path, bikes: Path) -> N
         read(cut)
 
 
-@pytest.mark.slow
 def test_an_avi_cut_in_the_middle_is_truncated(tmp_path: Path, bikes: Path) -> None:
     whole = write_video(tmp_path / "whole.avi", (frame.rgb for frame in read(bikes)), codec="mpeg4")
     assert len(read(whole)) == 250

@@ -36,6 +36,8 @@ def test_crops_match_torchvision(shape: tuple[int, int]) -> None:
     for count, library in ((5, transforms.FiveCrop((24, 20))), (10, transforms.TenCrop((24, 20)))):
         expected = np.stack([np.asarray(crop).transpose(2, 0, 1) for crop in library(image)])
         assert np.array_equal(take_crops(planes, (24, 20), count, center_offset), expected)
+    center = np.asarray(transforms.CenterCrop((24, 20))(image)).transpose(2, 0, 1)
+    assert np.array_equal(take_crops(planes, (24, 20), 1, center_offset), center)
 
 
 def test_three_crops_lie_along_the_longer_side() -> None:
