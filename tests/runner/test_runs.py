@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
 import threading
 import time
 import types
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +22,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from support.media_files import gray_frames, write_video
+from support.waiting import wait_until
 from video_features import OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
 from video_features.extraction.stream_model import StreamModel
@@ -357,6 +360,46 @@ def test_status_during_a_run(videos: list[Path], tmp_path: Path) -> None:
     assert json.loads(command("status", out, "--json").stdout)[0]["done"] == 3
     missing = command("status", tmp_path / "nowhere")
     assert missing.exit_code == 1 and "no run of video-features has written here" in missing.stderr
+
+
+def test_status_of_a_streamed_list_counts_the_outputs_on_disk(
+    videos: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def count() -> tuple[int, int, int, bool]:
+        (report,) = status(out)
+        return report.videos, report.done, report.left, report.is_total_known
+
+    def interrupted() -> Iterator[Path]:
+        yield from videos[:2]
+        wait_until(lambda: len(list(out.glob("trouble/*.json"))) == 2)
+        raise KeyboardInterrupt
+
+    out = tmp_path / "out"
+    monkeypatch.setattr(RunSettings, "streams_list", True)  # as on Ray
+    with pytest.raises(KeyboardInterrupt):
+        run(interrupted(), tmp_path)
+    (out / "outcomes.jsonl").unlink(missing_ok=True)  # Ray's driver logs a bundle only when all of it is done
+    assert count() == (2, 2, 0, False)
+    printed = command("status", out).stdout
+    assert "trouble: at least 2 videos" in printed and "? left: the total is unknown" in printed
+    assert statuses(run(videos, tmp_path)) == ["skipped", "skipped", "done"]
+    assert count() == (3, 3, 0, True)
+    (out / "trouble" / "a_trouble.npy").write_bytes(b"")
+    assert count() == (3, 2, 1, True)
+
+
+def test_status_lists_few_of_the_videos_in_progress(videos: list[Path], tmp_path: Path) -> None:
+    out = tmp_path / "out"
+    others = [shutil.copy(videos[1], tmp_path / f"{index}.mp4") for index in range(12)]
+    sidecars = [out / "trouble" / f"{index}_trouble.json" for index in range(12)]
+    with (
+        closing(ClaimManager(out, 60)) as claims,
+        closing(extract([videos[0], *others], "trouble", output_path=out)) as run,
+    ):
+        assert all(claims.claim([sidecar]) for sidecar in sidecars)
+        next(run)
+        printed = command("status", out).stdout
+    assert "12 in progress" in printed and printed.count("last heartbeat") == 10 and "and 2 more" in printed
 
 
 @pytest.mark.parametrize("layout", ["flat", "mirror"])

@@ -159,7 +159,8 @@ def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = T
     """
     if outcome.status in ("failed", NOT_APPLICABLE):
         if outcome.status == "failed" or not quiet:
-            _print_problem(outcome.status, outcome.extractor_name, outcome.reason)
+            status = f"failed on {outcome.worker}" if outcome.worker and outcome.error else outcome.status
+            _print_problem(status, outcome.extractor_name, outcome.reason)
         return
     if not quiet:
         click.echo(_format_outcome(outcome, with_speed=with_speed), err=True)

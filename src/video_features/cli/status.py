@@ -17,6 +17,8 @@ from .error_handling import EXIT_FAILED, EXIT_OK
 if TYPE_CHECKING:
     from ..runner.status import Status
 
+MAX_LISTED_VIDEOS = 10  # of those in progress; `--json` has all
+
 
 @click.command(short_help="Show the progress of the runs in an output folder.")
 @folder_argument
@@ -42,7 +44,8 @@ def status(folder: str, as_json: bool, verify: bool) -> None:
 def _print_status(state: Status, latest: Status) -> None:
     """Print the counts of one run. `latest` is the newest run of the same model, which an older one is compared to."""
     model = "" if state.model in ("", state.extractor_name) else f" ({state.model})"
-    title = f"{state.extractor_name}{model}: {pluralize(state.videos, 'video')}"
+    at_least = "" if state.is_total_known else "at least "
+    title = f"{state.extractor_name}{model}: {at_least}{pluralize(state.videos, 'video')}"
     if state.began is not None:
         title += f", last started {state.began.astimezone():%Y-%m-%d %H:%M:%S}"
     if state is not latest:
@@ -52,9 +55,15 @@ def _print_status(state: Status, latest: Status) -> None:
         title += f", an earlier run with {differences or 'other weights'}"
     click.echo(escape_unprintable(title))
     click.echo(f"{state.done:8} done\n{len(state.under_way):8} in progress")
-    for video in state.under_way:
+    for video in state.under_way[:MAX_LISTED_VIDEOS]:
         click.echo(f"{'':10}{video}")
-    click.echo(f"{state.left:8} left")
+    if len(state.under_way) > MAX_LISTED_VIDEOS:
+        click.echo(f"{'':10}and {len(state.under_way) - MAX_LISTED_VIDEOS} more; --json lists all")
+    if state.is_total_known:
+        click.echo(f"{state.left:8} left")
+    else:
+        left = f"{state.left}+" if state.left else "?"
+        click.echo(f"{left:>8} left: the total is unknown until a Ray run has processed its whole list")
     for label, reasons in (("failed", state.failed), ("conflicting", state.conflicting)):
         click.echo(f"{reasons.total():8} {label}")
         for reason, count in reasons.most_common():

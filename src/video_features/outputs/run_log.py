@@ -10,7 +10,7 @@ import time
 import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
@@ -47,6 +47,7 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
     key = dict(zip(KEY_FIELDS, video.recorded_key(), strict=True))
     if isinstance(video.source, np.ndarray):
         key["path"] = None  # a later run cannot locate an in-memory array
+    host, _, process = outcome.worker.rpartition(":")
     return {
         "time": datetime.now(timezone.utc).isoformat(timespec="milliseconds"),
         **outcome.as_json(),
@@ -54,8 +55,8 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
         **key,
         # Read by `runner.resume`
         **({"range_rule": RANGE_RULE_VERSION, "revision": REVISION} if outcome.status == "skipped" else {}),
-        "host": socket.gethostname(),
-        "process": os.getpid(),
+        "host": host or socket.gethostname(),
+        "process": int(process) if host else os.getpid(),
     }
 
 
@@ -78,6 +79,7 @@ class RunLog:
 
     outcomes.jsonl               one line per outcome; `outcomes/*.jsonl` in object storage
     .video_features/runs/*.json  the features, settings and videos of each run
+    .video_features/runs/*.end   the length of a streamed list; empty until its run has reached the end
     .video_features/claims/      which process is working on which video
     configs/*.yaml               the settings of each run, for `--config`
     """
@@ -89,6 +91,7 @@ class RunLog:
         self._written_at = time.monotonic()
         self._read_offset = 0
         self._new_run_file: str | None = None  # None if an identical run was already registered
+        self._end_file: str | None = None  # of a registered run that streams its list
         self._latest: dict[tuple[str, str, VideoKey], LoggedOutcome] = {}  # by (feature, model, video)
         self.has_read = False  # whether `read` has been called
 
@@ -118,8 +121,16 @@ class RunLog:
     def register_run(self, run: RunMetadata) -> None:
         text = json.dumps(run.as_json())
         name = f"{RUNS_FOLDER}/{short_hash(text, 16)}.json"
+        if run.videos is None:
+            self._end_file = _get_end_file(name)
+            self._storage.write(self._end_file, b"")  # the list may have grown since the last run
         self._new_run_file = None if self._exists_locally(name) else name
         self._storage.write(name, text.encode())  # even if it exists: runs are ordered by modification time
+
+    def register_end(self, num_videos: int) -> None:
+        """Record that the registered run has processed all videos of its streamed list."""
+        if self._end_file is not None:
+            self._storage.write(self._end_file, str(num_videos).encode())
 
     def unregister_run(self) -> None:
         """Undo `register_run` for a run that ended before its first outcome, unless another process may need it."""
@@ -129,7 +140,7 @@ class RunLog:
             return
         if self.exists() or self._storage.list_folder(CLAIMS_FOLDER):  # another process is or was at work
             return
-        self._storage.remove([self._new_run_file])
+        self._storage.remove([self._new_run_file, _get_end_file(self._new_run_file)])
         for folder in (claims, runs, runs.parent):
             with suppress(OSError):  # not empty
                 folder.rmdir()
@@ -151,7 +162,8 @@ class RunLog:
 
     def list_runs(self) -> list[RunMetadata]:
         """Return all registered runs, latest first. Raises OutputError if there are none."""
-        stats = {name: stat for name, stat in self._storage.stat_files(RUNS_FOLDER).items() if name.endswith(".json")}
+        files = self._storage.stat_files(RUNS_FOLDER)
+        stats = {name: stat for name, stat in files.items() if name.endswith(".json")}
         if not stats:
             raise OutputError(
                 f"{display_location(self._storage.root)}: no run of video-features has written here; give the "
@@ -160,7 +172,11 @@ class RunLog:
 
         def read(name: str) -> RunMetadata | None:
             try:
-                return RunMetadata.parse(self._storage.read(name), self._storage.root, stats[name].modified)
+                run = RunMetadata.parse(self._storage.read(name), self._storage.root, stats[name].modified)
+                if run is None or _get_end_file(name) not in files:
+                    return run
+                count = self._storage.read(_get_end_file(name))
+                return replace(run, num_streamed=int(count)) if count.isdigit() else run
             except (FileNotFoundError, PermissionError) as error:  # just removed, or another user's
                 log.debug("Leaving out the run %s: %s", name, error.strerror)
                 return None
@@ -243,6 +259,10 @@ class RunLog:
         return ((Video(*key), outcome) for key, outcome in outcomes.items())
 
 
+def _get_end_file(run_file: str) -> str:
+    return run_file.removesuffix(".json") + ".end"
+
+
 def _parse_video_key(items: Iterable[Any]) -> VideoKey:
     path, *others = items
     if path is not None:
@@ -260,6 +280,8 @@ class RunMetadata:
         started_at: When the run last started. Set only when read from the run log.
         folders: The folders among the inputs. They had no other videos than `videos`.
         names: The name that selected each of `features`. Empty in legacy files.
+        list_digest: Tells the runs of different streamed list files apart. It is not read back.
+        num_streamed: The length of a streamed list, if the run has reached its end. Set only when read.
     """
 
     features: list[Provenance]
@@ -268,6 +290,13 @@ class RunMetadata:
     started_at: datetime | None = None
     folders: Sequence[Location] = ()
     names: Sequence[str] = ()
+    list_digest: str = ""
+    num_streamed: int | None = None
+
+    @property
+    def num_videos(self) -> int | None:
+        """The length of the list, if it is known."""
+        return self.num_streamed if self.videos is None else len(self.videos)
 
     def get_recorded_settings(self) -> dict[str, str]:
         """Return the settings that determine where the outputs are and what they contain."""
@@ -289,6 +318,7 @@ class RunMetadata:
             **({"extractor_names": list(self.names)} if has_model_names else {}),
             "settings": self.get_recorded_settings(),
             "videos": videos,
+            **({"list": self.list_digest} if self.list_digest else {}),
             **({"folders": list(map(display_location, self.folders))} if self.folders else {}),
             **({"recursive": True} if self.settings.recursive else {}),
         }

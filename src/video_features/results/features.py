@@ -346,6 +346,7 @@ class Outcome:
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
         fault: Where the cause of a failure lies: in the "video" or its settings, in this machine's access to "storage",
             or in the "model" and its device. In the last two cases, another machine may succeed.
+        worker: With `engine="ray"`, the host and process that handled the video, such as "node7:4021".
     """
 
     location: str
@@ -361,6 +362,7 @@ class Outcome:
     change: Change = ""
     extractor_name: str = field(default="", kw_only=True)
     fault: Fault = field(default="", kw_only=True)
+    worker: str = field(default="", kw_only=True)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "extractor_name", self.extractor_name or self.feature)
@@ -389,6 +391,7 @@ class Outcome:
             "reason": self.reason,
             "error": self.error,
             **({"fault": self.fault} if self.fault else {}),
+            **({"worker": self.worker} if self.worker else {}),
             "rows": None if self.features is None else len(self.features),
             "elapsed_seconds": round(self.elapsed_seconds, 3),
             "video_seconds": round(self.video_seconds, 3),

@@ -57,6 +57,7 @@ from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name
+from ..storage.atomic_write import short_hash
 from ..storage.locations import URL_PREFIX, Location, display_location
 from ..weights.resolve import find_local_weights
 from .background_conversion import start_conversion
@@ -215,6 +216,8 @@ class Job:
                 yield outcome
             if packer is not None:
                 packer.finish()
+        if run.streams_list and not run.shard and self._run_log is not None and write_error is None:
+            self._run_log.register_end(scheduler.num_ended)
         if run.prune:
             self._prune()
         self._write_benchmark_files()
@@ -233,6 +236,9 @@ class Job:
         videos = None if self._run.streams_list else list(self.videos)
         provenances = list(self._decider.provenance.values())
         metadata = RunMetadata(provenances, self._run, videos, folders=self._folders, names=self.names)
+        if videos is None and self._request.list_file is not None:
+            list_file = Video(self._request.list_file).recorded_key()[0]
+            metadata = replace(metadata, list_digest=short_hash(list_file, 16))
         try:
             self._run_log.register_run(metadata)
         except WriteError as error:

@@ -58,6 +58,7 @@ class Scheduler:
         self._updater = OutputUpdater(decider)
         self._warn_once = cache(log.warning)  # a video may be looked up several times
         self.has_local_videos = False
+        self.num_ended = 0
         self._decider = decider
         self._legacy_audit = LegacyOutputAudit(decider, run_log)
         self._observer = observer
@@ -286,6 +287,7 @@ class Scheduler:
         self._release_similar(task)
         self._health.add(task, outcomes)
         self.has_local_videos |= task.is_local
+        self.num_ended += 1
         if self._write_error is None:
             self._updater.remember(task, outcomes)
         try:

@@ -62,6 +62,8 @@ class Status:
         not_applicable: The number of videos without the video or audio track that the feature needs.
         damaged: The location and cause of each damaged output. These videos count as `left`.
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
+        is_total_known: False while a Ray run has not reached the end of its list. `videos` and `left` are then lower
+            bounds.
     """
 
     feature: str
@@ -78,6 +80,7 @@ class Status:
     not_applicable: int = 0
     damaged: list[str] = field(default_factory=list)
     extractor_name: str = ""
+    is_total_known: bool = True
 
     def as_json(self) -> dict[str, Any]:
         """Return the status as a JSON-serializable dict, with `conflicting` also under its legacy key."""
@@ -154,12 +157,14 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     concurrency = 1 if sink.storage is None else sink.storage.concurrency
     # The index settles most videos. The others are checked one by one, as a rerun would check them.
     videos = list(group.iter_videos(index))
-    others = []
+    videos += list(group.iter_unlogged_videos(index, videos))
+    others: list[ExpectedVideo] = []
+    unlisted: list[ExpectedVideo] = []
     num_missing = 0
     is_done = partial(_is_done, sink=sink, provenance=provenance, run=run)
     for expected, done in zip(videos, map_concurrently(is_done, videos, concurrency), strict=True):
         if not done:
-            others.append(expected)
+            (others if expected.is_listed else unlisted).append(expected)
         elif expected.saved_video is not None and expected.saved_video.is_missing:
             num_missing += 1
         else:
@@ -180,6 +185,12 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
             report.damaged.append(action.damage)
         holder = get_claim_holder(sink, task.name, provenance) if action.verb is Verb.EXTRACT else None
         _count_video(report, task, action, holder, group.get_latest_outcome(task.video))
+    for task, action in map_concurrently(decide, iter_expected_tasks(unlisted, index), concurrency):
+        if action.damage is not None:
+            report.damaged.append(action.damage)
+        if action.damage is not None or action.verb in (Verb.SKIP, Verb.UPDATE):  # the rest is of other settings
+            _count_video(report, task, action, None, None)
+    report.is_total_known = group.is_total_known(report.videos + num_missing)
     if isinstance(sink, DatasetSink):  # an unreadable shard cannot be attributed to videos
         report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
     report.damaged.sort()

@@ -184,7 +184,7 @@ def test_streamed_list_survives_the_replacement_of_a_node(
     assert Counter(outcome.status for outcome in again) == {"skipped": 60}
     assert again[0].features is not None and again[0].features.values["trouble"].shape == (4, 3)
     (state,) = status(out)
-    assert (state.videos, state.done, state.left) == (60, 60, 0)
+    assert (state.videos, state.done, state.left, state.is_total_known) == (60, 60, 0, True)
 
 
 @pytest.mark.slow
@@ -199,6 +199,9 @@ def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], clu
     assert reasons.keys() == {str(killer), str(same_name)}
     assert reasons[str(killer)].startswith(f"{killer}: the worker reading it died 3 times (")
     assert f"the outputs of this name belong to another video, {videos[0]}" in reasons[str(same_name)]
+    lines = [json.loads(line) for line in (tmp_path / "out" / "outcomes.jsonl").read_text().splitlines()]
+    workers = {outcome.worker for outcome in outcomes if outcome.status == "done" or outcome.location == str(killer)}
+    assert workers <= {f"{line['host']}:{line['process']}" for line in lines if line["process"] != os.getpid()}
     first_statuses = [outcome.status for outcome in outcomes if outcome.location == str(videos[0])]
     assert Counter(outcome.status for outcome in outcomes) == {"done": 6, "failed": 2, "skipped": 1}
     assert sorted(first_statuses) == ["done", "skipped"] and not list(tmp_path.rglob("*.tmp"))

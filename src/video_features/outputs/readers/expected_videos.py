@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from ...media.video_spec import Video
 from ...storage.locations import is_remote, local_address, relative_parent, to_local_path
-from ..provenance import Provenance
+from ..provenance import Provenance, segment_as_json
 from ..run_log import LoggedOutcome, RunLog, RunMetadata
 from .base import SavedOutput
 from .saved_videos import SavedVideo
@@ -28,12 +28,14 @@ class ExpectedVideo:
         run: The latest run that was given the video.
         saved_video: The video in the output folder, which may have moved since.
         outputs: Its outputs of the run's model, in any format and with any settings.
+        is_listed: False if only its outputs suggest that the run was given the video.
     """
 
     video: Video
     run: RunMetadata
     saved_video: SavedVideo | None
     outputs: list[SavedOutput]
+    is_listed: bool = True
 
 
 @dataclass
@@ -72,6 +74,34 @@ class RunGroup:
                         outputs = [output for output in outputs if output.name.rpartition("/")[2] == video.id]
                     if outputs or saved_video.path == video.path or not self._is_obsolete(video, run, index):
                         yield ExpectedVideo(video, run, saved_video, outputs)
+
+    def iter_unlogged_videos(self, index: OutputIndex, logged: Iterable[ExpectedVideo]) -> Iterator[ExpectedVideo]:
+        """Yield the other videos with outputs of this model, if a list was streamed.
+
+        Ray's workers write outputs before the driver logs them, so an interrupted run leaves some without an outcome.
+        """
+        run = next((run for run in self.runs if run.videos is None), None)
+        if run is None:
+            return
+        seen = {output.name for expected in logged for output in expected.outputs}
+        for saved_video in index.videos:
+            outputs = [
+                output for output in saved_video.all_outputs if output.model_label == self.provenance.model_label
+            ]
+            if outputs and seen.isdisjoint(output.name for output in outputs):
+                times = segment_as_json(saved_video.segment) or {}
+                start, end = times.get("start_seconds"), times.get("end_seconds")
+                video = Video(saved_video.path, start, end, outputs[0].name.rpartition("/")[2])
+                yield ExpectedVideo(video, run, saved_video, outputs, is_listed=False)
+
+    def is_total_known(self, num_videos: int) -> bool:
+        """Return False if a streamed list was not read to its end, and no later run had all `num_videos` videos."""
+        for run in self.runs:
+            if run.num_videos is None:
+                return False
+            if run.num_videos >= num_videos:
+                return True
+        return True
 
     def _is_obsolete(self, video: Video, run: RunMetadata, index: OutputIndex) -> bool:
         """Return whether an input without outputs no longer counts: it was deleted or mistyped, or is a folder."""

@@ -237,7 +237,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         """Kill a process, fail the task that it is stuck on, and requeue its other tasks."""
         suspect = process.suspect
         self._kill(process)
-        self._fail(suspect, reason)
+        self._fail(process, suspect, reason)
         others = [task for task in self._take_tasks(process) if task is not suspect]
         self._requeue(process, others)
 

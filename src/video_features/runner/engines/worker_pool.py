@@ -33,6 +33,7 @@ class WorkerPool(ABC, Generic[W]):
     """
 
     keeps_order = False
+    is_remote: ClassVar[bool] = False
     worker_name: ClassVar[str]  # for messages
     tries: ClassVar[int]  # deaths after which a suspected task fails
 
@@ -91,6 +92,7 @@ class WorkerPool(ABC, Generic[W]):
 
     def _handle_outcomes(self, worker: W, task: Task, outcomes: list[Outcome]) -> None:
         """Complete a task, or queue it for another worker if this one may be at fault."""
+        outcomes = self._attribute(outcomes, worker)
         failure = next(filter(may_be_workers_fault, outcomes), None)
         if failure is None:
             has_succeeded = any(outcome.status == "done" for outcome in outcomes)
@@ -106,6 +108,10 @@ class WorkerPool(ABC, Generic[W]):
         else:
             self._complete(task, outcomes, is_workers_fault=False)
 
+    def _attribute(self, outcomes: list[Outcome], worker: W) -> list[Outcome]:
+        """Name the worker in its outcomes, if it may be on another machine."""
+        return [replace(outcome, worker=worker.name) for outcome in outcomes] if self.is_remote else outcomes
+
     def _complete(self, task: Task, outcomes: list[Outcome], *, is_workers_fault: bool) -> None:
         was_retried = self._deaths.pop(task.index, None) is not None
         self._completed.append(Completed(task, outcomes, was_retried))
@@ -120,12 +126,12 @@ class WorkerPool(ABC, Generic[W]):
                 usable.remove(worker)
                 self._retire(worker)
 
-    def _fail(self, task: Task, reason: str) -> None:
+    def _fail(self, worker: W, task: Task, reason: str) -> None:
         """Fail a task that kills or hangs its workers. That is too costly for other runs to try again."""
         error = VideoFeaturesError(reason)
         features = zip(self._config.by_feature, self._config.features, strict=True)
         outcomes = [replace(task.failed_outcome(feature, error, name), fault="video") for name, feature in features]
-        self._complete(task, outcomes, is_workers_fault=False)
+        self._complete(task, self._attribute(outcomes, worker), is_workers_fault=False)
 
     def _requeue(
         self, worker: W, tasks: Iterable[Task], suspects: Collection[Task] = (), cause: str = ""
@@ -140,6 +146,6 @@ class WorkerPool(ABC, Generic[W]):
             if self._deaths[task.index] < self.tries:
                 retried.append(task)
             else:
-                self._fail(task, f"the {self.worker_name} reading it died {self.tries} times ({cause})")
+                self._fail(worker, task, f"the {self.worker_name} reading it died {self.tries} times ({cause})")
         self._retries.extend(retried)
         return retried

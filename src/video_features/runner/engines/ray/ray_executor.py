@@ -68,6 +68,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
 
     worker_name = "worker"
     tries = 3
+    is_remote = True
 
     def __init__(self, config: WorkerConfig, observer: Observer, on_worker_lost: WorkerLostCallback) -> None:
         # Drop the verified weights, whose paths may differ on other machines.
@@ -230,7 +231,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
             case BundleDone() as done:
                 self._handle_bundle(worker, done)
             case self._ray.exceptions.RayTaskError():  # the worker is alive, but its code raised
-                self._remove(worker, _last_error_line(error))
+                self._remove(worker, f"{_last_error_line(error)} (on {worker.name or reply.ip})")
             case _ if result.is_bundle:
                 self._handle_exit(worker, _last_error_line(error))
             case _:
@@ -260,7 +261,9 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         suspects = [] if is_node_lost else bundle
         self._requeue(worker, bundle, suspects, reason)
         others = f" and {len(bundle) - 1} more" if len(bundle) > 1 else ""
-        log.warning("%s%s: the worker died (%s)", escape_unprintable(bundle[0].location), others, reason)
+        log.warning(
+            "%s%s: the worker died (%s: %s)", escape_unprintable(bundle[0].location), others, worker.name, reason
+        )
         self._await_ready(worker)
 
     def _remove(self, worker: WorkerHandle, reason: str, *, is_permanent: bool = True) -> None:
