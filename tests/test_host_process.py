@@ -48,24 +48,29 @@ class Videos(torch.utils.data.Dataset):
     def __getitem__(self, index):
         return embed(self.extractor)
 
+def get_runtime_of_compiled():
+    return compiled.extract(FRAMES, source_fps=1).record["runtime"]["timm"]
+
 def in_loader(dataset, context):
     return list(torch.utils.data.DataLoader(dataset, None, num_workers=1, multiprocessing_context=context))
 
 if __name__ == "__main__":
-    import datasets, joblib
-
     dataset = Videos(sys.argv[2])
     found = in_loader(dataset, "fork")  # before the parent has run the model
     expected = dataset[0]
     torch.ones(500, 500).exp() @ torch.ones(500, 500)  # starts OpenMP's threads
-    found += in_loader(dataset, "fork") + in_loader(dataset, "spawn")
+    found += in_loader(dataset, "fork")
     task = partial(embed, dataset.extractor)
     with multiprocessing.get_context("fork").Pool(1) as pool:
         found += pool.map(task, range(2), chunksize=1)
         found.append(pool.apply(dataset.extractor.extract, [FRAMES], {"source_fps": 1}).embeddings)
-    found += joblib.Parallel(2)([joblib.delayed(dataset.extractor.extract)(FRAMES, source_fps=1)])
-    table = datasets.Dataset.from_dict({"video": [0, 1]})
-    found += table.map(lambda row: {"embeddings": task()}, num_proc=2)["embeddings"]
+    if sys.argv[2] == "auto":  # once is enough for these, which unpickle the extractor
+        import datasets, joblib
+
+        found += in_loader(dataset, "spawn")
+        found += joblib.Parallel(2)([joblib.delayed(dataset.extractor.extract)(FRAMES, source_fps=1)])
+        table = datasets.Dataset.from_dict({"video": [0, 1]})
+        found += table.map(lambda row: {"embeddings": task()}, num_proc=2)["embeddings"]
     for embeddings in found:
         np.testing.assert_allclose(np.asarray(embeddings), expected, atol=1e-4 * np.abs(expected).max())
 
@@ -81,17 +86,12 @@ if __name__ == "__main__":
             assert 'multiprocessing_context="spawn"' in str(error)
         else:
             raise AssertionError("OpenVINO ran in a forked process")
-"""
-COMPILED = """
-import multiprocessing
-import torch._inductor.compile_fx  # as after any compilation, which would take a minute
+    else:
+        import torch._inductor.compile_fx  # as after any compilation, which would take a minute
 
-def get_runtime():
-    return extractor.extract(FRAMES, source_fps=1).record["runtime"]["timm"]
-
-extractor = load("compile")
-with multiprocessing.get_context("fork").Pool(1) as pool:
-    assert pool.apply(get_runtime).startswith("torch ")
+        compiled = load("compile")
+        with multiprocessing.get_context("fork").Pool(1) as pool:
+            assert pool.apply(get_runtime_of_compiled).startswith("torch "), "the parent's compiler was used"
 """
 GLOBAL_STATE = """
 import logging, os, random, signal, warnings
@@ -161,12 +161,6 @@ def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_pat
     if choice == "auto":
         pytest.importorskip("openvino")
     run_script(tmp_path, WORKERS, weights, choice)
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="forking is safe only on Linux")
-def test_forked_worker_does_not_use_the_compiler_of_its_parent(weights: Path, tmp_path: Path) -> None:
-    run_script(tmp_path, COMPILED, weights)
 
 
 @pytest.mark.slow

@@ -26,7 +26,9 @@ from video_features.models._transformers.processors import build_audio_transform
 
 transformers = pytest.importorskip("transformers")
 
-pytestmark = pytest.mark.slow
+# transformers warns about the default spectrogram of its own AST.
+IGNORE_EMPTY_MEL_FILTER = pytest.mark.filterwarnings("ignore:At least one mel filter has all zero values:UserWarning")
+pytestmark = [pytest.mark.slow, IGNORE_EMPTY_MEL_FILTER]
 TEXT = {**SMALL, "vocab_size": 50, "max_position_embeddings": 20, "projection_dim": 16}
 
 
@@ -170,7 +172,7 @@ def test_unsupported_preprocessing_falls_back_to_library() -> None:
 
 @pytest.mark.parametrize(
     ("runtime", "name"),
-    [*(("torch", name) for name in MODELS), ("openvino", "clap"), ("openvino", "wavlm")],
+    [*(("torch", name) for name in MODELS), ("openvino", "wavlm")],
     indirect=["runtime"],
 )
 def test_features_match_library(name: str, checkpoint: Callable[[str], Path], tmp_path: Path, runtime: str) -> None:

@@ -1,4 +1,7 @@
-"""Every family converts to OpenVINO, and then computes what PyTorch does. A fallback to PyTorch is a failure."""
+"""Every family converts to OpenVINO, and then computes what PyTorch does. A fallback to PyTorch is a failure.
+
+test_warm_runs.py converts each architecture of transformers, and test_shots.py the published TransNetV2.
+"""
 
 import numpy as np
 import pytest
@@ -12,8 +15,8 @@ from video_features.runtimes.model_runner import ModelRunner
 
 pytestmark = pytest.mark.slow
 
-extractor, hf_video, hf_image = every_family.extractor, every_family.hf_video, every_family.hf_image
-hf_audio, pe_av, embeddinggemma = every_family.hf_audio, every_family.pe_av, every_family.embeddinggemma
+extractor, pe_av, embeddinggemma = every_family.extractor, every_family.pe_av, every_family.embeddinggemma
+CASES = [case for case in every_family.CASES if case[0] not in (*every_family.RANDOM, "shots")]
 
 
 def with_synthetic_weights(model):
@@ -33,6 +36,7 @@ def noise_like(item, rng):
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+@pytest.mark.parametrize("extractor", CASES, ids=every_family.name_case, indirect=True)
 def test_conversion(extractor, runtime, request, caplog):
     """The runtime compares each conversion with PyTorch, and falls back if they differ."""
     rng = np.random.default_rng(0)

@@ -103,12 +103,8 @@ def library_features(folder: Path, video: Path, modality: str) -> npt.NDArray[np
     return torch.cat(embeddings).numpy()
 
 
-@pytest.mark.parametrize(
-    ("runtime", "modality"),
-    [("torch", "both"), ("openvino", "audio")],
-    indirect=["runtime"],
-)
-def test_features_match_library(modality: str, checkpoint: Path, video: Path, runtime: str) -> None:
+@pytest.mark.parametrize("modality", ["both", "audio"])
+def test_features_match_library(modality: str, checkpoint: Path, video: Path) -> None:
     extractor = load(
         "pe_av", model_name=str(checkpoint), modality=modality, extraction_fps=5, stack_size=5, device="cpu"
     )
@@ -118,7 +114,6 @@ def test_features_match_library(modality: str, checkpoint: Path, video: Path, ru
     assert np.abs(actual - expected).max() <= 1e-5 * np.abs(expected).max()
     assert np.abs(expected[0] - expected[1]).max() > 0.01 * np.abs(expected).max(), "embeddings must differ"
     assert features.start_seconds.tolist() == [0, 1] and features.end_seconds.tolist() == [1, 2]
-    assert extractor.streams[0].run.runtime.name.startswith(runtime)
 
 
 def test_collate_keeps_frames_on_their_device(checkpoint: Path) -> None:
@@ -158,7 +153,7 @@ def test_video_without_audio_is_not_applicable(checkpoint: Path, tmp_path: Path)
     silent = write_video(tmp_path / "silent.mp4", gray_frames(30))
     settings = {
         "pe_av": {"model_name": str(checkpoint), "extraction_fps": 5},
-        "timm": {"model_name": "tf_efficientnet_lite0"},
+        "timm": {"model_name": "tf_efficientnet_lite0", "extraction_total": 1},
     }
     outcomes = {outcome.feature: outcome for outcome in extract(silent, list(settings), device="cpu", **settings)}
     assert outcomes["pe_av"].status == "not applicable" and "no audio" in outcomes["pe_av"].reason

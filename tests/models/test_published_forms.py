@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,8 @@ from support.media_files import tones, write_audio
 from support.model_hub import Hub, serving_hub
 from video_features import load, load_features
 from video_features.cli.main import cli
+from video_features.models.clip import modeling_clip
+from video_features.models.raft.modeling_raft import Raft
 from video_features.weights import read_checkpoint
 
 pytestmark = pytest.mark.slow
@@ -29,8 +32,8 @@ RUNS: dict[str, tuple[str, dict[str, tuple[int, ...]]]] = {
     "resnet": ("--extraction-total 2", {"resnet": (2, 2048)}),
     "r21d": ("--stack-size 4 --step-size 100", {"r21d": (1, 512)}),
     "s3d": ("--stack-size 13", {"s3d": (1, 1024)}),
-    "i3d": ("--stack-size 10", {"rgb": (1, 1024), "flow": (1, 1024)}),
-    "raft": ("--extraction-total 2", {"raft": (1, 2, 128, 128)}),
+    "i3d": ("--stack-size 10 --resize 224", {"rgb": (1, 1024), "flow": (1, 1024)}),
+    "raft": ("--extraction-total 2 --num-flow-updates 2", {"raft": (1, 2, 128, 128)}),
     "pwc": ("--extraction-total 2", {"pwc": (1, 2, 128, 128)}),
     "vggish": ("", {"vggish": (1, 128)}),
     "clip": ("--extraction-total 2", {"clip": (2, 512)}),
@@ -47,9 +50,12 @@ def plain_file(family: str, checkpoint: str, folder: Path, dtype: torch.dtype = 
 
 @pytest.mark.parametrize("feature", published_forms.ORIGINAL_FAMILIES)
 def test_original_family_runs_from_the_command_line(
-    feature: str, synthetic_checkpoint: Standin, tmp_path: Path
+    feature: str, synthetic_checkpoint: Standin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """test_model_parity.py and test_vggish.py compare the values from these files with the reference's."""
+    if feature == "i3d":  # its ten flow fields would take half a minute
+        monkeypatch.setattr(Raft, "encode", lambda self, frames: frames[:, :2] / 255)
+        monkeypatch.setattr(Raft, "forward", lambda self, pair: (pair[1] - pair[0], None))
     video = write_audio(tmp_path / "a.mkv", tones(1), pictures=FRAMES)
     options, shapes = RUNS[feature]
     files = published_forms.ORIGINAL_FAMILIES[feature]
@@ -63,9 +69,19 @@ def test_original_family_runs_from_the_command_line(
     assert all(array.std() > 0 for array in values.values())
 
 
-def test_default_clip_checkpoint_from_the_hub(synthetic_checkpoint: Standin, tmp_path: Path) -> None:
+def test_default_clip_checkpoint_from_the_hub(
+    synthetic_checkpoint: Standin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Published CLIP weights go through open_clip's loader, unlike those of `--weights`."""
-    files = {"open_clip_model.safetensors": synthetic_checkpoint("clip", "clip_ViT-B_32").read_bytes()}
+    checkpoint = synthetic_checkpoint("clip", "clip_ViT-B_32")
+    files = {"open_clip_model.safetensors": b"600 MB"}
+    load_checkpoint = modeling_clip.load_checkpoint
+
+    def load_in_place_of_the_download(clip: Any, path: str) -> None:
+        assert Path(path).read_bytes() == files[Path(path).name]
+        load_checkpoint(clip, str(checkpoint))
+
+    monkeypatch.setattr(modeling_clip, "load_checkpoint", load_in_place_of_the_download)
     with serving_hub(Hub({"a" * 40: files}, repository="timm/vit_base_patch32_clip_224.openai"), tmp_path):
         (stream,) = load("clip", device="cpu").streams
     actual, _ = stream.run(synthetic_weights.network_input("clip_ViT-B/32", (1, 3, 224, 224), -1.8, 2.1))
@@ -77,15 +93,20 @@ def test_default_clip_checkpoint_from_the_hub(synthetic_checkpoint: Standin, tmp
     ("feature", "checkpoint", "settings"),
     [
         ("clip", "openai_RN50", {"model_name": "RN50", "extraction_total": 1}),
-        ("videomae_v2", "vit_small_patch16_224", {"model_name": "vit_small_patch16_224"}),
+        (
+            "videomae_v2",
+            "vit_small_patch16_224",
+            {"model_name": "vit_small_patch16_224", "stack_size": 2, "step_size": 16},
+        ),
         ("i3d", "i3d_torchscript", {"streams": "rgb", "stack_size": 10, "logits": True}),
-        ("raft", "torchvision", {"extraction_total": 2}),
+        ("raft", "torchvision", {"extraction_total": 2, "num_flow_updates": 2}),
     ],
 )
 def test_form_does_not_change_the_values(
-    feature: str, checkpoint: str, settings: dict[str, Any], tmp_path: Path
+    feature: str, checkpoint: str, settings: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Covers the forms that no golden output is computed from, such as float16."""
+    monkeypatch.setattr(published_forms, "state_dict", cache(published_forms.state_dict))  # for both files
     published = published_forms.write(feature, checkpoint, tmp_path)
     plain = plain_file(feature, checkpoint, tmp_path, published_forms.form_of(feature, checkpoint).dtype)
     actual, expected = (

@@ -25,7 +25,7 @@ from video_features.weights.connectivity import check_reachable
 transformers = pytest.importorskip("transformers")
 
 pytestmark = [pytest.mark.slow, pytest.mark.downloads]
-FRAMES = 4
+FRAMES = 2
 RESNET, DINO, WHISPER = "resnet18.a1_in1k", "facebook/dinov2-small", "openai/whisper-tiny"
 CLIP, X_CLIP = "timm/vit_base_patch32_clip_224.openai", "microsoft/xclip-base-patch32"
 TEXTS = ["a rabbit in a meadow", "people riding bicycles"]

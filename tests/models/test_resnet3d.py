@@ -83,9 +83,10 @@ def hero_frames() -> npt.NDArray[np.uint8]:
 
 @slow
 def test_features_match_hero(hero: Extractor) -> None:
-    features = hero.extract(hero_frames(), source_fps=30)
-    assert error(features.values["slowfast"], GOLDEN["hero/features"]) < 1e-4
-    assert np.allclose(features.start_seconds, [0, 2]) and np.allclose(features.end_seconds, [2, HERO_FRAMES / 30])
+    """The last clip, which is padded. test_recipe_parity.py has a full one."""
+    features = hero.extract(hero_frames()[60:], source_fps=30)
+    assert error(features.values["slowfast"], GOLDEN["hero/features"][1:]) < 1e-4
+    assert features.start_seconds.tolist() == [0] and np.allclose(features.end_seconds, [HERO_FRAMES / 30 - 2])
 
 
 def test_slowfast_frame_sampling() -> None:
@@ -140,8 +141,8 @@ def test_i3d_resnet50_end_to_end(caffe2: Caffe2, carphone_frames: npt.NDArray[np
     extractor = load("i3d_resnet50", weights=caffe2("i3d_baseline"), device="cpu")
     expected = GOLDEN["i3d_resnet50/features"]
     assert error(extractor.extract(carphone_frames, source_fps=30).values["i3d_resnet50"], expected) < 1e-4
-    for wrong in (carphone_frames[..., ::-1], carphone_frames[1:]):
-        assert error(extractor.extract(wrong, source_fps=30).values["i3d_resnet50"], expected) > 1e-3
+    for wrong in (carphone_frames[:16, ..., ::-1], carphone_frames[1:17]):
+        assert error(extractor.extract(wrong, source_fps=30).values["i3d_resnet50"], expected[:1]) > 1e-3
 
 
 @slow

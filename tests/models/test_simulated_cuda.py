@@ -1,4 +1,4 @@
-"""Every model runs on a simulated GPU, in each precision, on its family's preprocessed frames and audio."""
+"""Every model runs on a simulated GPU, in full and half precision, on its family's preprocessed input."""
 
 from __future__ import annotations
 
@@ -19,18 +19,19 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import grid_sample
 from torchvision.models import get_model
+from torchvision.models.video import SwinTransformer3d
 
 from support import synthetic_weights
 from support.simulated_cuda import GPU, simulated_cuda
 from video_features import Extractor, load, models
-from video_features.extraction import Stream, WithHead
+from video_features.extraction import Stream, WithHead, device_check
 from video_features.models.raft import modeling_raft as raft
 from video_features.models.registry import NOT_FAMILIES
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.pytorch import TorchRuntime
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, test_hf_audio.IGNORE_EMPTY_MEL_FILTER]
 
 BATCH_SIZE = 2
 FRAME = np.zeros((180, 240, 3), np.uint8)
@@ -40,20 +41,21 @@ LABELS = {"show_pred": True}
 PUBLISHED: list[tuple[str, dict[str, Any], dict[str, tuple[str, str]]]] = [
     ("clip", {"model_name": "ViT-B/32", "pred_texts": ["a dog"], **LABELS}, {"": ("clip", "clip_ViT-B_32")}),
     ("clip", {"model_name": "RN50", "pool": "tokens"}, {"": ("clip", "clip_RN50")}),
-    ("i3d", {"streams": "rgb", **LABELS}, {"": ("i3d", "i3d_rgb")}),
-    ("i3d_resnet50", {"model_name": "nonlocal", **LABELS}, {"": ("caffe2", "i3d_nonlocal")}),
+    ("i3d", {"streams": "rgb", "stack_size": 10, **LABELS}, {"": ("i3d", "i3d_rgb")}),
+    ("i3d_resnet50", {"model_name": "nonlocal", "stack_size": 8, **LABELS}, {"": ("caffe2", "i3d_nonlocal")}),
     ("pwc", {}, {"": ("pwc", "pwc")}),
-    ("r21d", {**LABELS}, {"": ("r21d", "r2plus1d_18_16_kinetics")}),
+    ("r21d", {"stack_size": 4, **LABELS}, {"": ("r21d", "r2plus1d_18_16_kinetics")}),
     ("raft", {"num_flow_updates": 1}, {"": ("raft", "raft")}),
     ("raft", {"num_flow_updates": 1, "finetuned_on": "raft_small"}, {"": ("torchvision", "raft_small")}),
     ("resnet", {"model_name": "resnet18", **LABELS}, {"": ("resnet", "resnet18")}),
-    ("s3d", {**LABELS}, {"": ("s3d", "s3d")}),
+    ("s3d", {"stack_size": 13, **LABELS}, {"": ("s3d", "s3d")}),
     ("shots", {}, {}),
     ("slowfast", {**LABELS}, {"": ("slowfast", "slowfast_r50")}),
     ("sscd", {}, {"": ("sscd", "disc_mixup")}),
     ("synchformer", {}, {"": ("synchformer", "visual_encoder")}),
     ("timm", {"model_name": "tf_efficientnet_lite0", **LABELS}, {}),
-    ("torchvision_video", {"model_name": "swin3d_t", **LABELS}, {"": ("torchvision", "swin3d_t")}),
+    # With fewer frames, its attention windows would not shift in time.
+    ("torchvision_video", {"model_name": "swin3d_t", "stack_size": 18, **LABELS}, {"": ("torchvision", "swin3d_t")}),
     ("vggish", {"post_process": True}, {"vggish": ("vggish", "vggish"), "pca": ("vggish", "pca")}),
     ("videomae_v2", {"model_name": SMALL_V2}, {"": ("videomae_v2", SMALL_V2)}),
 ]
@@ -85,9 +87,36 @@ def shapes(family: str, name: str) -> dict[str, tuple[int, ...]]:
     return json.loads((synthetic_weights.GOLDEN / f"{family}_keys.json").read_text())[name]
 
 
-@pytest.fixture(scope="module", params=CASES, ids=lambda case: "-".join([case[0], *map(str, case[1].values())]))
+def describe_structure(block: nn.Module) -> str:
+    """Describe a block's layers, the shapes of their weights, and integer options such as strides and shifts."""
+    layers = []
+    for layer in block.modules():
+        options = [value for value in vars(layer).values() if isinstance(value, int | tuple | list)]
+        layers.append((type(layer), options, [weight.shape for weight in layer.parameters(recurse=False)]))
+    return str(layers)
+
+
+def drop_repeated_blocks(model: nn.Module) -> None:
+    """Keep one block of each kind in a stack, such as one of a ViT's twelve: the others run the same operations."""
+    for stack in [module for module in model.modules() if isinstance(module, nn.Sequential | nn.ModuleList)]:
+        structures = [describe_structure(block) for block in stack]
+        for index in reversed(range(len(stack))):
+            has_layers = any(stack[index].children())
+            if has_layers and structures[index] in structures[:index]:
+                del stack[index]
+    for swin in (module for module in model.modules() if isinstance(module, SwinTransformer3d)):
+        first, second, _, fourth = swin.features[::2]  # its stages differ only in size
+        del first[:], second[:], fourth[:]
+
+
+def name_case(case: tuple[str, dict[str, Any], Any]) -> str:
+    feature, settings, _ = case
+    return "-".join([feature, *map(str, settings.values())])
+
+
+@pytest.fixture(scope="module")
 def extractor(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Extractor:
-    """An extractor whose weights are all zero, or of a tiny random checkpoint."""
+    """An extractor of a tiny random checkpoint, or with weights that are all zero and without repeated blocks."""
     feature, settings, checkpoints = request.param
     weights = {}
     for part, checkpoint in checkpoints.items():
@@ -99,7 +128,10 @@ def extractor(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         settings = {**settings, "model_name": str(request.getfixturevalue(feature)(settings["model_name"]))}
     if feature in ("pe_av", "embeddinggemma"):
         settings = {**settings, "model_name": str(request.getfixturevalue(feature))}
-    return load(feature, device="cpu", runtime="torch", **settings)
+    loaded = load(feature, device="cpu", runtime="torch", **settings)
+    if checkpoints:
+        drop_repeated_blocks(loaded.streams[0].run.runtime.model)
+    return loaded
 
 
 def make_input(extractor: Extractor) -> Any:
@@ -126,22 +158,34 @@ def run_on_gpu(stream: Stream, item: Any, precision: str) -> npt.NDArray[np.floa
     return np.asarray(stream.postprocess(features, prepared.shape))[0]
 
 
-@pytest.mark.parametrize("precision", ["fp32", "bf16", "fp16"])
-def test_every_model_runs(extractor: Extractor, precision: str) -> None:
+with_every_case = pytest.mark.parametrize("extractor", CASES, ids=name_case, indirect=True)
+
+
+@with_every_case
+def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
+    """Autocast treats fp16 like bf16, and the next test runs every model in fp32."""
     for stream in extractor.streams:
         value = make_input(extractor)
         with simulated_cuda():
             for link in stream.chain():
-                value = run_on_gpu(link, value, precision)
+                value = run_on_gpu(link, value, "bf16")
         expected = stream.row_shape(*FRAME.shape[:2]) if callable(stream.row_shape) else stream.row_shape
         assert (stream.join or value.shape[-len(expected) :] == expected) and value.dtype == np.float32
 
 
+@with_every_case
 def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, monkeypatch: pytest.MonkeyPatch) -> None:
     def create_runtime(spec: Any, placement: Placement) -> TorchRuntime:
         (stream,) = [stream for stream in extractor.all_streams() if spec.key.startswith(f"{stream.key} ")]
         return TorchRuntime(stream.run.runtime.model, Placement(GPU, "torch"))
 
+    def run_on_gpu_only(stream: Stream, spec: Any, device: Any, items: Any) -> Any:
+        if device == GPU:
+            outputs[stream.key] = run_window(stream, spec, device, items)
+        return outputs[stream.key]
+
+    outputs, run_window = {}, device_check._run_window
+    monkeypatch.setattr(device_check, "_run_window", run_on_gpu_only)
     monkeypatch.setattr("video_features.runtimes.model_runner.create_runtime", create_runtime)
     monkeypatch.setattr("video_features.extraction.device_check.write_cache_entry", lambda *_: None)
     with simulated_cuda():

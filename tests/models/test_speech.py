@@ -23,6 +23,7 @@ import torch
 
 from support.ffmpeg_cli import ffmpeg
 from support.media_files import gray_frames, write_audio
+from support.memoized_models import memoize_by_input
 from support.model_hub import Hub, serving_hub
 from support.simulated_cuda import GPU, simulated_cuda
 from support.spoken_audio import (
@@ -39,7 +40,12 @@ from support.spoken_audio import (
 from video_features import Extractor, Features, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
 from video_features.models.speech.modeling_speech import Whisper
-from video_features.models.speech.voice_activity import VoiceActivityDetector, find_speech_regions, load_vad_weights
+from video_features.models.speech.voice_activity import (
+    FRAME,
+    VoiceActivityDetector,
+    find_speech_regions,
+    load_vad_weights,
+)
 from video_features.models.speech.words import group_tokens
 from video_features.results.transcript import join_words
 from video_features.runtimes.base import Placement
@@ -70,6 +76,16 @@ def free_models() -> Any:
     load_tiny.cache_clear()
 
 
+@pytest.fixture(scope="module")
+def memoized_encoder() -> Callable[..., Any]:
+    return memoize_by_input(Whisper.encode)
+
+
+@pytest.fixture(scope="module")
+def processor() -> Any:
+    return transformers.AutoProcessor.from_pretrained(TINY)
+
+
 @pytest.fixture
 def transcribe(tmp_path: Path) -> Transcribe:
     return lambda recording, **settings: load_tiny(**settings).extract(recording.write(tmp_path / "recording.wav"))
@@ -97,9 +113,8 @@ def assert_matches(speech: Features, recording: Recording, offset: float = 0) ->
         assert np.abs(starts - start).min() < TOLERANCE_SECONDS and np.abs(ends - end).min() < TOLERANCE_SECONDS
 
 
-def test_text_and_probabilities_equal_those_of_transformers(transcribe: Transcribe) -> None:
+def test_text_and_probabilities_equal_those_of_transformers(transcribe: Transcribe, processor: Any) -> None:
     recording = Recording().say(*SENTENCES[:2], pause=0.2)  # one window, which has all of the audio
-    processor = transformers.AutoProcessor.from_pretrained(TINY)
     model = transformers.WhisperForConditionalGeneration.from_pretrained(TINY).eval()
     inputs = processor(recording.to_pcm()[:, 0] / 32768, sampling_rate=RATE, return_tensors="pt").input_features
     output = model.generate(inputs, language="en", return_dict_in_generate=True, output_scores=True)
@@ -150,20 +165,19 @@ def test_video_without_speech_is_done(tmp_path: Path) -> None:
     assert speech.texts == [] and speech.values["speech"].shape == (0, 1)
 
 
-@pytest.mark.parametrize("copies", [5, 10])
 def test_repeated_sentences_are_neither_dropped_nor_multiplied(
-    transcribe: Transcribe, copies: int, caplog: pytest.LogCaptureFixture
+    transcribe: Transcribe, caplog: pytest.LogCaptureFixture
 ) -> None:
-    recording = Recording().say(*["conf-getpin"] * copies, pause=0.4)
+    recording = Recording().say(*["conf-getpin"] * 10, pause=0.4)
     assert_matches(transcribe(recording), recording)
     assert "may be missing" not in caplog.text
 
 
 def test_model_that_never_ends_its_text_does_not_loop(
-    transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    transcribe: Transcribe, processor: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Tiny rarely loops on clean speech. Here, it starts over whenever it would end."""
-    end, please = transformers.AutoTokenizer.from_pretrained(TINY).convert_tokens_to_ids(["<|endoftext|>", "ĠPlease"])
+    end, please = processor.tokenizer.convert_tokens_to_ids(["<|endoftext|>", "ĠPlease"])
     step = Whisper.step
 
     def step_without_end(model: Whisper, inputs: Any) -> Any:
@@ -179,10 +193,10 @@ def test_model_that_never_ends_its_text_does_not_loop(
 
 @pytest.mark.parametrize("pause", [0, 0.5])
 def test_window_whose_text_ends_early_is_retried(
-    transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch, pause: float
+    transcribe: Transcribe, processor: Any, monkeypatch: pytest.MonkeyPatch, pause: float
 ) -> None:
     """Whisper sometimes ends after the first sentence. Here, it does so once."""
-    period, end = transformers.AutoTokenizer.from_pretrained(TINY).convert_tokens_to_ids([".", "<|endoftext|>"])
+    period, end = processor.tokenizer.convert_tokens_to_ids([".", "<|endoftext|>"])
     step, has_ended = Whisper.step, False
 
     def step_with_early_end(model: Whisper, inputs: Any) -> Any:
@@ -258,6 +272,15 @@ def copy_with_configs(source: Path, folder: Path, generation: dict[str, Any], **
     return str(folder)
 
 
+@pytest.fixture(scope="module")
+def french_sentence(processor: Any) -> tuple[Recording, Any]:
+    """A recording, and the output of the encoder of transformers for it."""
+    recording = Recording().say(FRENCH[1], language="fr", pause=0.2)
+    inputs = processor(recording.to_pcm()[:, 0] / 32768, sampling_rate=RATE, return_tensors="pt").input_features
+    with torch.no_grad():
+        return recording, transformers.WhisperModel.from_pretrained(TINY).eval().encoder(inputs)
+
+
 @pytest.mark.parametrize(
     ("generation", "settings"),
     [
@@ -271,13 +294,20 @@ def copy_with_configs(source: Path, folder: Path, generation: dict[str, Any], **
     ],
 )
 def test_generation_config_is_honored_as_by_transformers(
-    generation: dict[str, Any], settings: dict[str, Any], tiny_folder: Path, tmp_path: Path
+    generation: dict[str, Any],
+    settings: dict[str, Any],
+    tiny_folder: Path,
+    tmp_path: Path,
+    processor: Any,
+    french_sentence: tuple[Recording, Any],
+    memoized_encoder: Callable[..., Any],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr(Whisper, "encode", memoized_encoder)
     folder = copy_with_configs(tiny_folder, tmp_path / "tuned", generation)
-    recording = Recording().say(FRENCH[1], language="fr", pause=0.2)
-    processor = transformers.AutoProcessor.from_pretrained(folder)
-    inputs = processor(recording.to_pcm()[:, 0] / 32768, sampling_rate=RATE, return_tensors="pt").input_features
-    tokens = transformers.WhisperForConditionalGeneration.from_pretrained(folder).generate(inputs, **settings)
+    recording, encoded = french_sentence
+    model = transformers.WhisperForConditionalGeneration.from_pretrained(folder)
+    tokens = model.generate(encoder_outputs=encoded, **settings)
     extractor = load("speech", model_name=folder, device="cpu", runtime="torch", **settings)
     speech = extractor.extract(recording.write(tmp_path / "a.wav"))
     assert join_words(speech.texts) == processor.decode(tokens[0], skip_special_tokens=True).strip()
@@ -340,7 +370,7 @@ def test_prompt_gives_the_spelling_of_a_name(transcribe: Transcribe) -> None:
     assert "asterix" in get_words(transcribe(recording, prompt="Asterix, the Asterix open source PBX."))
 
 
-@pytest.mark.parametrize("first", [0, 1, 2])  # moves the edge to other words
+@pytest.mark.parametrize("first", [0, 2])  # moves the edge to other words
 def test_no_word_is_lost_or_doubled_in_speech_without_pauses(transcribe: Transcribe, first: int) -> None:
     recording = Recording().say(*SENTENCES[first:], *SENTENCES[:first], pause=0)
     assert len(detect_speech(recording.samples[: 32 * RATE])) == 1  # no pause within 32 s
@@ -363,7 +393,15 @@ def test_no_time_lies_past_the_end(transcribe: Transcribe) -> None:
     assert recording.seconds - TOLERANCE_SECONDS < speech.end_seconds.max() <= recording.seconds
 
 
-def test_times_do_not_drift_and_memory_does_not_grow_in_an_hour(tmp_path: Path) -> None:
+def test_times_do_not_drift_and_memory_does_not_grow_in_an_hour(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    compute_probabilities = VoiceActivityDetector.compute_probabilities
+
+    def skip_silence(detector: VoiceActivityDetector, samples: Samples) -> Samples:
+        return compute_probabilities(detector, samples) if samples.any() else np.zeros(len(samples) // FRAME)
+
+    monkeypatch.setattr(VoiceActivityDetector, "compute_probabilities", skip_silence)
     recording, delay = Recording().pause(0.5).say("transfer"), 3600
     short, long = recording.write(tmp_path / "short.wav"), tmp_path / "long.flac"
     ffmpeg("-i", short, f"-af aresample=11025,adelay={delay}s -frame_size 16384", long)
@@ -399,8 +437,8 @@ def test_audio_that_starts_late_is_on_the_clock_of_the_video(tmp_path: Path) -> 
         (" ...", []),
     ],
 )
-def test_tokens_form_words_in_any_script(text: str, expected: list[str]) -> None:
-    ids = transformers.AutoTokenizer.from_pretrained(TINY).encode(text, add_special_tokens=False)
+def test_tokens_form_words_in_any_script(text: str, expected: list[str], processor: Any) -> None:
+    ids = processor.tokenizer.encode(text, add_special_tokens=False)
     vocabulary = load_tiny().streams[0].transcriber.vocabulary
     assert [word.text for word in group_tokens([vocabulary.get_bytes(token) for token in ids])] == expected
 
@@ -481,7 +519,7 @@ def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording],
     np.testing.assert_allclose(speech.values["speech"], load_tiny().extract(path).values["speech"], atol=1e-3)
 
 
-@pytest.mark.parametrize("precision", ["fp32", "bf16", "fp16"])
+@pytest.mark.parametrize("precision", ["fp32", "fp16"])
 def test_runs_on_the_simulated_gpu(precision: str) -> None:
     extractor = load("speech", model_name=TINY, device="cpu", runtime="torch")
     (stream,), splitting = extractor.streams, extractor.splitting

@@ -13,6 +13,7 @@ from support.synthetic_weights import GOLDEN
 from video_features import load
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("x86_pixels")
 def test_features_match_original_code(synthetic_checkpoint: Callable[[str, str], Path], bikes: Path) -> None:
     extractor = load("sscd", weights=synthetic_checkpoint("sscd", "disc_mixup"), device="cpu", batch_size=2)
@@ -21,6 +22,7 @@ def test_features_match_original_code(synthetic_checkpoint: Callable[[str, str],
     assert np.abs(embeddings - expected).max() < allowed < np.abs(expected[0] - expected[1]).max()
 
 
+@pytest.mark.slow
 def test_pooling_keeps_unit_length(
     synthetic_checkpoint: Callable[[str, str], Path], bikes: Path, tmp_path: Path
 ) -> None:

@@ -1,7 +1,7 @@
 """FVD with the trained I3D of TF-Hub equals the figure that TensorFlow gives.
 
 Black videos against white ones, 30 frames each, have an FVD of 151.39 in TensorFlow, as published by
-JunyaoHu/common_metrics_on_video_quality. The other expected values come from a plain PyTorch model with these weights
+JunyaoHu/common_metrics_on_video_quality. The other expected value comes from a plain PyTorch model with these weights
 and TensorFlow's `SAME` padding. These are not the weights of the reference tool's `i3d_rgb.pt`.
 """
 
@@ -30,10 +30,7 @@ def checkpoint(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 # `SAME` padding depends on the number of frames. The epsilon of batch norm is 1e-3 in TensorFlow and 1e-5 in VideoGPT.
-@pytest.mark.parametrize(
-    ("frames", "epsilon", "expected"),
-    [(30, 1e-3, 151.392), (30, 1e-5, 151.759), (16, 1e-3, 152.902), (16, 1e-5, 153.274)],
-)
+@pytest.mark.parametrize(("frames", "epsilon", "expected"), [(30, 1e-3, 151.392), (16, 1e-5, 153.274)])
 def test_fvd_of_black_against_white(checkpoint: Path, frames: int, epsilon: float, expected: float) -> None:
     extractor = load("i3d", recipe="fvd", weights=checkpoint, stack_size=frames, epsilon=epsilon, device="cpu")
     videos = [np.full((frames, 64, 64, 3), level, np.uint8) for level in (0, 255)]

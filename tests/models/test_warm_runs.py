@@ -29,7 +29,11 @@ from video_features.models.loading import build_extractor
 
 transformers = pytest.importorskip("transformers")
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("runtime", ["openvino"], indirect=True)]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.parametrize("runtime", ["openvino"], indirect=True),
+    test_hf_audio.IGNORE_EMPTY_MEL_FILTER,
+]
 
 LIBRARIES = ("torch", "torchvision", "transformers", "timm", "open_clip")
 TRANSFORMERS_MODELS: dict[str, dict[str, Any]] = {

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -170,8 +171,14 @@ def test_openvino_rejects_unsupported_placements(runtime: str) -> None:
     ("name", "sizes"), [("openvino", (None, 5, 8)), ("compile", (8,))]
 )
 def test_all_runtimes_match_torch(
-    runtime: str, name: str, sizes: tuple[int | None, ...], caplog: pytest.LogCaptureFixture
+    runtime: str,
+    name: str,
+    sizes: tuple[int | None, ...],
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    # The model is traced, but no C++ is generated: that takes half a minute.
+    monkeypatch.setattr(torch, "compile", partial(torch.compile, backend="aot_eager"))
     torch.manual_seed(0)
     model = UnequalSides()
     plain, other = (ModelRunner(spec(lambda: model, "agree"), placement(choice)) for choice in ("torch", name))
@@ -343,16 +350,19 @@ def test_outputs_near_zero_may_differ(runtime: str, monkeypatch: pytest.MonkeyPa
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere nothing is forked")
 def test_a_conversion_starts_no_process(tmp_path: Path) -> None:
     # `openvino.convert_model` forks a process that sends usage data over the network.
-    script = f"""
+    script = """
 import sys, time
 forks = []
 sys.addaudithook(lambda event, _: forks.append(event) if event == "os.fork" else None)
-import numpy as np
-from video_features import load
-extractor = load("timm", **{LITE0}, runtime="openvino", device="cpu")
-extractor.extract(np.zeros((1, 32, 32, 3), np.uint8), source_fps=1)
+import numpy as np, torch
+from video_features.extraction import WithHead
+from video_features.runtimes.base import ModelSpec, Placement
+from video_features.runtimes.devices import CPU
+from video_features.runtimes.model_runner import ModelRunner
+run = ModelRunner(ModelSpec("relu", lambda: WithHead(torch.nn.ReLU(), None), "relu"), Placement(CPU, "openvino"))
+run([np.ones(3, np.float32)])
 time.sleep(0.5)
-print(extractor.streams[0].run.runtime.name, forks)
+print(run.runtime.name, forks)
 """
     environment = {**os.environ, "TORCH_HOME": str(tmp_path)}
     found = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, check=True)
@@ -372,6 +382,7 @@ def test_unwritable_cache_only_warns(
     assert str(cache_folder() / "openvino") in warning and "converted models cannot be cached there" in warning
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_mismatched_weights_fail_early_with_openvino(
     runtime: str, synthetic_checkpoint: Callable[[str, str], Path]

@@ -6,6 +6,7 @@ commands to run them.
 
 from __future__ import annotations
 
+import json
 import shlex
 import sys
 from collections import OrderedDict
@@ -185,8 +186,9 @@ def state_dict(family: str, checkpoint: str) -> State:
             authors = synthetic_weights.state_dict("raft", "raft")
             return {name: authors[authors_raft_name(name)] for name in raft_large().state_dict()}
         case "synchformer", "whole_model":
-            encoder = synthetic_weights.state_dict(family, "visual_encoder")
-            return encoder | synthetic_weights.state_dict(family, "other_parts")
+            shapes = json.loads((synthetic_weights.GOLDEN / "synchformer_keys.json").read_text())["other_parts"]
+            unused = {name: torch.zeros(()).expand(shape) for name, shape in shapes.items()}  # a few bytes each
+            return synthetic_weights.state_dict(family, "visual_encoder") | unused
         case "vggish", "pca":
             vectors = synthetic_weights.tensor("pca_eigen_vectors", (128, 128))
             means = synthetic_weights.tensor("pca_means", (128, 1))

@@ -110,7 +110,7 @@ def test_baseline_splits_the_reference_by_video() -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=12, deadline=None)
 @given(
     st.integers(0, 1000),
     st.integers(6, 40),

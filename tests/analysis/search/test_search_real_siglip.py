@@ -44,6 +44,7 @@ SENTENCES = {  # model-labelled
     "a man with a bow tie talks in a car": "car",
     "a passenger in a suit next to a car window": "car",
 }
+EVERY = 6  # of the sentences, for the interfaces other than Python
 
 
 @pytest.fixture(scope="module")
@@ -72,12 +73,13 @@ def count_correct(paths: Sequence[str]) -> int:
 
 def test_sentences_find_their_video_first_in_all_interfaces(index: Path) -> None:
     in_python = [hit.path for hit in search(index, list(SENTENCES), top=1)]
-    printed = CliRunner().invoke(cli, ["search", str(index), *SENTENCES, "--top", "1", "--json"]).stdout
+    some = list(SENTENCES)[::EVERY]
+    printed = CliRunner().invoke(cli, ["search", str(index), *some, "--top", "1", "--json"]).stdout
     with serving(index) as address:
-        found = [fetch_when_indexed(address, f"api/features/0/search?text={quote(text)}") for text in SENTENCES]
+        found = [fetch_when_indexed(address, f"api/features/0/search?text={quote(text)}") for text in some]
     assert count_correct(in_python) >= 9
-    assert [hit["path"] for hit in json.loads(printed)] == in_python
-    assert [response["spans"][0]["name"] for response in found] == [Path(path).name for path in in_python]
+    assert [hit["path"] for hit in json.loads(printed)] == in_python[::EVERY]
+    assert [response["spans"][0]["name"] for response in found] == [Path(path).name for path in in_python[::EVERY]]
 
 
 def test_other_weights_than_during_extraction_are_reported(

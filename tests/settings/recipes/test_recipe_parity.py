@@ -17,7 +17,7 @@ import pytest
 import torch
 from torch.nn.functional import adaptive_avg_pool3d
 
-from golden import make_reference_recipes
+from golden import make_reference_recipes, make_tvl1_flow
 from golden.make_recipes import CASES, EVERY, Thumbnails, eight_seconds, small_clip
 from support import synthetic_weights
 from video_features import Video, extract, load
@@ -25,6 +25,7 @@ from video_features.cli.demo import packaged_video
 from video_features.extraction import WithHead
 from video_features.models import synchformer
 from video_features.models.i3d import modeling_i3d as i3d
+from video_features.models.i3d import tvl1
 from video_features.models.pwc import modeling_pwc as pwc
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("x86_pixels")]
@@ -60,12 +61,7 @@ def run_recipe(tmp_path: Path) -> Callable[..., Path]:
 
 
 @pytest.fixture
-def i3d_weights(synthetic_checkpoint: Standin, monkeypatch: pytest.MonkeyPatch) -> dict[str, Path]:
-    """The files for I3D with PWC-Net, which gives no motion here: it takes long, and is compared in tests/models."""
-    monkeypatch.setattr(pwc.PwcNet, "encode", lambda self, frames: frames)
-    monkeypatch.setattr(
-        pwc.PwcNet, "forward", lambda self, pair: (torch.zeros(len(pair[0]), 2, *pair[0].shape[2:]), None)
-    )
+def i3d_weights(synthetic_checkpoint: Standin) -> dict[str, Path]:
     return {key: synthetic_checkpoint(*name) for key, name in I3D_WEIGHTS.items()}
 
 
@@ -77,16 +73,53 @@ def light_i3d(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
-def errors(found: npt.NDArray[Any], recorded: str) -> Floats:
-    """Return each embedding's maximum error against the golden data, relative to its largest value."""
-    expected = GOLDEN[recorded].astype(np.float32)
+def compute_only(stream: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the models of I3D's other stream return zeros."""
+    channels, forward = {"rgb": 3, "flow": 2}[stream], i3d.InceptionI3d.forward
+
+    def forward_or_zeros(model: i3d.InceptionI3d, clips: torch.Tensor) -> torch.Tensor:
+        return forward(model, clips) if clips.shape[1] == channels else torch.zeros(len(clips), 1024)
+
+    monkeypatch.setattr(i3d.InceptionI3d, "forward", forward_or_zeros)
+    if stream == "rgb":
+        monkeypatch.setattr(pwc.PwcNet, "encode", lambda self, frames: frames)
+        monkeypatch.setattr(pwc.PwcNet, "forward", lambda self, pair: (torch.zeros(len(pair[0]), 2, 8, 8), None))
+
+
+@pytest.fixture
+def recorded_tvl1(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Replay the TV-L1 flow of known pairs of frames, except the first: it is computed, and must equal the record.
+
+    The record is known to be right because I3D computes the published code's features from it.
+    """
+    pytest.importorskip("cv2.optflow")
+    recorded, compute_flow = dict(np.load(synthetic_weights.GOLDEN / "tvl1_flow.npz")), tvl1.flow_of
+
+    def replay(pair: npt.NDArray[Any]) -> Floats:
+        checksum = make_tvl1_flow.compute_checksum(pair)
+        if checksum not in recorded:
+            return compute_flow(pair)
+        if checksum == next(iter(recorded)):
+            off_by = np.abs(make_tvl1_flow.to_levels(compute_flow(pair)) - recorded[checksum].astype(int))
+            assert off_by.max() <= 1 and off_by.mean() < 1e-2
+        return make_tvl1_flow.to_flow(recorded[checksum])
+
+    monkeypatch.setattr(tvl1, "flow_of", replay)
+
+
+def errors(found: npt.NDArray[Any], recorded: str, count: int | None = None) -> Floats:
+    """Return each embedding's maximum error against the first `count` golden ones, relative to its largest value."""
+    expected = GOLDEN[recorded][:count].astype(np.float32)
     assert found.shape == expected.shape
     axes = tuple(range(1, expected.ndim))
     largest: Floats = np.abs(found - expected).max(axis=axes) / np.abs(expected).max(axis=axes)
     return largest
 
 
-def test_thumos14_i3d(run_recipe: Callable[..., Path], i3d_weights: dict[str, Path]) -> None:
+def test_thumos14_i3d(
+    run_recipe: Callable[..., Path], i3d_weights: dict[str, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    compute_only("rgb", monkeypatch)
     name = "bikes"
     folder = run_recipe("thumos14-i3d", name, CASES["thumos14-i3d"][name], flow_type="pwc", weights=i3d_weights)
     features = np.load(folder / f"{name}.npy")  # ActionFormer's libs/datasets/thumos14.py, and OpenTAD's LoadFeats
@@ -95,10 +128,13 @@ def test_thumos14_i3d(run_recipe: Callable[..., Path], i3d_weights: dict[str, Pa
     assert errors(features[::-1, :1024], f"thumos14-i3d/{name}/rgb").min() > 1e-3  # an embedding is 4 frames later
 
 
-def test_thumos14_i3d_flow(run_recipe: Callable[..., Path], i3d_weights: dict[str, Path]) -> None:
+@pytest.mark.usefixtures("recorded_tvl1")
+def test_thumos14_i3d_flow(
+    run_recipe: Callable[..., Path], i3d_weights: dict[str, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """With the levels of RAFT's flow, the first error would be 6e-3."""
     name = "carphone_pristine"
-    pytest.importorskip("cv2.optflow")
+    compute_only("flow", monkeypatch)
     path = run_recipe("thumos14-i3d", name, CASES["thumos14-i3d-flow"][name], weights=i3d_weights) / f"{name}.npy"
     flow = np.load(path)[:, 1024:]
     assert errors(flow, f"thumos14-i3d/{name}/flow").max() < 1e-4
@@ -152,26 +188,19 @@ def slowfast_weights(synthetic_checkpoint: Standin) -> Path:
 ROUNDED = 1e-3  # more than float16 rounds by
 
 
-def test_qvhighlights(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin, slowfast_weights: Path) -> None:
+def test_qvhighlights_slowfast(run_recipe: Callable[..., Path], slowfast_weights: Path) -> None:
     """The last clip is shorter than a second."""
     name = "bikes"
-    clip = synthetic_checkpoint("clip", "clip_ViT-B_32")
-    settings = {"slowfast": {"weights": slowfast_weights}, "clip": {"weights": clip}}
-    folder = run_recipe("qvhighlights", name, CASES["qvhighlights"][name], **settings)
-    # Moment-DETR's start_end_dataset.py joins the time steps that both have
-    folders = ("slowfast_features", "clip_features")
-    both = [np.load(folder / part / f"{name}.npz")["features"] for part in folders]
-    assert [array.dtype for array in both] == [np.float16] * 2
-    length = min(map(len, both))
-    assert np.concatenate([array[:length].astype(np.float32) for array in both], axis=1).shape[1] == 2304 + 512
-    assert errors(both[0], f"qvhighlights/{name}/slowfast").max() < ROUNDED
+    folder = run_recipe("qvhighlights", name, CASES["qvhighlights"][name], feature="slowfast", weights=slowfast_weights)
+    found = np.load(folder / "slowfast_features" / f"{name}.npz")["features"]  # Moment-DETR's start_end_dataset.py
+    assert found.dtype == np.float16 and errors(found, f"qvhighlights/{name}/slowfast").max() < ROUNDED
 
 
 def test_qvhighlights_clip(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:
     name = "bikes"
     folder = run_recipe("qvhighlights", name, feature="clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"))
     found = np.load(folder / "clip_features" / f"{name}.npz")["features"]
-    assert errors(found, f"qvhighlights/{name}/clip").max() < ROUNDED
+    assert found.dtype == np.float16 and errors(found, f"qvhighlights/{name}/clip").max() < ROUNDED
 
 
 def test_mmaudio(run_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -194,17 +223,18 @@ def test_mmaudio(run_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: p
         assert (own < other).all()
 
 
-def test_activitynet_bmt(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:
-    """With shorter stacks, to save time. The frames left after the first stack are cycled."""
-    name = "bikes"
-    weights = {key: synthetic_checkpoint(*names) for key, names in I3D_WEIGHTS.items()}
-    settings = {"weights": weights, "stack_size": STACK, "step_size": STACK}
+@pytest.mark.parametrize(("key", "name"), [("rgb", "bikes"), ("flow", "bigbuckbunny")])
+def test_activitynet_bmt(
+    key: str, name: str, run_recipe: Callable[..., Path], i3d_weights: dict[str, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With shorter stacks, to save time. The frames of `bikes` that are left after the first stack are cycled."""
+    compute_only(key, monkeypatch)
+    settings = {"weights": i3d_weights, "stack_size": STACK, "step_size": STACK}
     folder = run_recipe("activitynet-bmt", name, REFERENCE_CASES["activitynet-bmt"][name], feature="i3d", **settings)
     # BMT's datasets/load_features.py, and the folders that its main.py names
-    for key in ("rgb", "flow"):
-        embeddings = np.load(folder / "i3d_25fps_stack64step64_2stream_npy" / f"{name}_{key}.npy")
-        assert embeddings.dtype == np.float32
-        assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < 1e-2  # the published code wrote JPEG files
+    embeddings = np.load(folder / "i3d_25fps_stack64step64_2stream_npy" / f"{name}_{key}.npy")
+    assert embeddings.dtype == np.float32
+    assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < 1e-2  # the published code wrote JPEG files
 
 
 def test_activitynet_bmt_audio(run_recipe: Callable[..., Path], vggish_weights: Path) -> None:
@@ -218,10 +248,12 @@ def test_activitynet_bmt_audio(run_recipe: Callable[..., Path], vggish_weights: 
 def test_specvqgan(run_recipe: Callable[..., Path], synthetic_checkpoint: Standin) -> None:
     name = "bikes"
     weights = synthetic_checkpoint("resnet", "resnet50")
-    folder = run_recipe("specvqgan", name, REFERENCE_CASES["specvqgan"][name], weights=weights)
+    count = 13  # of the 43 recorded embeddings
+    folder = run_recipe("specvqgan", name, 0.6, weights=weights)
     path = folder / "feature_resnet50_dim2048_21.5fps" / f"{name}.pkl"
     features = pickle.loads(path.read_bytes(), encoding="bytes")  # specvqgan/data/vggsound.py
     assert features.shape == (215, 2048) and features.dtype == np.float32
-    assert np.array_equal(features[:43], features[43:86])  # README.md: shorter videos start again
-    own, next_ = (errors(features[start : start + 43, ::EVERY], f"specvqgan/{name}/resnet50") for start in (0, 1))
+    assert np.array_equal(features[:count], features[count : 2 * count])  # README.md: shorter videos start again
+    recorded = f"specvqgan/{name}/resnet50"
+    own, next_ = (errors(features[start : start + count - 1, ::EVERY], recorded, count - 1) for start in (0, 1))
     assert own.max() < 1e-2 and 2 * own.mean() < next_.mean()  # the published code encoded the video again

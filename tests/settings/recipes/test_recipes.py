@@ -173,6 +173,7 @@ def test_files_come_from_the_model_of_the_run(
         assert np.array_equal(np.load(tmp_path / "out" / "mine" / "a.npy"), outcome.features.values["resnet"])
 
 
+@pytest.mark.slow
 def test_skipped_files_are_reported(
     recipe: Path, video: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
