@@ -19,7 +19,7 @@ from support.media_files import write_video
 from support.waiting import wait_until
 from video_features import cut, extract, iter_features, load_features, status
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
+pytestmark = pytest.mark.usefixtures("installed_families")
 on_windows = pytest.mark.skipif(sys.platform != "win32", reason="only Windows has drives and UNC paths")
 GOLDEN = Path(__file__).parents[1] / "golden"
 TIMEOUT_SECONDS = 300
@@ -58,6 +58,7 @@ def read_trace(path):
     return [int(line.split()[1]) for line in path.read_text().splitlines()] if path.exists() else []
 
 
+@pytest.mark.slow
 def test_crash_fails_one_video_and_redirected_output_is_utf8(environment, tmp_path):
     write_gray_video(tmp_path / "videos/a → 视频.avi", CRASHING_LEVEL, frames=64)
     write_gray_video(tmp_path / "videos/b é.avi", 50)
@@ -97,6 +98,7 @@ def test_killed_run_is_resumed(environment, tmp_path):
     assert read_levels(tmp_path / "out") == {"a": 50, "b": 60}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", ["numpy", "parquet", "hdf5", "safetensors", "webdataset"])
 @pytest.mark.parametrize("folder", ["données 视频 🎬", "/".join(["long" * 15] * 5)], ids=["non-ASCII", "over 260"])
 def test_unusual_paths(folder, format, tmp_path):
@@ -106,6 +108,7 @@ def test_unusual_paths(folder, format, tmp_path):
     assert read_levels(out) == {"видео é": 50}
 
 
+@pytest.mark.slow
 @on_windows
 def test_spellings_of_a_drive_path_mean_one_video(tmp_path):
     video = write_gray_video(tmp_path / "a.avi", 50)
@@ -115,6 +118,7 @@ def test_spellings_of_a_drive_path_mean_one_video(tmp_path):
         assert load_features(tmp_path / "out", video=spelling).name == "a"
 
 
+@pytest.mark.slow
 @on_windows
 def test_video_on_another_drive(carphone, tmp_path):
     if carphone.drive == tmp_path.drive:
@@ -123,6 +127,7 @@ def test_video_on_another_drive(carphone, tmp_path):
     assert run_trouble(carphone, tmp_path, extraction_total=2) == ["skipped"]
 
 
+@pytest.mark.slow
 @on_windows
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_unc_paths(format, tmp_path):
@@ -135,6 +140,7 @@ def test_unc_paths(format, tmp_path):
     assert read_levels(share / "out") == read_levels(tmp_path / "out") == {"day 1/a": 50}
 
 
+@pytest.mark.slow
 def test_output_that_another_program_holds_open_is_replaced(tmp_path):
     """Windows refuses until the file is closed, as it soon is by a virus scanner."""
     video = write_gray_video(tmp_path / "a.avi", 50)
@@ -146,6 +152,7 @@ def test_output_that_another_program_holds_open_is_replaced(tmp_path):
     assert read_levels(tmp_path / "out") == {"a": 60}
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "win32", reason="only Windows cannot replace an open file")
 def test_output_that_stays_open_is_reported_and_extracted_later(tmp_path, monkeypatch):
     monkeypatch.setattr("video_features.storage.atomic_write.IN_USE_PAUSES_SECONDS", (0.01,))
@@ -159,6 +166,7 @@ def test_output_that_stays_open_is_reported_and_extracted_later(tmp_path, monkey
     assert read_levels(tmp_path / "out") == {"a": 60}
 
 
+@pytest.mark.slow
 def test_loaded_features_do_not_block_the_next_run(tmp_path):
     video = write_gray_video(tmp_path / "a.avi", 50)
     run_trouble(video, tmp_path / "out")
@@ -168,6 +176,7 @@ def test_loaded_features_do_not_block_the_next_run(tmp_path):
     assert before.tolist() == [[50] * 3] * 2 and read_levels(tmp_path / "out") == {"a": 60}
 
 
+@pytest.mark.slow
 def test_two_viewers_serve_their_own_folders(environment, tmp_path):
     viewers, addresses = [], {}
     try:
@@ -186,11 +195,13 @@ def test_two_viewers_serve_their_own_folders(environment, tmp_path):
             viewer.communicate()
 
 
+@pytest.mark.slow
 def test_outputs_of_a_release_on_linux_are_read():
     (features,) = iter_features(GOLDEN / "earlier/saved", feature="trouble")
     assert features.embeddings.tolist() == [[15.5, 15.5, 100 + 10 * k] for k in range(3)]  # see legacy_outputs.py
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("former_path", ["/home/me/project/videos/a.avi", "Q:\\project\\videos\\a.avi"])
 def test_project_from_another_system_is_resumed_and_cut(former_path, tmp_path):
     write_gray_video(tmp_path / "there/videos/a.avi", 50, frames=25)
