@@ -9,6 +9,7 @@ import test_simulated_cuda as every_family
 import torch
 
 from support import synthetic_weights
+from video_features.models.pwc import modeling_pwc as pwc
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
@@ -27,6 +28,14 @@ def with_synthetic_weights(model):
             if name.endswith(("nl.theta.weight", "nl.phi.weight")):
                 tensor *= 1e-4  # or the softmax of a non-local block saturates, and rounding decides its result
     return model
+
+
+@pytest.fixture(autouse=True)
+def small_cost_volume(monkeypatch):
+    """Compute 9 of PWC-Net's 81 shifts, and repeat them: each is the same three operations, and is traced by itself."""
+    correlation = pwc.correlation
+    monkeypatch.setattr(pwc, "SEARCH_RADIUS", 1)
+    monkeypatch.setattr(pwc, "correlation", lambda first, second: torch.cat([correlation(first, second)] * 9, dim=1))
 
 
 def noise_like(item, rng):

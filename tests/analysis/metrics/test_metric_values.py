@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from support.metric_sets import compare_arrays, metric_values, write_run
 from video_features import compare
+from video_features.analysis.metrics.baseline import BaselineEstimator
 from video_features.analysis.metrics.frechet import extrapolate_to_infinity, frechet_distance
 from video_features.analysis.metrics.moments import Moments
 
@@ -137,8 +138,10 @@ def test_symmetry_permutation_invariance_and_closed_forms(
 
 
 @pytest.mark.slow
-def test_intervals_match_the_variation_between_sets() -> None:
+def test_intervals_match_the_variation_between_sets(monkeypatch: pytest.MonkeyPatch) -> None:
     """A video's ten embeddings are nearly equal: an interval over embeddings would be a third as wide."""
+    # The baselines would take most of the time, and no interval depends on them.
+    monkeypatch.setattr(BaselineEstimator, "estimate", lambda self, metric: {metric.name: 0.0})
     random = np.random.default_rng(0)
 
     def embeddings() -> Any:
