@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import builtins
 import errno
+import io
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -66,3 +67,21 @@ def make_read_only(patch: pytest.MonkeyPatch, folder: Path) -> None:
     patch.setattr(Path, "mkdir", wrap(Path.mkdir, lambda path, *_, **__: not path.exists()))
     for name in ("replace", "unlink"):
         patch.setattr(Path, name, wrap(getattr(Path, name), lambda *_, **__: True))
+
+
+def record_path_calls(patch: pytest.MonkeyPatch, folder: Path) -> list[str]:
+    """Return a list that gets the path of each call in Python that looks up or changes a name below a folder."""
+    paths: list[str] = []
+
+    def wrap(function: Any) -> Any:
+        def recorded(*arguments: Any, **keywords: Any) -> Any:
+            given = [os.fspath(path) for path in arguments[:2] if isinstance(path, (str, os.PathLike))]
+            paths.extend([path for path in given if str(path).startswith(str(folder))][-1:])
+            return function(*arguments, **keywords)
+
+        return recorded
+
+    names = ("stat", "lstat", "open", "scandir", "listdir", "mkdir", "link", "unlink", "replace", "rename", "utime")
+    for module, name in ((builtins, "open"), (io, "open"), *((os, name) for name in names)):
+        patch.setattr(module, name, wrap(getattr(module, name)))
+    return paths

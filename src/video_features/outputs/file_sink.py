@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -60,14 +61,23 @@ class FileSink:
         self._overwrite = overwrite
         self._verify = verify
         self._limits = NameLimits.for_location(root)
+        self._fresh_sidecars = set[str]()
+        self._resolved_folders: dict[str, str] = {}
+
+    def note_fresh(self, name: str, provenance: Provenance) -> None:
+        """Let the next lookup rely on the sidecar of an output that another process has just reported as written."""
+        if not self._verify:
+            self._fresh_sidecars.add(self.record(name, provenance))
 
     def find(self, name: str, provenance: Provenance, extras: ExtraFiles) -> ExistingOutput | None:
         paths = OutputPaths.for_video(name, provenance)
+        is_fresh = paths.sidecar in self._fresh_sidecars
+        self._fresh_sidecars.discard(paths.sidecar)
         metadata = self._read_sidecar(paths)
         if metadata is None:
             return None
         location = self.storage.location(paths.sidecar)
-        return ExistingOutput(location, metadata, partial(self._open, paths, metadata, extras))
+        return ExistingOutput(location, metadata, partial(self._open, paths, metadata, extras, is_fresh))
 
     def find_bare_arrays(self, name: str, provenance: Provenance) -> BareArrays | None:
         paths = OutputPaths.for_video(name, provenance)
@@ -98,7 +108,7 @@ class FileSink:
         arrays = {key: array for key, array in features.arrays().items() if key not in streamed}
         metadata = OutputMetadata.from_json(features.record)
         paths = OutputPaths.for_video(name, metadata.provenance)
-        source = metadata.source.with_relative_path(self.storage.local_path(paths.folder))
+        source = metadata.source.with_relative_path(self._resolve_folder(paths.folder), is_resolved=True)
         metadata = replace(metadata, source=source, arrays=[*streamed, *arrays], gathered=list(streamed))
         paths.check_no_collision(self.storage)  # another process may have written a colliding video meanwhile
 
@@ -110,8 +120,10 @@ class FileSink:
             staged[paths.predictions] = staging.write_text(dump_predictions(features.predictions))
         if staging.preview is not None:
             staged[paths.preview] = staging.preview
-        sizes = {basename(file): path.stat().st_size for file, path in staged.items()}
-        checksums = {basename(file): _checksum_staged_file(path) for file, path in staged.items()}
+        sizes: dict[str, int] = {}
+        checksums: dict[str, str] = {}
+        for file, path in staged.items():
+            sizes[basename(file)], checksums[basename(file)] = _measure_staged_file(path)
         metadata = replace(metadata, bytes=sizes, checksums=checksums, preview_bytes=sizes.get(basename(paths.preview)))
         staged[paths.sidecar] = staging.write_text(metadata.as_text())
 
@@ -119,6 +131,8 @@ class FileSink:
         native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
         native = {file: staged[file] for file in native_files if file in staged}
         self.storage.publish(native | staged, self._list_replaced_files(paths, metadata) - staged.keys())
+        if isinstance(self.root, Path):  # object storage has copied the files
+            staging.forget(staged.values())
         if streamed:  # point the values at the published files
             values: dict[str, Any] = dict(arrays)
             check = partial(check_not_replaced, self.storage, paths, metadata)
@@ -151,6 +165,13 @@ class FileSink:
         load = partial(_load_from_files, self.storage, paths, record, self._format, ExtraFiles())
         return LazyFeatures(load, record, features.predictions)
 
+    def _resolve_folder(self, folder: str) -> str | None:
+        """Return a folder's real path, or None in object storage. Resolving takes a call for each of its parts."""
+        path = self.storage.local_path(folder)
+        if path is not None and folder not in self._resolved_folders:
+            self._resolved_folders[folder] = os.path.realpath(path)
+        return self._resolved_folders.get(folder)
+
     def _read_sidecar(self, paths: OutputPaths) -> OutputMetadata | None:
         """Return None if the sidecar is missing or damaged. Raises OutputError if it is inaccessible or foreign."""
         try:
@@ -170,12 +191,15 @@ class FileSink:
                 raise OutputError(f"{location}: cannot be read ({format_exception(error)}), so it is kept") from error
             return None
 
-    def _open(self, paths: OutputPaths, metadata: OutputMetadata, extras: ExtraFiles) -> SinkResult | None:
+    def _open(
+        self, paths: OutputPaths, metadata: OutputMetadata, extras: ExtraFiles, is_fresh: bool
+    ) -> SinkResult | None:
         names = paths.list_files(metadata, self._format, extras)
         unlisted = (name for name in names if basename(name) not in (metadata.bytes or {}))
         if self.storage.has_fast_size and any(self.storage.size(name) is None for name in unlisted):
             return None  # not damaged: written in another format, or without these extras
-        check_sidecar_output(self.storage, paths, metadata, self._format, extras, verify=self._verify)
+        if not is_fresh:
+            check_sidecar_output(self.storage, paths, metadata, self._format, extras, verify=self._verify)
         record = metadata.as_json()  # shared by both objects, so that it is pickled only once
         load = partial(_load_from_files, self.storage, paths, record, self._format, extras)
         features = LazyFeatures(load, record, reads_predictions=extras.predictions)
@@ -200,9 +224,10 @@ def _is_foreign_json(content: object) -> bool:
     return "shapes" not in content and "weights" not in content
 
 
-def _checksum_staged_file(path: Path) -> str:
+def _measure_staged_file(path: Path) -> tuple[int, str]:
+    """Return a file's size and checksum."""
     with translate_write_errors(path.parent), path.open("rb", buffering=0) as file:
-        return checksum_file(file)
+        return os.fstat(file.fileno()).st_size, checksum_file(file)
 
 
 def _load_from_files(
@@ -252,6 +277,10 @@ class FileStaging(Staging):
 
     def write_text(self, text: str) -> Path:
         return self.write_file(lambda file: file.write(text.encode()))
+
+    def forget(self, renamed: Collection[Path]) -> None:
+        """Do not look for these files when closing."""
+        self._paths = [path for path in self._paths if path not in renamed]
 
     def close(self) -> None:
         for buffer in self._open_buffers:

@@ -233,12 +233,13 @@ class SourceMetadata:
         metadata = cls.from_identity(source.identity, source.segment)
         return replace(metadata, duration_seconds=duration, reader=DECODER_VERSION, **values)
 
-    def with_relative_path(self, folder: Path | str | None) -> SourceMetadata:
+    def with_relative_path(self, folder: Path | str | None, *, is_resolved: bool = False) -> SourceMetadata:
         """Return the metadata for an output in a local `folder`, or with None, in object storage."""
         relative = None
         if folder is not None and Path(self.path).is_absolute():
+            start = folder if is_resolved else os.path.realpath(folder)
             with suppress(ValueError):  # on another drive
-                relative = Path(os.path.relpath(self.path, os.path.realpath(folder))).as_posix()
+                relative = Path(os.path.relpath(self.path, start)).as_posix()
         return replace(self, relative_path=relative)
 
     def as_json(self) -> dict[str, Any]:

@@ -40,7 +40,8 @@ class ProgressObserver(Observer):
     """Displays the progress of a run.
 
     The elapsed time counts from the start of the run. Speed and remaining time exclude model loading and skipped
-    videos, which tqdm's own estimates cannot do, so tqdm only draws the bar.
+    videos, which tqdm's own estimates cannot do, so tqdm only draws the bar. The remaining time includes the pace of
+    other jobs on the same folder.
 
     Args:
         total: The number of videos, if known.
@@ -98,6 +99,9 @@ class ProgressObserver(Observer):
             self._decoding_since = self._started_at
         self._ended_seconds += max((outcome.video_seconds for outcome in outcomes), default=0.0)
         self._update()
+
+    def done_elsewhere(self) -> None:
+        self._num_skipped -= 1  # it counts toward the speed at which the list gets done
 
     def close(self) -> None:
         if self._bar is not None:

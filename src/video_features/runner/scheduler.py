@@ -9,10 +9,12 @@ from collections.abc import Hashable, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache
+from pathlib import Path
 from typing import Any
 
 from ..errors import WriteError
 from ..inputs.videos import Task
+from ..outputs.file_sink import FileSink
 from ..outputs.run_log import LoggedOutcome, RunLog, outcome_to_log_entry
 from ..results import NOT_APPLICABLE, Outcome
 from ..storage.claims import Claim, ClaimManager
@@ -27,7 +29,8 @@ log = logging.getLogger(__name__)
 
 FLUSH_INTERVAL_SECONDS = 1.0  # for outcomes without a claim, such as skipped videos
 MAX_DEFERRED = 256  # tasks that wait for another task of the same name or content
-POLL_SECONDS = 0.5  # between attempts to claim videos that other processes hold
+POLL_SECONDS = 0.5  # between looks at the claims of other processes
+MAX_FIRST_CLAIMS = 8  # per worker until a video is done: a model's first batch may take minutes, to convert or compile
 
 
 class Scheduler:
@@ -35,7 +38,7 @@ class Scheduler:
 
         task -> look up outputs -> claim -> decide -> update or copy -> submit -> log -> release the claim -> yield
                  |                 |
-                 |                 +- held by another process: defer, then look again
+                 |                 +- held by another process: look again once it is logged or released
                  +- nothing to write: log and yield
                  +- perhaps a copy of a video in progress: wait for that one
 
@@ -71,14 +74,19 @@ class Scheduler:
         self._health = RunHealth(decider.provenance, history, shares_videos=claims is not None)
         self._claims_held: dict[str, Claim] = {}  # by task name
         self._running_names: set[str] = set()  # tasks in progress without a claim; a later task may have the same name
-        self._deferred: deque[Task] = deque()  # claimed by another process, or named like a task in progress
+        self._deferred: deque[Task] = deque()  # named like a task in progress, or just renamed
+        self._held_elsewhere: dict[int, tuple[Task, list[Path]]] = {}  # by task index, with the claim files
+        self._shares_folder = False  # whether a claim of another process was met
+        self._polled_at = time.monotonic()
+        self._has_completed = False
+        self._max_first_claims = MAX_FIRST_CLAIMS * len(decider.run.device_names)
         # By task index, if the executor keeps the order: None while running, then the outcomes until they are yielded.
         self._in_progress: dict[int, list[Outcome] | None] = {}
         self._finished_at_start: dict[int, dict[str, Outcome]] = {}  # by task index: what needed no extraction
         self._similarity_keys: dict[int, Hashable] = {}  # by task index: the size and sample of its video
         self._waiting: dict[Hashable, deque[Task]] = {}  # by the key of a task in progress: its possible copies
         self._num_waiting = 0
-        self._released: deque[Task] = deque()  # the similar task before them has finished
+        self._released: deque[Task] = deque()  # the similar task, or the other process, has finished
         self._has_logged_wait = False
         self._pending_entries: list[dict[str, Any]] = []  # for the run log
         self._flushed_at = 0.0
@@ -92,7 +100,7 @@ class Scheduler:
         """
         storage = self._decider.sink.storage
         concurrency = 1 if storage is None else storage.concurrency
-        remaining = map_concurrently(self._look_up, tasks, concurrency)
+        remaining = map_concurrently(self._look_up, self._skip_claimed(tasks), concurrency)
         has_more = True
         try:
             while True:
@@ -103,14 +111,17 @@ class Scheduler:
                         break
                     yield from self._start(*looked_up)
                     yield from self._collect(timeout=0)
+                self._release_held_tasks(may_poll=not has_more)
                 for task in self._take_deferred():
                     yield from self._start(*self._look_up(task))
-                if self._released and self._executor.has_room():
+                if (self._released and self._executor.has_room()) or (has_more and self._accepts_more()):
                     continue
-                if self._executor.is_idle() and not self._deferred and not has_more:
-                    return
-                timeout = POLL_SECONDS if self._deferred else None
-                yield from self._collect(timeout)
+                is_waiting = bool(self._deferred or self._held_elsewhere)
+                if self._executor.is_idle() and not has_more:
+                    if not is_waiting:
+                        return
+                    self._wait_for_others()
+                yield from self._collect(POLL_SECONDS if is_waiting else None)
         finally:
             with ExitStack() as stack:  # runs every callback, in reverse order, even if some raise
                 stack.callback(remaining.close)
@@ -128,10 +139,60 @@ class Scheduler:
     def _accepts_more(self) -> bool:
         if self._released or self._num_waiting >= MAX_DEFERRED:
             return False
+        if not self._has_completed and len(self._claims_held) >= self._max_first_claims:
+            return False
         return self._executor.has_room() and (self._claims is not None or len(self._deferred) < MAX_DEFERRED)
+
+    def _skip_claimed(self, tasks: Iterable[Task]) -> Iterator[Task]:
+        """Set aside the tasks that other processes hold. Each job meets every video, so this has to be cheap."""
+        for task in tasks:
+            if self._claims is not None and self._shares_folder and not self._is_done_elsewhere(task):
+                sidecars = self._decider.list_sidecar_paths(task)
+                if task.error is None and self._claims.is_claimed(sidecars):
+                    self._held_elsewhere[task.index] = task, self._claims.list_claim_files(sidecars)
+                    continue
+                if self._run_log is not None:
+                    self._run_log.read()  # it may have been finished since the last look
+            yield task
+
+    def _is_done_elsewhere(self, task: Task) -> bool:
+        """Return whether the log, as last read, shows that all features were extracted since this run started."""
+        if self._claims is None:
+            return False
+        logged = (self._last_logged(task, name, reread=False) for name in self._decider.provenance)
+        return all(outcome is not None and outcome.is_new and outcome.status == "done" for outcome in logged)
+
+    def _release_held_tasks(self, *, may_poll: bool) -> None:
+        """Queue the tasks that other processes have logged as done and, by polling, those that they no longer hold."""
+        if self._claims is None or not self._held_elsewhere:
+            return
+        live_claims = None
+        if may_poll and self._executor.has_room() and time.monotonic() - self._polled_at >= POLL_SECONDS:
+            self._polled_at = time.monotonic()
+            live_claims = self._claims.poll()
+            if self._run_log is not None:
+                self._run_log.read()
+        for task, claim_files in list(self._held_elsewhere.values()):
+            is_free = live_claims is not None and live_claims.isdisjoint(claim_files)
+            if is_free or self._is_done_elsewhere(task):
+                del self._held_elsewhere[task.index]
+                self._released.append(task)
+
+    def _wait_for_others(self) -> None:
+        if self._claims is None:
+            return
+        if not self._has_logged_wait:
+            log.info("Waiting for videos that other processes are extracting")
+            self._has_logged_wait = True
+        self._observer.waiting()
+        time.sleep(POLL_SECONDS)
 
     def _look_up(self, task: Task) -> tuple[Decision, dict[str, Outcome]]:
         """Return a first decision, with its outcomes if it writes nothing. Runs ahead of the main loop, in threads."""
+        sink = self._decider.sink
+        if isinstance(sink, FileSink) and task.error is None and self._is_done_elsewhere(task):
+            for provenance in self._decider.provenance.values():
+                sink.note_fresh(task.name, provenance)
         decision = self._decider.look_up(task)
         return decision, {} if decision.writes else self._audit(task, self._decider.to_outcomes(decision))
 
@@ -172,12 +233,14 @@ class Scheduler:
         return any(outcome is None or outcome.status != NOT_APPLICABLE for outcome in logged)
 
     def _claim(self, task: Task) -> bool:
-        """Claim a task's outputs, or defer it and return False."""
+        """Claim a task's outputs, or set it aside and return False."""
         if self._claims is None:
             return True
-        claim = self._claims.claim(self._decider.list_sidecar_paths(task))
+        sidecars = self._decider.list_sidecar_paths(task)
+        claim = self._claims.claim(sidecars)
         if claim is None:
-            self._deferred.append(task)
+            self._shares_folder = True
+            self._held_elsewhere[task.index] = task, self._claims.list_claim_files(sidecars)
             return False
         self._claims_held[task.name] = claim
         return True
@@ -248,14 +311,9 @@ class Scheduler:
         return failures
 
     def _take_deferred(self) -> Iterator[Task]:
-        """Yield each deferred task once, while the executor has room. Sleeps first if this process is idle."""
+        """Yield each deferred task once, while the executor has room."""
         while self._released and self._executor.has_room():
             yield self._released.popleft()
-        if self._deferred and self._executor.is_idle() and self._claims is not None:
-            if not self._has_logged_wait:
-                log.info("Waiting for videos that other processes are extracting")
-                self._has_logged_wait = True
-            time.sleep(POLL_SECONDS)
         for _ in range(len(self._deferred)):
             if not self._executor.has_room():
                 return
@@ -263,6 +321,7 @@ class Scheduler:
 
     def _collect(self, timeout: float | None) -> Iterator[Outcome]:
         for completed in self._executor.completed(timeout):
+            self._has_completed = True
             yield from self._report(completed.task, self._merge_outcomes(completed))
 
     def _merge_outcomes(self, completed: Completed) -> list[Outcome]:
@@ -304,6 +363,8 @@ class Scheduler:
         finally:
             if claim is not None:
                 claim.release()
+        if all(outcome.status == "skipped" for outcome in outcomes) and self._is_done_elsewhere(task):
+            self._observer.done_elsewhere()
         self._observer.ended(outcomes)
         yield from self._in_order(task, outcomes)
         if self._run_log is not None and any(outcome.error == WriteError.__name__ for outcome in outcomes):
@@ -325,7 +386,9 @@ class Scheduler:
             return True  # by the run that wrote the outputs
         if outcome.status == "done":
             return False
-        logged = self._last_logged(task, outcome.extractor_name)
+        logged = self._last_logged(task, outcome.extractor_name, reread=False)
+        if logged is None or outcome.status != "skipped" or logged.status not in ("done", "skipped"):
+            logged = self._last_logged(task, outcome.extractor_name)
         if logged is None:
             return False
         if outcome.status == "skipped":
@@ -333,11 +396,11 @@ class Scheduler:
         is_same = logged.status == outcome.status and logged.reason == outcome.reason
         return is_same and (logged.is_new or outcome.status == NOT_APPLICABLE)
 
-    def _last_logged(self, task: Task, name: str) -> LoggedOutcome | None:
+    def _last_logged(self, task: Task, name: str, *, reread: bool = True) -> LoggedOutcome | None:
         if self._run_log is None or not self._run_log.has_read:
             return None
         provenance = self._decider.provenance[name]
-        return self._run_log.get_latest_outcome(provenance.feature, provenance.model_name, task.video)
+        return self._run_log.get_latest_outcome(provenance.feature, provenance.model_name, task.video, reread=reread)
 
     def _flush_log(self) -> None:
         entries, self._pending_entries = self._pending_entries, []

@@ -135,11 +135,13 @@ def translate_write_errors(path: Path) -> Iterator[None]:
         raise WriteError(f"{where}: cannot be written ({error.strerror or error}){hint}") from error
 
 
-def fsync_path(path: Path) -> None:
+def fsync_path(path: Path, *, is_folder: bool | None = None) -> None:
     """Flush a file's data or a folder's entries to disk, where the file system supports it."""
-    if path.is_dir() and os.name != "posix":
+    if is_folder is None:
+        is_folder = path.is_dir()
+    if is_folder and os.name != "posix":
         return
-    descriptor = os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR)
+    descriptor = os.open(path, os.O_RDONLY if is_folder else os.O_RDWR)
     try:
         os.fsync(descriptor)
     except OSError as error:

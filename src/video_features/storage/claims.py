@@ -32,6 +32,7 @@ from .file_lock import file_lock
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.5
+POLLS_PER_LEASE_CHECK = 3  # a check takes about 15 file system calls
 NO_SUCH_PROCESS_ERROR = 87  # Windows: ERROR_INVALID_PARAMETER
 
 
@@ -49,6 +50,8 @@ class ClaimManager:
         self._held = set[Path]()
         self._other_leases: dict[str, SoftFileLease] = {}  # by file name; kept because they track heartbeats
         self._empty_since: dict[Path, float] = {}
+        self._holders: dict[str, str | None] = {}  # lease names by claim file name, as last read, oldest first
+        self._num_polls = 0
         self._takeovers = self._folder.with_name("takeovers.lock")
 
     def claim(self, sidecars: Iterable[Path]) -> Claim | None:
@@ -66,6 +69,42 @@ class ClaimManager:
                 f"claim_seconds={self._lease_seconds:g} differs from that of another process that shares {self._root} "
                 f"({error}); give all processes the same value"
             ) from error
+
+    def is_claimed(self, sidecars: Iterable[Path]) -> bool:
+        """Return whether any of these outputs has a claim file, even one of a dead process."""
+        return any(os.path.lexists(claim_path(self._root, sidecar)) for sidecar in sidecars)
+
+    def poll(self) -> set[Path]:
+        """Return the claim files whose processes seem alive. The others are worth an attempt to `claim`.
+
+        A waiting process calls this regularly, so its cost does not grow with the claims: it lists the folder, reads
+        the new claims and one known claim, and sometimes checks one lease.
+        """
+        with translate_write_errors(self._folder):
+            try:
+                names = {path.name for path in self._folder.iterdir()}
+            except FileNotFoundError:
+                return set()
+            # Leaving out the oldest gets it read again, in case it has changed hands.
+            known = list(self._holders.items())[1:]
+            self._holders = {name: lease for name, lease in known if lease and name in names}
+            for name in names - self._holders.keys():
+                if name.endswith(".claim") and self._folder / name not in self._held:
+                    self._holders[name] = _read_claim(self._folder / name)
+            leases = sorted(names.intersection(self._holders.values()))
+            self._num_polls += 1
+            turn, pause = divmod(self._num_polls, POLLS_PER_LEASE_CHECK)
+            if leases and pause == 1:
+                lease = leases[turn % len(leases)]
+                try:
+                    if self._reap_if_expired(lease):
+                        names.remove(lease)
+                except LeaseSettingsMismatch:  # `claim` reports it
+                    names.remove(lease)
+        return self._held | {self._folder / name for name, lease in self._holders.items() if lease in names}
+
+    def list_claim_files(self, sidecars: Iterable[Path]) -> list[Path]:
+        return [claim_path(self._root, sidecar) for sidecar in sidecars]
 
     def close(self) -> None:
         """Stop the heartbeat. Call this after releasing all claims."""

@@ -105,7 +105,7 @@ class LocalStorage(Storage):
         with translate_write_errors(folder):
             # The last of several files is metadata. It needs no fsync: if it is lost, the output is recomputed.
             for name in others or [last]:
-                fsync_path(files[name])
+                fsync_path(files[name], is_folder=False if others else None)  # a shard may be a folder
             if others:
                 remove_file(self._root / last)  # no commit marker while old and new files mix
             for name in replaced:
@@ -113,14 +113,16 @@ class LocalStorage(Storage):
             for name in others:
                 atomic_replace(files[name], self._root / name)
             if others:
-                fsync_path(folder)  # or new metadata could survive a power failure beside the previous arrays
+                # Or new metadata could survive a power failure beside the previous arrays.
+                fsync_path(folder, is_folder=True)
             atomic_replace(files[last], self._root / last)
 
     def append(self, name: str, lines: bytes) -> None:
         path = self._root / f"{name}.jsonl"
         lock = self._root / ".video_features" / f"{name}.lock"
         with translate_write_errors(path):
-            lock.parent.mkdir(parents=True, exist_ok=True)
+            if not lock.parent.is_dir():
+                lock.parent.mkdir(parents=True, exist_ok=True)
             with file_lock(lock), path.open("ab+") as file:
                 if file.tell() and file.seek(-1, os.SEEK_END) and file.read(1) != b"\n":
                     lines = b"\n" + lines  # the last line was truncated by a kill or a full disk

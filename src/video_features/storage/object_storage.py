@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import inspect
 import logging
 import os
 import posixpath
@@ -80,7 +81,11 @@ class ObjectStorage(Storage):
                     }
             return self._sizes[folder].get(file)
         with self._translate_errors(name), suppress(FileNotFoundError):
-            return int(self._fs.size(self._address(name)))
+            if not hasattr(self._fs, "call_s3"):
+                return int(self._fs.size(self._address(name)))
+            # After a miss, s3fs would make another request, to see if the name is a folder.
+            bucket, _, key = self._address(name).partition("/")
+            return int(self._fs.call_s3("head_object", Bucket=bucket, Key=key, **self._fs.req_kw)["ContentLength"])
         return None
 
     def _update_listing(self, name: str, size: int | None) -> None:
@@ -94,8 +99,16 @@ class ObjectStorage(Storage):
     def read(self, name: str, end: int | None = None) -> bytes:
         if self.has_fast_size and self.size(name) is None:
             raise FileNotFoundError(name)
+        options = self._small_file_options if name.endswith(".json") else {}
         with self._translate_errors(name):
-            return self._fs.cat_file(self._address(name), start=None if end is None else 0, end=end)
+            return self._fs.cat_file(self._address(name), start=None if end is None else 0, end=end, **options)
+
+    @cached_property
+    def _small_file_options(self) -> dict[str, int]:
+        """Newer versions of s3fs first request a file's size, to fetch it in parallel parts."""
+        if hasattr(self._fs, "call_s3") and "max_concurrency" in inspect.signature(self._fs._cat_file).parameters:
+            return {"max_concurrency": 1}
+        return {}
 
     def open(self, name: str) -> IO[bytes]:
         return self._fs.open(self._address(name), "rb")

@@ -47,6 +47,9 @@ class Observer:
     def ended(self, outcomes: Sequence[Outcome]) -> None:
         """A video has finished, with one outcome per feature."""
 
+    def done_elsewhere(self) -> None:
+        """The next video to end is skipped because another process has extracted it during this run."""
+
     def close(self) -> None:
         """The run is over; no events follow."""
 
