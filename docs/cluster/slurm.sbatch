@@ -24,15 +24,25 @@ nodes=($(scontrol show hostnames "$SLURM_JOB_NODELIST"))
 head=${nodes[0]}
 # The address at which the other nodes reach the head. Set HEAD_IP if this is not the head's first address.
 ip=${HEAD_IP:-$(srun --nodes=1 --ntasks=1 -w "$head" hostname --all-ip-addresses | awk '{print $1}')}
-address=$ip:6379
+# Jobs may share a node, so the port follows the job ID. The range is below that of Ray's workers.
+port=$((6380 + SLURM_JOB_ID % 1800))
+address=$ip:$port
 # Slurm gives the GPUs as a number, or as a type and a number: 4 or a100:4.
 gpus=${SLURM_GPUS_PER_TASK:-0}
 export SRUN_CPUS_PER_TASK=$SLURM_CPUS_PER_TASK  # since 22.05, srun does not inherit this from sbatch
 here=(--num-cpus "$SLURM_CPUS_PER_TASK" --num-gpus "${gpus##*:}" --block)
 
 # One Ray per node. --block keeps each step and its processes alive until the job ends.
-srun --nodes=1 --ntasks=1 -w "$head" ray start --head --node-ip-address "$ip" --port=6379 "${here[@]}" &
-for _ in $(seq 60); do ray health-check --address "$address" 2>/dev/null && break; sleep 2; done
+srun --nodes=1 --ntasks=1 -w "$head" ray start --head --node-ip-address "$ip" --port="$port" "${here[@]}" &
+head_step=$!
+deadline=$((SECONDS + 300))
+until ray health-check --address "$address" 2>/dev/null; do
+    if ! kill -0 $head_step 2>/dev/null || [ $SECONDS -gt $deadline ]; then
+        echo "Ray's head did not start at $address" >&2
+        exit 1
+    fi
+    sleep 2
+done
 for node in "${nodes[@]:1}"; do
     srun --nodes=1 --ntasks=1 -w "$node" ray start --address "$address" "${here[@]}" &
 done

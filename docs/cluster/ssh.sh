@@ -16,9 +16,27 @@ if [ ! -e "$RAY_AUTH_TOKEN_PATH" ]; then
 fi
 there="cd '$PWD' && source .venv/bin/activate &&
   export RAY_AUTH_MODE=token RAY_AUTH_TOKEN= RAY_AUTH_TOKEN_PATH='$RAY_AUTH_TOKEN_PATH'"
-everywhere() { for host in $HOSTS; do ssh "$host" "$there && $1" & done; wait; }
+for name in HF_HOME TORCH_HOME; do
+    if [ -n "${!name:-}" ]; then there+=" $name=$(printf %q "${!name}")"; fi
+done
+port=${RAY_PORT:-$((6380 + $$ % 1800))}  # not Ray's default, which another cluster may use
+address=$ip:$port
 
-ray start --head --node-ip-address "$ip" --port=6379 --disable-usage-stats
-trap 'everywhere "ray stop"; ray stop' EXIT
-everywhere "ray start --address $ip:6379 --disable-usage-stats"
-video-features extract "$@" --engine ray --address "$ip:6379"
+# `ray stop` would stop all of your clusters. With --block, each `ray start` stops only its own processes when it ends.
+ray start --head --node-ip-address "$ip" --port="$port" --disable-usage-stats --block &
+head=$!
+trap 'kill $head 2>/dev/null || true' EXIT
+deadline=$((SECONDS + 300))
+until ray health-check --address "$address" 2>/dev/null; do
+    if ! kill -0 $head 2>/dev/null || [ $SECONDS -gt $deadline ]; then
+        echo "Ray's head did not start at $address" >&2
+        exit 1
+    fi
+    sleep 2
+done
+for host in $HOSTS; do
+    # `cat` ends when the connection closes. This script holds the pipe open until it exits.
+    exec {pipe}> >(ssh "$host" "$there && {
+      ray start --address $address --disable-usage-stats --block < /dev/null & cat > /dev/null; kill \$!; wait; }")
+done
+video-features extract "$@" --engine ray --address "$address"

@@ -1,0 +1,20 @@
+#!/bin/bash
+# Run the same command as many single-GPU jobs. They divide the videos through claims in the output folder:
+#   sbatch docs/cluster/slurm-array.sbatch clip --from-list videos.txt -o /shared/features
+# Tasks may start late, be canceled or be requeued. If videos are left at the end, submit the same command again.
+# All nodes must see the environment of this script (`.venv` here), the videos and the outputs.
+#SBATCH --job-name=video-features
+#SBATCH --array=1-16
+#SBATCH --cpus-per-task=8
+#SBATCH --gpus-per-node=1
+#SBATCH --time=24:00:00
+#SBATCH --requeue
+#SBATCH --open-mode=append
+#SBATCH --output=video-features-%A_%a.log
+#SBATCH --signal=B:TERM@120
+set -eu
+source .venv/bin/activate
+# Object storage has no claims. There, add --shard "$SLURM_ARRAY_TASK_ID/16": shards count from 1, like this array,
+# and the list must not change until all of them are done.
+# With `exec`, the command itself gets Slurm's SIGTERM. It then releases its videos and leaves no partial files.
+exec video-features extract "$@"
