@@ -68,7 +68,8 @@ def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_c
     assert outcome.status == "failed" and outcome.files == ()
     assert outcome.reason == (
         f"{video}: too short for r21d: 10 frames, and one embedding needs at least 16 frames; "
-        "tail=pad (--tail pad) repeats the last frame to fill the window"
+        "tail=pad (--tail pad) repeats the last frame to fill the window; "
+        "extraction_total=16 (--extraction-total 16), in place of a frame rate, gives one clip"
     )
     assert not list((tmp_path / "out").rglob("*.npy"))
     (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), extraction_fps=10, stack_size=13)
@@ -201,7 +202,7 @@ def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
         ("s3d", {"resize": "200"}, "resize=200: smaller than the crop of 224x224 pixels"),
         ("s3d", {"crop_size": 208}, "s3d needs a crop_size of at least 209, got 208"),
         ("r21d", {"step_size": 0}, "step_size must be greater than 0, got 0"),
-        ("r21d", {"extraction_total": 5}, "unknown setting of r21d 'extraction_total'"),
+        ("s3d", {"extraction_total": 64, "extraction_fps": 5}, "mutually exclusive"),
         (
             "torchvision_video",
             {"model_name": "r3d"},

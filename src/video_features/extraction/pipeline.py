@@ -26,13 +26,14 @@ from ..outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance,
 from ..results import Features, LazyArrays, Prediction
 from ..runtimes.timing import add_timing
 from ..settings import FeatureSettings
+from ..settings.feature_settings import get_segmentation_settings
 from .sampling.audiovisual_sampler import share_resamplers
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .sampling.keyframe_sampler import build_keyframe_filter
 from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
-from .segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
-from .stream import Stream, check_min_length, count_embeddings, flatten_streams
+from .segmentation import MultiSegmentProcessor, Segmentation, SegmentPooler, build_segmented_frame_filter
+from .stream import Stream, check_min_length, count_dropped_frames, count_embeddings, flatten_streams, suggest_total
 from .time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
 
 REPORT_EVERY_SECONDS = 0.1
@@ -84,6 +85,12 @@ class FeaturePipeline:
             if segmentation is None
             else MultiSegmentProcessor(streams, segmentation, inference)
         )
+        self._poolers: dict[str, SegmentPooler] = {}  # for per=video; segments have their own
+        _, per = get_segmentation_settings(settings)
+        if per and segmentation is None:
+            middle = (sampler.segment.start + self._limit_to_range(sampler.track.end_seconds)) / 2
+            for stream in streams:
+                self._poolers[stream.key] = SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
         self._first_frame_size: tuple[int, int] | None = None
         self._is_transposed = False
         self._last_end: Fraction | None = None  # of the latest sample, in seconds
@@ -138,12 +145,22 @@ class FeaturePipeline:
             return self.error
         try:
             self._append(self._processor.drain())
+            self._store_pooled()
             for check in self._checks.values():
                 check.finish()
             self._source.warnings.finish()
             return self._build_features()
         except Exception as error:
             return self._fail(error)
+
+    @property
+    def dropped_share(self) -> float:
+        """After `end`, the share of the selected frames that follow the last full clip of the video or a segment."""
+        counts = [self.sampler.num_selected]
+        if isinstance(self._processor, MultiSegmentProcessor):
+            counts = self._processor.sample_counts
+        dropped = sum(count_dropped_frames(self._streams, self.sampler, count) for count in counts)
+        return dropped / max(1, sum(counts))
 
     def get_joiner(self, key: str) -> StepJoiner | None:
         """Return the object that `Stream.join` has created for a stream, unless the source is segmented."""
@@ -189,16 +206,33 @@ class FeaturePipeline:
         if too_short:
             drops_tail = self._provenance.settings.get("tail") == "drop"
             hint = f"; tail=pad (--tail pad) {sampler.padding_hint}" if drops_tail else ""
-            warn(f"too short for {self._name}: {too_short} of {total} segments{hint}")
+            warn(f"too short for {self._name}: {too_short} of {total} segments{hint}{suggest_total(streams, sampler)}")
         too_late = total - len(counts)
         if too_late:
             warn(f"after the end of the {sampler.media_type}: {too_late} of {total} segments")
 
     def _append(self, embeddings: KeyedEmbeddings) -> None:
         for key, embedding in embeddings:
-            if self._checks[key].is_finite(len(self._spans[key]), embedding):
-                self._buffers[key].append(embedding.value)
-            self._spans[key].append(embedding.span)
+            if self._poolers:
+                self._poolers[key].add(embedding, self.sampler.segment)
+            else:
+                self._store(key, embedding)
+
+    def _store(self, key: str, embedding: TimedEmbedding) -> None:
+        if self._checks[key].is_finite(len(self._spans[key]), embedding):
+            self._buffers[key].append(embedding.value)
+        self._spans[key].append(embedding.span)
+
+    def _store_pooled(self) -> None:
+        for key, pooler in self._poolers.items():
+            pooled = pooler.result(self.sampler.segment.start, self._limit_to_range(self._last_end))
+            if pooled is not None:
+                self._store(key, pooled)
+
+    def _limit_to_range(self, end: Fraction | None) -> Fraction:
+        """Return the earlier of `end` and the end of the time range, or its start if neither is known."""
+        segment = self.sampler.segment
+        return min((seconds for seconds in (end, segment.end) if seconds), default=segment.start)
 
     def _describe_source(self) -> SourceMetadata:
         metadata = SourceMetadata.from_tracks(self._source, self.sampler.tracks, self._first_frame_size)

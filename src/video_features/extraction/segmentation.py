@@ -197,10 +197,10 @@ class _ActiveSegment:
         self._end = self.segment.start  # the end of the samples received so far
         known_ends = [end for end in (self.segment.end, sampler.track.end_seconds) if end]
         middle = (self.segment.start + min(known_ends, default=0)) / 2
-        self._poolers: dict[str, _SegmentPooler] = {}
+        self._poolers: dict[str, SegmentPooler] = {}
         if per:
             for stream in streams:
-                self._poolers[stream.key] = _SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
+                self._poolers[stream.key] = SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
 
     def shorten(self, segment: Segment) -> None:
         """Replace the segment with one that has the same start, and whose last frame is still to come."""
@@ -264,7 +264,7 @@ def _trim_audio(sample: AudioChunk, segment: Segment) -> AudioChunk | None:
     return AudioChunk(start, end, sample.rate, waveform=waveform, layout=sample.layout, warnings=sample.warnings)
 
 
-class _SegmentPooler:
+class SegmentPooler:
     """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one.
 
     If the time steps differ in length (`is_uneven`), the mean is weighted by the time that each step spends in the

@@ -291,6 +291,25 @@ def count_embeddings(streams: Sequence[Stream], sampler: Sampler, count: int) ->
     return min(stream.count_embeddings(sampler.count_items(count)) for stream in streams)
 
 
+def count_dropped_frames(streams: Sequence[Stream], sampler: Sampler, count: int) -> int:
+    """Return how many of `count` selected frames follow the last full clip, and would be covered by `tail=pad`."""
+    stream = streams[0]
+    if not sampler.can_pad_windows or stream.window.tail != "drop" or count < stream.frames_per_embedding:
+        return 0
+    size = stream.frames_per_embedding
+    step = math.prod(link.window.step for link in stream.chain())
+    last_start = (count - size) // step * step
+    return max(0, count - last_start - max(size, step))  # a gap between clips is intended
+
+
+def suggest_total(streams: Sequence[Stream], sampler: Sampler) -> str:
+    """Return the hint that names `extraction_total` for an input that is too short, if the feature supports it."""
+    if not sampler.can_spread_clip or len(sampler.tracks) > 1:  # audio needs a fixed frame rate
+        return ""
+    total = max(stream.required_items() for stream in streams)
+    return f"; extraction_total={total} (--extraction-total {total}), in place of a frame rate, gives one clip"
+
+
 def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, count: int, where: str = "") -> None:
     """Raise MediaError if `count` frames or audio samples yield no embedding. `where` replaces the range in it."""
     if count_embeddings(streams, sampler, count):
@@ -303,6 +322,8 @@ def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, 
     hint = f"; {sampler.rate_hint}" if sampler.rate_hint else ""
     if count >= min_count(padded=True):
         hint = f"; tail=pad (--tail pad) {sampler.padding_hint}"
+    if count:
+        hint += suggest_total(streams, sampler)
     if not where and sampler.segment != Segment():
         where = f" {sampler.segment.describe()}"
     raise MediaError(

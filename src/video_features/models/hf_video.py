@@ -234,10 +234,10 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
             f"{name} does not declare a number of frames; if it is a video encoder, give stack_size (--stack-size N)"
         )
     fps = settings.extraction_fps
-    if fps is None and traits.fps is not None:
+    if fps is None and settings.extraction_total is None:
+        if traits.fps is None:
+            raise SettingsError(f"the frame rate for {name} is not known: give extraction_fps (--fps FPS)")
         fps = traits.fps(max(2, size))  # TimeSformer's rate would be 0 for a single frame
-    if fps is None:
-        raise SettingsError(f"the frame rate for {name} is not known: give extraction_fps (--fps FPS)")
     pool = settings.pool or ("embedding" if traits.has_text_encoder else "mean")
     return replace(settings, pool=pool, stack_size=size, step_size=settings.step_size or size, extraction_fps=fps)
 

@@ -62,6 +62,7 @@ from ..storage.locations import URL_PREFIX, Location, display_location
 from ..weights.resolve import find_local_weights
 from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
+from .dropped_tails import DroppedTails
 from .engines.base import Observer
 from .engines.executor_factory import check_engine_output_path, choose_executor, get_local_devices, probing_in_worker
 from .prune import check_can_prune, check_folders_have_videos, remove_outputs
@@ -203,6 +204,7 @@ class Job:
         scheduler = Scheduler(self._decider, executor, claims, self._run_log, observer, write_error)
         packer = create_background_packer(self._decider.sink, self._decider.provenance.values(), run.claim_seconds)
         has_saved_settings = write_error is not None
+        tails = DroppedTails()
         with nullcontext() if packer is None else closing(packer):
             for outcome in scheduler.outcomes(self._iter_tasks()):
                 self._has_outcomes = True
@@ -213,11 +215,14 @@ class Job:
                     _print_features(outcome.features)
                 if packer is not None:
                     packer.add(outcome)
+                tails.add(outcome)
                 yield outcome
             if packer is not None:
                 packer.finish()
         if run.streams_list and not run.shard and self._run_log is not None and write_error is None:
             self._run_log.register_end(scheduler.num_ended)
+        if self._recipe is None:  # a recipe follows its benchmark
+            tails.warn()
         if run.prune:
             self._prune()
         self._write_benchmark_files()

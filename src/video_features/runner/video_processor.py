@@ -368,9 +368,8 @@ class VideoInProgress:
             try:
                 with timed("writing"):
                     written = self._decider.sink.write(self.task.name, self._with_identity(result), self.staging[name])
-                return Outcome(
-                    self.task.location, feature, "done", "", written.features, written.files, extractor_name=name
-                )
+                done = Outcome(self.task.location, feature, "done", "", written.features, written.files)
+                return replace(done, extractor_name=name, dropped_share=self.pipelines[name].dropped_share)
             except OutputError as error:
                 result = error
         self.has_device_failed |= is_device_failure(result)

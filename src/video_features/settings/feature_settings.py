@@ -121,10 +121,11 @@ class FeatureSettings:
         "end_seconds. Sampling and windows restart in each segment.",
         metavar="shots|sentences|FILE",
     )
-    per: Literal["shot", "shot-middle", "sentence", "sentence-middle"] | None = processing_setting(
+    per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = processing_setting(
         None,
         "Keep one embedding per shot or segment: the mean (shot) or the middle one (shot-middle). sentence and "
-        "sentence-middle do the same with --segments sentences.",
+        "sentence-middle do the same with --segments sentences. video keeps the mean of each video or listed time "
+        "range.",
     )
 
     def __post_init__(self) -> None:
@@ -133,7 +134,9 @@ class FeatureSettings:
         segments, per = get_segmentation_settings(self)
         if per and str(self.per).startswith("sentence") and segments != "sentences":
             raise SettingsError(f"per={self.per} cannot be combined with segments={segments}; use per={per}")
-        if segments is not None and getattr(self, "preview", False):
+        if per and self.per == "video" and segments in ("shots", "sentences"):
+            raise SettingsError(f"per=video cannot be combined with segments={segments}; use per=shot")
+        if (segments or per) and getattr(self, "preview", False):
             raise SettingsError("preview shows a whole video, so it cannot be combined with segments or per")
 
     @property
@@ -171,9 +174,12 @@ def keep_given_settings(settings: FeatureSettings, given: Iterable[str]) -> Feat
 def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, str | None]:
     """Return `segments` and `per`.
 
-    per=sentence is short for segments=sentences with per=shot, and is returned as that.
+    per=sentence is short for segments=sentences with per=shot, and is returned as that. per=video is returned as
+    per=shot too: without segments, that pools all that is read.
     """
     segments, per = _get_base_setting(settings, "segments"), _get_base_setting(settings, "per")
+    if per == "video":
+        return segments or None, "shot"
     if per and per.startswith("sentence"):
         return segments or "sentences", per.replace("sentence", "shot")
     if per and not segments:

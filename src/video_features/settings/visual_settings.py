@@ -16,6 +16,7 @@ MAX_SMALL_CLIP_FRAMES = 64
 FRAME_SKIPPING_SETTINGS = ("keyframes", "min_gap_seconds", "max_gap_seconds", "min_change")
 DEFAULT_MIN_GAP_SECONDS = 1.0
 DEFAULT_MAX_GAP_SECONDS = 10.0
+RATE_AND_TOTAL_MESSAGE = "extraction_fps and extraction_total are mutually exclusive: give only one of them"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -243,7 +244,7 @@ class FrameSettings(VisualSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.extraction_fps is not None and self.extraction_total is not None:
-            raise SettingsError("extraction_fps and extraction_total are mutually exclusive: give only one of them")
+            raise SettingsError(RATE_AND_TOTAL_MESSAGE)
         gaps = get_keyframe_gaps(self)
         if gaps is None:
             for name in ("min_gap_seconds", "max_gap_seconds"):
@@ -320,10 +321,32 @@ class ClipSettings(VisualSettings):
         "With pad, the file NAME_padded_frames holds the number of repeated frames per clip.",
         changes_model=False,
     )
+    extraction_total: int | None = processing_setting(
+        None,
+        "Number of frames to sample, evenly spaced over the video or segment, in place of a frame rate. As many as "
+        "stack_size give one clip.",
+        metavar="N",
+        bounds=EXTRACTION_TOTAL_BOUNDS,
+    )
 
     def __post_init__(self) -> None:
         super().__post_init__()
         check_tail(self)  # a plug-in may redeclare `tail` as `str`
+        if get_extraction_total(self) is not None and self.extraction_fps is not None:
+            if self.extraction_fps != self.__dataclass_fields__["extraction_fps"].default:
+                raise SettingsError(RATE_AND_TOTAL_MESSAGE)
+            object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
+
+
+def has_clip_total(settings: Any) -> bool:
+    """Return whether a settings object or class has the `extraction_total` of clips, and not a plug-in's own."""
+    declared = settings.__dataclass_fields__.get("extraction_total")
+    return declared is ClipSettings.__dataclass_fields__["extraction_total"]
+
+
+def get_extraction_total(settings: Any) -> int | None:
+    """Return `extraction_total`, or None if it is not set or the feature has no such setting."""
+    return settings.extraction_total if isinstance(settings, FrameSettings) or has_clip_total(settings) else None
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

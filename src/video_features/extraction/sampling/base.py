@@ -36,6 +36,7 @@ class Sampler:
     fps: Fraction  # items per second; the source's average rate if every frame is selected
     pads_tail = False  # whether the sampler pads the last window itself
     can_pad_windows = False  # whether `tail=pad` applies to windows of the selected items
+    can_spread_clip = False  # whether setting `extraction_total` would fill a window from a short video
     has_uneven_steps = False  # whether an item may stand for many others, and lasts as long as all of them
     # Phrases for messages:
     media_type: ClassVar[str] = "video"

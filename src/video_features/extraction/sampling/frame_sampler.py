@@ -14,8 +14,8 @@ from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import ConstantRate, as_fraction, rate_for_total
 from ...media.timeline.segments import Segment, format_seconds
 from ...media.timestamps import FrameTimes, GapFinder, TimestampFaults
-from ...settings import ClipSettings, FrameSettings, VisualSettings
-from ...settings.visual_settings import get_min_change
+from ...settings import ClipSettings, VisualSettings
+from ...settings.visual_settings import get_extraction_total, get_min_change, has_clip_total
 from .base import Sampler
 from .change_filter import ChangeFilter
 
@@ -59,7 +59,8 @@ class FrameSampler(Sampler):
         self._early_ticks = range(0)  # ticks in the segment that wait for its first frame
         self._has_all_ticks = False
         self.can_pad_windows = isinstance(settings, ClipSettings)
-        self._total = settings.extraction_total if isinstance(settings, FrameSettings) else None
+        self._total = get_extraction_total(settings)
+        self.can_spread_clip = has_clip_total(settings) and self._total is None
         rate = settings.extraction_fps
         self._requested_fps = None if rate is None or track.is_picture else as_fraction(rate)
         self._read_frame_times = read_frame_times

@@ -97,6 +97,8 @@ class PeAudioVideo(TransformersModel):
 
     def configure(self, settings: Any) -> Any:
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
+        if settings.extraction_total is not None and settings.modality != "video":
+            raise SettingsError("extraction_total does not apply to audio; remove it, or give --modality video")
         size = settings.stack_size or 1
         fps = settings.extraction_fps or FPS
         self.window = Window(size, settings.step_size or size, settings.tail)
@@ -110,7 +112,7 @@ class PeAudioVideo(TransformersModel):
             )
         self.dimension = info["width"]
         self.transform, self.collate = _get_input_functions(self.checkpoint, info, settings.modality)
-        return replace(settings, extraction_fps=fps, step_size=self.window.step)
+        return replace(settings, extraction_fps=None if settings.extraction_total else fps, step_size=self.window.step)
 
     def get_stream_fields(self) -> dict[str, Any]:
         window = Window() if self.settings.modality == "audio" else self.window

@@ -1,0 +1,36 @@
+"""The warning of a run in which much of the footage follows the last full clip of its video, and is not embedded."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+
+from ..results import Outcome
+
+log = logging.getLogger(__name__)
+
+LARGE_SHARE = 0.2
+MIN_DROPPED_SECONDS = 2.0  # in the whole run; less is not worth a warning
+
+
+class DroppedTails:
+    """Sums, for each extractor, the seconds of video that a run has read, and those that `tail=drop` has omitted."""
+
+    def __init__(self) -> None:
+        self._read: defaultdict[str, float] = defaultdict(float)
+        self._dropped: defaultdict[str, float] = defaultdict(float)
+
+    def add(self, outcome: Outcome) -> None:
+        if outcome.status == "done":
+            name = outcome.extractor_name or outcome.feature
+            self._read[name] += outcome.video_seconds
+            self._dropped[name] += outcome.video_seconds * outcome.dropped_share
+
+    def warn(self) -> None:
+        for name, dropped in self._dropped.items():
+            if dropped >= max(MIN_DROPPED_SECONDS, LARGE_SHARE * self._read[name]):
+                message = (
+                    "%s: %.0f%% of the footage follows the last full clip of its video or segment, and has no "
+                    "embedding; to cover it, extract with tail=pad (--tail pad) into a new folder"
+                )
+                log.warning(message, name, 100 * dropped / self._read[name])

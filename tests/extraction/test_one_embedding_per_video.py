@@ -1,0 +1,141 @@
+"""`per="video"`, `extraction_total` for clips, and the warning about dropped tails. A frame's level is its index."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from plugins import colour
+from support.media_files import write_audio, write_video
+from video_features import SettingsError, Video, extract, load_features, plan, search
+from video_features.models import registry
+from video_features.models.base import ClipModel
+from video_features.settings import ClipSettings, setting
+from video_features.weights import Weights
+
+FRAMES = np.arange(120, dtype=np.uint8)[:, None, None, None].repeat(3, axis=3)  # 12 s at 10 fps
+
+
+class Levels(ClipModel):
+    """The level of each of a clip's four frames."""
+
+    name = "levels"
+    dimension = 4
+    clip_length = 4
+    weights = Weights(path=Path(__file__))
+
+    class Settings(ClipSettings):
+        extraction_fps: float | None = setting(1.0, "Frames per second.")
+
+    def transform(self, frame: Any) -> Any:
+        return frame[:1, :1, :1].astype(np.float32)
+
+    def build_model(self, checkpoint: Path) -> Any:
+        from torch import nn
+
+        return nn.Flatten()
+
+
+@pytest.fixture(autouse=True)
+def families(installed_families: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    modules = {**registry._modules(), "levels": __name__}
+    monkeypatch.setattr(registry, "_modules", lambda: modules)
+
+
+def run(feature: str, video: Any = FRAMES, **settings: Any) -> Any:
+    """Return the features, after checking that a dry run predicts their shape."""
+    settings = {"source_fps": 10, "runtime": "torch", **settings}
+    (planned,) = plan(video, feature, **settings)
+    (outcome,) = extract(video, feature, **settings)
+    assert outcome.features is not None, outcome.reason
+    assert planned.shapes[feature] == outcome.features.shapes
+    return outcome.features
+
+
+@pytest.mark.parametrize(
+    ("feature", "video", "settings", "level", "times"),
+    [
+        ("colour", FRAMES, {}, 59.5, (0, 12)),
+        ("colour", FRAMES[:53], {"extraction_fps": 1}, np.mean([4, 14, 24, 34, 44]), (0, 5.3)),
+        ("colour", Video(FRAMES, 2, 4), {}, 29.5, (2, 4)),
+        ("colour", Video(FRAMES, 10, 99), {}, 109.5, (10, 12)),
+        ("levels", FRAMES, {}, np.mean([4, 44, 84]), (0, 12)),
+    ],
+)
+def test_per_video_is_the_mean(feature: str, video: Any, settings: Any, level: float, times: Any) -> None:
+    features = run(feature, video, per="video", **settings)
+    assert features.embeddings[:, 0] == pytest.approx([level])
+    assert (*features.start_seconds, *features.end_seconds) == pytest.approx(times)
+
+
+def test_per_video_weights_uneven_steps_by_their_duration() -> None:
+    frames = np.repeat(np.array([0, 200], np.uint8), [30, 10])[:, None, None, None] * np.ones((16, 16, 3), np.uint8)
+    assert run("colour", frames, per="video", min_change=0.1).embeddings[:, 0] == pytest.approx([50])
+
+
+def test_per_video_keeps_unit_length(monkeypatch: pytest.MonkeyPatch) -> None:
+    colour.change_stream(monkeypatch, is_normalized=True)
+    mean = np.array([59.5, 59.5, 59.5, 1, 1])
+    assert run("colour", per="video").embeddings[0] == pytest.approx(mean / np.linalg.norm(mean))
+
+
+def test_per_video_pools_audio(tmp_path: Path) -> None:
+    audio = write_audio(tmp_path / "a.wav", np.repeat(np.array([0, 16384], np.int16), 8000)[:, None])
+    pooled = run("loudness", audio, per="video")
+    assert pooled.embeddings[0] == pytest.approx(run("loudness", audio).embeddings.mean(axis=0))
+    assert (*pooled.start_seconds, *pooled.end_seconds) == (0, 1)
+
+
+@pytest.mark.parametrize("format", ["numpy", "pickle", "safetensors", "parquet", "lance", "hdf5", "webdataset"])
+def test_pooled_clips_are_saved_resumed_and_searched(format: str, tmp_path: Path) -> None:
+    video = write_video(tmp_path / "a.mp4", [np.full((16, 16, 3), 100, np.uint8)] * 25)
+    settings = {"per": "video", "extraction_total": 8, "on_extraction": format, "output_path": tmp_path / "out"}
+    for status in ("done", "skipped"):
+        assert [outcome.status for outcome in extract(video, "levels", runtime="torch", **settings)] == [status]
+    assert load_features(tmp_path / "out").embeddings == pytest.approx(np.full((1, 4), 100), abs=2)
+    assert [(hit.start_seconds, hit.end_seconds) for hit in search(tmp_path / "out", like="a.mp4")] == [(0, 1)]
+
+
+def test_per_video_is_refused_with_shots() -> None:
+    with pytest.raises(SettingsError, match="per=video cannot be combined with segments=shots"):
+        run("colour", per="video", segments="shots")
+
+
+@pytest.mark.parametrize(
+    ("video", "total", "clips"),
+    [
+        (FRAMES[:20], 4, [[2, 7, 12, 17]]),  # the middle of each quarter
+        (FRAMES[:40], 8, [[2, 7, 12, 17], [22, 27, 32, 37]]),
+        (FRAMES[:2], 4, [[0, 0, 1, 1]]),
+        (Video(FRAMES, 2, 4), 4, [[22, 27, 32, 37]]),
+    ],
+)
+def test_a_total_spreads_clips_over_the_video(video: Any, total: int, clips: Any) -> None:
+    assert run("levels", video, extraction_total=total).embeddings == pytest.approx(np.array(clips), abs=1)
+
+
+def test_a_total_gives_each_segment_a_clip(tmp_path: Path) -> None:
+    (table := tmp_path / "parts.csv").write_text("path,start_seconds,end_seconds\narray,0,0.4\narray,2,4\n")
+    assert run("levels", extraction_total=4, segments=table).embeddings.tolist() == [[0, 1, 2, 3], [22, 27, 32, 37]]
+
+
+def test_a_shared_total_applies_only_to_the_per_frame_models() -> None:
+    frames, clips = extract(FRAMES, "colour,levels", source_fps=10, extraction_total=2, runtime="torch")
+    assert (len(frames.features), len(clips.features)) == (2, 3)
+    assert "extraction_total" not in clips.features.record["settings"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "settings", "share"),
+    [(7, {}, "43%"), (7, {"per": "video"}, "43%"), (9, {}, ""), (7, {"tail": "pad"}, ""), (7, {"step_size": 8}, "")],
+)
+def test_large_dropped_tails_are_reported_once(
+    seconds: int, settings: Any, share: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    videos = [FRAMES[: 10 * seconds], FRAMES[1 : 10 * seconds + 1]]
+    assert len(list(extract(videos, "levels", source_fps=10, runtime="torch", **settings))) == 2
+    warnings = [message for message in caplog.messages if "--tail pad" in message]
+    assert [message.split()[1] for message in warnings] == ([share] if share else [])
