@@ -84,7 +84,7 @@ def test_merged_hits_are_separate_peaks_that_keep_the_order_of_videos() -> None:
         inside = scores[int(name), int(start) : int(end)]
         assert (hit.score, hit.best_seconds) == pytest.approx((inside.max(), start + inside.argmax() + 0.5), abs=1e-6)
     assert all(first.score >= second.score for first, second in pairwise(hits))
-    assert all(first[0] != second[0] or first[2] < second[1] for first, second in pairwise(sorted(ranges(hits))))
+    assert all(first[0] != second[0] or first[2] <= second[1] for first, second in pairwise(sorted(ranges(hits))))
     order = list(dict.fromkeys(int(name) for name, _, _ in ranges(hits)))
     assert order == np.argsort(-scores.max(axis=1))[: len(order)].tolist()
     assert search("out", "5", top=7) == hits[:7]
@@ -98,7 +98,32 @@ def test_neighboring_seconds_are_merged_and_slopes_are_no_hits() -> None:
 
 def test_hits_do_not_span_time_that_was_not_extracted_nor_the_end_of_the_video() -> None:
     write("a", with_scores(0, 0.9, 0.89, 0.88, 0.87), [(0, 1), (1, 2), (2, 3), (60, 61), (61, 62)], seconds=61.2)
-    assert ranges(search("out", "0")) == [("a", 1, 3), ("a", 60, 61.2)]
+    assert ranges(search("out", "0", min_score=0.1)) == [("a", 1, 3), ("a", 60, 61.2)]
+
+
+@pytest.mark.parametrize("fps", [1, 4, 30])
+def test_a_scene_is_one_hit_and_an_event_stays_short_at_any_rate(fps: int) -> None:
+    """At 30 fps, the scene spans several chunks of embeddings."""
+    scene = [0.3, 0.29, 0.29, 0.24, 0.29, 0.28, 0.29, 0.29, 0.29, 0.29]  # with a brief dip
+    event = [0.2, 0.21, 0.2, 0.2, 0.28, 0.27, 0.2, 0.2, 0.21, 0.2]
+    times = np.stack([np.arange(10 * fps), np.arange(10 * fps) + 1], axis=1) / fps
+    for name, scores in {"scene": scene, "event": event}.items():
+        write(name, with_scores(*np.repeat(scores, fps)), times)
+    expected = [("scene", 0, 10), ("event", 4, 6)]
+    assert ranges(search("out", "0")) == expected
+    write("unrelated", with_scores(*[-0.5] * 100))
+    assert ranges(search("out", "0", min_score=0)) == expected
+
+
+def test_a_hit_ends_at_a_cut_even_if_the_score_stays() -> None:
+    write("a", np.vstack([with_scores(0.3, 0.3, 0.3), with_scores(0.29, 0.29) * np.where(np.arange(32), -1, 1)]))
+    assert ranges(search("out", "0")) == [("a", 0, 3), ("a", 3, 5)]
+
+
+def test_hits_of_overlapping_clips_do_not_overlap() -> None:
+    write("a", RANDOM[0, :40] + 2, [(start, start + 4) for start in range(40)])
+    found = sorted(ranges(search("out", "0", top=40)))
+    assert len(found) > 1 and all(first[2] <= second[1] for first, second in pairwise(found))
 
 
 @pytest.mark.parametrize(
@@ -106,7 +131,7 @@ def test_hits_do_not_span_time_that_was_not_extracted_nor_the_end_of_the_video()
 )
 def test_a_long_time_step_is_one_hit_with_the_time_of_its_frame(settings: dict[str, Any], frame: float) -> None:
     write("a", with_scores(0, 0.9, 0), [(0, 10), (10, 70), (70, 71)], settings=settings)
-    (hit,) = search("out", "0")
+    (hit,) = search("out", "0", min_score=0.1)
     assert (hit.start_seconds, hit.end_seconds, hit.best_seconds) == (10, 70, frame)
 
 
@@ -121,11 +146,11 @@ def test_a_moment_has_the_time_steps_with_their_midpoint_in_it(time: str, steps:
 
 
 def test_a_selection_in_the_viewer_has_the_same_time_steps_as_a_moment() -> None:
-    write("a", np.eye(32)[:5])
+    write("a", np.eye(32)[:5])  # each step is a scene of its own
     with serving(Path("out")) as address:
-        for query, expected in {"start=1.5&end=3.5": (2, 4), "start=2.9&end=2.9": (2, 3)}.items():
-            best = fetch_when_indexed(address, f"api/features/0/search?{query}")["spans"][0]
-            assert (best["start"], best["end"]) == expected
+        for query, expected in {"start=1.5&end=3.5": [2, 3], "start=2.9&end=2.9": [2]}.items():
+            spans = fetch_when_indexed(address, f"api/features/0/search?{query}")["spans"]
+            assert [span["start"] for span in spans if span["score"] > 0.1] == expected
 
 
 def test_a_moment_weights_long_time_steps_by_their_seconds_inside_it() -> None:

@@ -101,9 +101,6 @@ class Block:
         """Multiply the differences between the embeddings and their centers, (n, D), by a matrix (D, K)."""
         return _dot_residuals(self.rows, matrix)
 
-    def get_chunk_seconds(self) -> Seconds:
-        return np.add.reduceat(_to_weights(self.rows["start"], self.rows["end"]), self.first_rows)
-
 
 class IndexedOutput:
     """One output in the index cache, which it is added to if need be. Reading raises OutputError if that fails."""

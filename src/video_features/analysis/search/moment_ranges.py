@@ -1,0 +1,110 @@
+"""Decide the time range of each hit from its own video: the scores over time, and where the embeddings change.
+
+A video is split into scenes at cuts and at gaps in time. Within its scene, a peak extends on each side to where the
+area between the scores and a threshold below the peak is largest. It thus bridges a brief dip, but not a long one:
+
+    scores    ▁ ▁ ▇ █ ▇ ▄ ▇ ▇ ▂ ▂ ▂ ▂ ▆ ▂ | ▅ ▅ ▅        | is a cut
+    hits          └────1────┘         2     └─3─┘
+
+The constants were chosen on the tuning half of benchmarks/moments.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+
+from ...results import Features
+from ...results.vectors import Vectors
+from .indexed_output import MIN_STEP_SECONDS, Seconds, get_step_times, iter_unit_vectors
+
+CUT_SIMILARITY = 0.8  # neighboring embeddings with a lower cosine are in different scenes
+MAX_GAP_SECONDS = 1.0  # and so are time steps that are further apart
+PEAK_SECONDS = 1.0  # a peak's level is its mean score over this time, as denser sampling finds higher outliers
+MIN_DROP = 0.04  # from that level to the threshold
+DROP_RATIO = 0.125  # of the level, if that is more: images and examples score far higher than texts, and vary more
+TIME_TOLERANCE = 1e-6
+
+Scores = npt.NDArray[np.float32]
+Mask = npt.NDArray[np.bool_]
+StepRange = tuple[int, float, float]  # the best step, and the start and end in seconds
+
+
+@dataclass(frozen=True)
+class ScoredSteps:
+    """The time steps of one output, with their cosine similarity to a query.
+
+    Attributes:
+        scores: (N,). An embedding that is zero or not finite scores −inf.
+        joins_next: (N − 1,). Whether a step is in the same scene as the next one.
+    """
+
+    scores: Scores
+    starts: Seconds
+    ends: Seconds
+    joins_next: Mask
+
+    @classmethod
+    def compute(cls, features: Features, direction: Vectors) -> ScoredSteps:
+        scores = np.empty(len(features), np.float32)
+        to_previous = np.empty(len(features), np.float32)  # the cosine of each embedding with the one before
+        previous = np.zeros_like(direction)
+        for steps, vectors in iter_unit_vectors(features):
+            scores[steps] = np.where(vectors.any(axis=1), vectors @ direction, -np.inf)
+            to_previous[steps][0] = vectors[0] @ previous
+            to_previous[steps][1:] = np.einsum("nd,nd->n", vectors[1:], vectors[:-1])
+            previous = vectors[-1]
+        starts, ends = get_step_times(features)
+        is_continuous = (starts[1:] >= starts[:-1]) & (starts[1:] <= ends[:-1] + MAX_GAP_SECONDS)
+        return cls(scores, starts, ends, is_continuous & (to_previous[1:] >= CUT_SIMILARITY))
+
+    def iter_steps(self) -> Iterator[StepRange]:
+        """Yield each time step, best first."""
+        for step in self._sort_steps(np.isfinite(self.scores)):
+            yield step, self.starts[step], self.ends[step]
+
+    def iter_moments(self) -> Iterator[StepRange]:
+        """Yield the range of each peak, best first. The ranges do not overlap, and touch only at cuts."""
+        scores, joins_next = self.scores, self.joins_next
+        is_peak = np.isfinite(scores)
+        is_peak[:-1] &= ~joins_next | (scores[:-1] >= scores[1:])
+        is_peak[1:] &= ~joins_next | (scores[1:] >= scores[:-1])
+        scenes = np.concatenate([[0], np.cumsum(~joins_next)])
+        is_free = np.ones(len(scores), bool)
+        for peak in self._sort_steps(is_peak):
+            if not is_free[peak]:
+                continue
+            scene_start, scene_stop = np.searchsorted(scenes, [scenes[peak], scenes[peak] + 1]).tolist()
+            lowest = peak - _count_leading(is_free[scene_start:peak][::-1])
+            stop = peak + _count_leading(is_free[peak:scene_stop])
+            first, last = self._extend_peak(peak, slice(lowest, stop))
+            touches_better_hit = (first == lowest and lowest > scene_start) or (last + 1 == stop and stop < scene_stop)
+            start, end = self.starts[first], self.ends[first : last + 1].max()
+            is_free[first : last + 1] = False
+            if not touches_better_hit:  # or else it is only that hit's slope
+                is_free &= (self.starts > end - TIME_TOLERANCE) | (self.ends < start + TIME_TOLERANCE)
+                yield peak, start, end
+
+    def _extend_peak(self, peak: int, within: slice) -> tuple[int, int]:
+        """Return the first and the last step of a peak's range."""
+        scores, starts, ends = self.scores[within], self.starts[within], self.ends[within]
+        position = peak - within.start
+        middles = (starts + ends) / 2
+        level = scores[np.abs(middles - middles[position]) <= PEAK_SECONDS / 2 + TIME_TOLERANCE].mean()
+        threshold = level - max(MIN_DROP, DROP_RATIO * level)
+        areas = (scores - threshold) * np.maximum(ends - starts, MIN_STEP_SECONDS)
+        before = np.cumsum(areas[position::-1]).argmax()
+        after = np.cumsum(areas[position:]).argmax()
+        return peak - int(before), peak + int(after)
+
+    def _sort_steps(self, is_wanted: Mask) -> Iterator[int]:
+        steps = np.flatnonzero(is_wanted)
+        return map(int, steps[np.argsort(-self.scores[steps], kind="stable")])
+
+
+def _count_leading(mask: Mask) -> int:
+    """Return the number of true values before the first false one."""
+    return len(mask) if mask.all() else int(mask.argmin())
