@@ -8,6 +8,7 @@ Besides the footage of scikit-video, `quality` needs the sample videos of Debian
 from __future__ import annotations
 
 import gzip
+import os
 import sys
 import tempfile
 from pathlib import Path
@@ -19,7 +20,8 @@ import numpy as np
 import video_features
 
 SIGLIP, RESNET = "google/siglip-base-patch16-224", "resnet18.a1_in1k"
-OPENCV_DOC = Path("/usr/share/doc/opencv-doc")
+DEBIAN_ROOT = Path(os.environ.get("DEBIAN_ROOT", "/"))  # where the packages are installed or unpacked
+OPENCV_DOC = DEBIAN_ROOT / "usr/share/doc/opencv-doc"
 BASELINE = "--fps 1"
 QUALITY_OPTIONS = (
     BASELINE,
