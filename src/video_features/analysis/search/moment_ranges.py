@@ -23,7 +23,7 @@ from .indexed_output import MIN_STEP_SECONDS, Seconds, get_step_times, iter_unit
 
 CUT_SIMILARITY = 0.8  # neighboring embeddings with a lower cosine are in different scenes
 MAX_GAP_SECONDS = 1.0  # and so are time steps that are further apart
-PEAK_SECONDS = 1.0  # a peak's level is its mean score over this time, as denser sampling finds higher outliers
+PEAK_SECONDS = 1.0  # a peak's level is its median score over this time, as denser sampling finds higher outliers
 MIN_DROP = 0.04  # from that level to the threshold
 DROP_RATIO = 0.125  # of the level, if that is more: images and examples score far higher than texts, and vary more
 TIME_TOLERANCE = 1e-6
@@ -93,7 +93,7 @@ class ScoredSteps:
         scores, starts, ends = self.scores[within], self.starts[within], self.ends[within]
         position = peak - within.start
         middles = (starts + ends) / 2
-        level = scores[np.abs(middles - middles[position]) <= PEAK_SECONDS / 2 + TIME_TOLERANCE].mean()
+        level = float(np.median(scores[np.abs(middles - middles[position]) <= PEAK_SECONDS / 2 + TIME_TOLERANCE]))
         threshold = level - max(MIN_DROP, DROP_RATIO * level)
         areas = (scores - threshold) * np.maximum(ends - starts, MIN_STEP_SECONDS)
         before = np.cumsum(areas[position::-1]).argmax()
