@@ -227,8 +227,9 @@ class Job:
             self._prune()
         self._write_benchmark_files()
         # Listing the outputs would be out of proportion for one video, or for a list of them in object storage.
+        # Nor should each of many jobs do it.
         is_large_run = bool(self._folders) or (isinstance(self.root, Path) and (self.total or 0) > 1)
-        if is_large_run and self.root is not None and scheduler.has_local_videos:
+        if is_large_run and self.root is not None and scheduler.has_local_videos and not scheduler.shares_folder:
             try:
                 self.num_missing = count_missing(open_run_index(run, self.features), self.features)
             except VideoFeaturesError as error:

@@ -76,7 +76,7 @@ class Scheduler:
         self._running_names: set[str] = set()  # tasks in progress without a claim; a later task may have the same name
         self._deferred: deque[Task] = deque()  # named like a task in progress, or just renamed
         self._held_elsewhere: dict[int, tuple[Task, list[Path]]] = {}  # by task index, with the claim files
-        self._shares_folder = False  # whether a claim of another process was met
+        self.shares_folder = False  # whether a claim of another process was met
         self._polled_at = time.monotonic()
         self._has_completed = False
         self._max_first_claims = MAX_FIRST_CLAIMS * len(decider.run.device_names)
@@ -146,7 +146,7 @@ class Scheduler:
     def _skip_claimed(self, tasks: Iterable[Task]) -> Iterator[Task]:
         """Set aside the tasks that other processes hold. Each job meets every video, so this has to be cheap."""
         for task in tasks:
-            if self._claims is not None and self._shares_folder and not self._is_done_elsewhere(task):
+            if self._claims is not None and self.shares_folder and not self._is_done_elsewhere(task):
                 sidecars = self._decider.list_sidecar_paths(task)
                 if task.error is None and self._claims.is_claimed(sidecars):
                     self._held_elsewhere[task.index] = task, self._claims.list_claim_files(sidecars)
@@ -239,7 +239,7 @@ class Scheduler:
         sidecars = self._decider.list_sidecar_paths(task)
         claim = self._claims.claim(sidecars)
         if claim is None:
-            self._shares_folder = True
+            self.shares_folder = True
             self._held_elsewhere[task.index] = task, self._claims.list_claim_files(sidecars)
             return False
         self._claims_held[task.name] = claim

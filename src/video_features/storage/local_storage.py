@@ -121,12 +121,11 @@ class LocalStorage(Storage):
         path = self._root / f"{name}.jsonl"
         lock = self._root / ".video_features" / f"{name}.lock"
         with translate_write_errors(path):
-            if not lock.parent.is_dir():
+            try:
+                _append_lines(path, lock, lines)
+            except FileNotFoundError:
                 lock.parent.mkdir(parents=True, exist_ok=True)
-            with file_lock(lock), path.open("ab+") as file:
-                if file.tell() and file.seek(-1, os.SEEK_END) and file.read(1) != b"\n":
-                    lines = b"\n" + lines  # the last line was truncated by a kill or a full disk
-                file.write(lines)
+                _append_lines(path, lock, lines)
 
     def read_appended(self, name: str, start: int) -> bytes:
         try:
@@ -152,6 +151,13 @@ class LocalStorage(Storage):
             with _leaving_for_next_run():
                 if _stat(self._root / name) == stat:
                     (self._root / name).unlink()
+
+
+def _append_lines(path: Path, lock: Path, lines: bytes) -> None:
+    with file_lock(lock), path.open("ab+") as file:
+        if file.tell() and file.seek(-1, os.SEEK_END) and file.read(1) != b"\n":
+            lines = b"\n" + lines  # the last line was truncated by a kill or a full disk
+        file.write(lines)
 
 
 @contextmanager
