@@ -410,5 +410,8 @@ def _describe_changes(counts: Mapping[str, int]) -> str:
     if counts["pruned"]:
         changes.append("pruned")
     text = ", ".join(f"{counts[change]} {change}" for change in changes)
-    note = "; the outputs of missing videos are kept until `extract --prune` is run on their folder"
+    note = (
+        "; `extract --prune` on their folder removes the outputs of missing videos, "
+        "unless their place cannot be read or an identical file has no outputs yet"
+    )
     return f"videos: {text}{note if counts['missing'] else ''}"
