@@ -504,7 +504,9 @@ def test_one_frame_has_no_flow(quick_raft: Callable[..., Extractor]) -> None:
 def test_tail_pad_is_suggested_only_if_it_helps(synthetic_checkpoint: Standin) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, weights=weights, device="cpu")
-    with pytest.raises(MediaError, match=r"1 frame, and one embedding needs at least 11 frames$"):
+    with pytest.raises(
+        MediaError, match=r"1 frame, and one embedding needs at least 11 frames; extraction_total=11 [^;]*$"
+    ):
         extractor.extract(moving_pattern(1), source_fps=25)
     with pytest.raises(MediaError, match="2 frames, and one embedding needs at least 11 frames; tail=pad"):
         extractor.extract(moving_pattern(2), source_fps=25)
