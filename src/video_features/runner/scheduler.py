@@ -111,14 +111,15 @@ class Scheduler:
                         break
                     yield from self._start(*looked_up)
                     yield from self._collect(timeout=0)
-                self._release_held_tasks(may_poll=not has_more)
+                can_only_wait = not has_more or self._num_waiting >= MAX_DEFERRED
+                self._release_held_tasks(may_poll=can_only_wait)
                 for task in self._take_deferred():
                     yield from self._start(*self._look_up(task))
                 if (self._released and self._executor.has_room()) or (has_more and self._accepts_more()):
                     continue
                 is_waiting = bool(self._deferred or self._held_elsewhere)
-                if self._executor.is_idle() and not has_more:
-                    if not is_waiting:
+                if self._executor.is_idle() and can_only_wait:
+                    if not is_waiting and not has_more:
                         return
                     self._wait_for_others()
                 yield from self._collect(POLL_SECONDS if is_waiting else None)
@@ -270,8 +271,10 @@ class Scheduler:
         """Hold back a possible copy of a video in progress, so that it can reuse that video's outputs."""
         if self._run_log is None or task.index in self._similarity_keys or task.fingerprint.sample_digest is None:
             return False
-        key = task.fingerprint.size_bytes, task.fingerprint.sample_digest, task.video.segment
+        key = _get_similarity_key(task)
         self._similarity_keys[task.index] = key
+        if key not in self._waiting:
+            self._note_similar_held_task(task)
         if key not in self._waiting:
             self._waiting[key] = deque()
             return False
@@ -280,6 +283,16 @@ class Scheduler:
         if self._executor.keeps_order:
             self._in_progress[task.index] = None
         return True
+
+    def _note_similar_held_task(self, task: Task) -> None:
+        """A video that another process holds is in progress, too. It is read only if it has the task's size."""
+        key = _get_similarity_key(task)
+        for held, _ in self._held_elsewhere.values():
+            is_candidate = held.index not in self._similarity_keys and held.fingerprint.size_bytes == key[0]
+            if is_candidate and _get_similarity_key(held) == key:
+                self._similarity_keys[held.index] = key
+                self._waiting[key] = deque()
+                return
 
     def _release_similar(self, task: Task) -> None:
         """Let the next possible copy of a finished task's video start."""
@@ -407,3 +420,7 @@ class Scheduler:
         if self._run_log is not None and entries and self._write_error is None:
             self._run_log.append(entries)
         self._flushed_at = time.monotonic()
+
+
+def _get_similarity_key(task: Task) -> tuple[Hashable, ...]:
+    return task.fingerprint.size_bytes, task.fingerprint.sample_digest, task.video.segment

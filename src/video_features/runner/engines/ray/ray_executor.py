@@ -231,7 +231,8 @@ class RayExecutor(WorkerPool[WorkerHandle]):
             case BundleDone() as done:
                 self._handle_bundle(worker, done)
             case self._ray.exceptions.RayTaskError():  # the worker is alive, but its code raised
-                self._remove(worker, f"{_last_error_line(error)} (on {worker.name or reply.ip})")
+                host = worker.name or getattr(reply, "ip", None)  # missing if Ray has wrapped one of our exceptions
+                self._remove(worker, _last_error_line(error) + (f" (on {host})" if host else ""))
             case _ if result.is_bundle:
                 self._handle_exit(worker, _last_error_line(error))
             case _:
