@@ -208,20 +208,22 @@ def test_other_feature_is_logged_as_the_reason(
 def test_result_is_the_same_when_another_feature_needs_every_frame(
     video: Callable[[str], Path], folder: Path, name: str, segment: Segment | None
 ) -> None:
-    for gaps in ({"min_gap_seconds": 0.7}, {"max_gap_seconds": 0.3}):
-        keyframes = frames(folder, keyframes=True, **gaps)
-        (alone,) = extracted(video(name), segment, keyframes)
-        shared, every_frame = extracted(video(name), segment, keyframes, frames(folder))
-        beside_rate, _ = extracted(video(name), segment, keyframes, frames(folder, extraction_fps=2))
-        assert steps(alone) == steps(shared) == steps(beside_rate)
-        assert (steps(alone)[0][0], steps(alone)[-1][1]) == (steps(every_frame)[0][0], steps(every_frame)[-1][1])
-        indices = np.searchsorted(every_frame.start_seconds, alone.start_seconds)
-        for found in (alone, shared, beside_rate):
-            assert np.array_equal(found.values["given"], every_frame.values["given"][indices])
-        with open_source(video(name), segment=segment) as source:
-            sampler = keyframes.sampler(source)
-            assert sampler.is_count_exact or name not in INDEXED
-            assert sampler.expected_count() == pytest.approx(len(alone), abs=0 if name in INDEXED else 2)
+    """Each video meets both kinds of gap: one in the range, and the other in the whole video."""
+    has_min_gap = (name in [*INDEXED, *OTHERS][::2]) == (segment is None)
+    gaps = {"min_gap_seconds": 0.7} if has_min_gap else {"max_gap_seconds": 0.3}
+    keyframes = frames(folder, keyframes=True, **gaps)
+    (alone,) = extracted(video(name), segment, keyframes)
+    shared, every_frame = extracted(video(name), segment, keyframes, frames(folder))
+    beside_rate, _ = extracted(video(name), segment, keyframes, frames(folder, extraction_fps=2))
+    assert steps(alone) == steps(shared) == steps(beside_rate)
+    assert (steps(alone)[0][0], steps(alone)[-1][1]) == (steps(every_frame)[0][0], steps(every_frame)[-1][1])
+    indices = np.searchsorted(every_frame.start_seconds, alone.start_seconds)
+    for found in (alone, shared, beside_rate):
+        assert np.array_equal(found.values["given"], every_frame.values["given"][indices])
+    with open_source(video(name), segment=segment) as source:
+        sampler = keyframes.sampler(source)
+        assert sampler.is_count_exact or name not in INDEXED
+        assert sampler.expected_count() == pytest.approx(len(alone), abs=0 if name in INDEXED else 2)
 
 
 @pytest.mark.parametrize(

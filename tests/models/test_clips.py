@@ -289,15 +289,33 @@ def test_predictions_are_kinetics_classes_with_their_time_span(bikes: Path, synt
         ]
 
 
+@pytest.fixture
+def shallow_mvit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Build MViT with only the blocks that change the shape of their input."""
+    initialize = torchvision.models.video.MViT.__init__
+
+    def initialize_shallow(model: Any, *, block_setting: list[Any], **options: Any) -> None:
+        blocks = [block for block in block_setting if block.stride_q or block.input_channels != block.output_channels]
+        initialize(model, block_setting=blocks, **options)
+
+    monkeypatch.setattr(torchvision.models.video.MViT, "__init__", initialize_shallow)
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["r3d_18", "mvit_v1_b"])
-def test_torchvision_models_match_torchvision(tmp_path: Path, name: str) -> None:
+@pytest.mark.parametrize(("name", "stack_size"), [("r3d_18", 4), ("mvit_v1_b", 16)])
+@pytest.mark.usefixtures("shallow_mvit")
+def test_torchvision_models_match_torchvision(tmp_path: Path, name: str, stack_size: int) -> None:
     torch.manual_seed(0)
     model = torchvision.models.get_model(name).eval()
     torch.save(model.state_dict(), tmp_path / "w.pth")
-    frames = np.stack([random_frame(60 + k, 80)[:60] for k in range(16)])
+    frames = np.stack([random_frame(60 + k, 80)[:60] for k in range(stack_size)])
     extractor = load(
-        "torchvision_video", model_name=name, weights=tmp_path / "w.pth", stack_size=16, device="cpu", show_pred=True
+        "torchvision_video",
+        model_name=name,
+        weights=tmp_path / "w.pth",
+        stack_size=stack_size,
+        device="cpu",
+        show_pred=True,
     )
     features = extractor.extract(frames, source_fps=25)
     weights = torchvision.models.get_model_weights(name).DEFAULT

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -278,13 +278,9 @@ def listed(feature: str, model: str) -> dict[str, Any]:
 
 @pytest.mark.slow
 def test_fetch_then_extract_without_a_network_then_verify(
-    server: Server,
-    cache: Path,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    synthetic_checkpoint: Callable[[str, str], Path],
+    server: Server, cache: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, small_r21d: Path
 ) -> None:
-    server.content = synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics").read_bytes()
+    server.content = small_r21d.read_bytes()
     name = f"r2plus1d_18-{hashlib.sha256(server.content).hexdigest()[:8]}.pth"
     weights = Weights(url=f"{server.url}/{name}", sha256=hashlib.sha256(server.content).hexdigest()[:8])
     monkeypatch.setitem(r21d.R2Plus1D.weights, "r2plus1d_18_16_kinetics", weights)

@@ -137,7 +137,7 @@ def test_unexpected_key_is_rejected(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_timm_accepts_wrapped_checkpoints_but_no_missing_keys(tmp_path: Path) -> None:
-    name = "vit_tiny_patch16_224"
+    name = "test_vit"
     state = timm.create_model(name).state_dict()
     torch.save(state, tmp_path / "own.pth")
     torch.save({"model": state, "epoch": 3}, tmp_path / "wrapped.pth")

@@ -73,8 +73,15 @@ def test_every_evaluation_transform_of_timm() -> None:
     assert len(configs) > 100
     for kind, least in (("crop_mode", 3), ("interpolation", 2), ("mean", 4), ("crop_pct", 5), ("input_size", 20)):
         assert len({str(data[kind]) for data in configs.values()}) >= least
+    # The geometry does not depend on how pixels are computed, so each of the two is needed only once.
+    checked: set[tuple[Any, ...]] = set()
     for index, data in enumerate(configs.values()):
-        assert_equal_to_the_last_bit(timm.data.create_transform(**data, is_training=False), [SIZES[index % len(SIZES)]])
+        geometry = (data["crop_mode"], data["input_size"], data["crop_pct"])
+        pixels = (data["crop_mode"], data["interpolation"], str(data["mean"]), str(data["std"]))
+        if not {geometry, pixels} <= checked:
+            checked |= {geometry, pixels}
+            library = timm.data.create_transform(**data, is_training=False)
+            assert_equal_to_the_last_bit(library, [SIZES[index % len(SIZES)]])
 
 
 @pytest.mark.parametrize(
