@@ -1,6 +1,7 @@
 """Every family converts to OpenVINO, and then computes what PyTorch does. A fallback to PyTorch is a failure.
 
-test_warm_runs.py converts each architecture of transformers, and test_shots.py the published TransNetV2.
+test_warm_runs.py converts each architecture of transformers, test_shots.py the published TransNetV2, and
+runtimes/test_first_run.py timm's EfficientNet.
 """
 
 import numpy as np
@@ -17,7 +18,14 @@ from video_features.runtimes.model_runner import ModelRunner
 pytestmark = pytest.mark.slow
 
 extractor, pe_av, embeddinggemma = every_family.extractor, every_family.pe_av, every_family.embeddinggemma
-CASES = [case for case in every_family.CASES if case[0] not in (*every_family.RANDOM, "shots")]
+# test_warm_runs.py converts these towers too, as parts of `modality=both`.
+CONVERTED_ELSEWHERE = [("pe_av", "both"), ("embeddinggemma", "audio")]
+CASES = [
+    (feature, settings, checkpoints)
+    for feature, settings, checkpoints in every_family.CASES
+    if feature not in (*every_family.RANDOM, "shots", "timm")
+    and (feature, settings.get("modality")) not in CONVERTED_ELSEWHERE
+]
 
 
 def with_synthetic_weights(model):

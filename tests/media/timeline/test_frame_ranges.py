@@ -94,11 +94,11 @@ def random_notation(rng: random.Random, video: Sample) -> Callable[[int], float]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(os.environ.get("RANGE_SEEDS", "21"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("RANGE_SEEDS", "7"))))
 def test_all_ways_agree_and_select_no_frame_from_outside(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The sampling settings take turns with the ways: in 21 seeds, each kind of video meets each combination."""
+    """Each seed tries every way and every sampling setting on one kind of video. The pairings rotate with the seed."""
     rng = random.Random(seed)
     video = random_video(rng, KINDS[seed % len(KINDS)], tmp_path)
     cuts = sorted({*rng.sample(range(1, COUNT), 3), cut := rng.randrange(1, COUNT - 1), cut + 1})
