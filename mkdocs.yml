@@ -7,33 +7,43 @@ strict: true
 
 nav:
   - Home: index.md # README.md
-  - Installation: install.md
-  - Concepts: concepts.md
+  - Getting started:
+      - Installation: install.md
+      - Tutorial: tutorial.md
+      - Concepts: concepts.md
+  - Guides:
+      - Use the features: results.md
+      - Many videos and clusters: runs.md
+      - Keep an index up to date: updating.md
+      - Troubleshooting: troubleshooting.md
+      - Search and cut: search.md
+      - Viewer: view.md
+      - Shots and segments: shots.md
+      - Speech: speech.md
+      - Curate a training set: training-set.md
+      - Find duplicates: duplicates.md
+      - Train a classifier: classify.md
+      - Recipes: recipes.md
+      - Metrics: scores.md
+      - Add a model: plugins.md
   - Features: features/index.md # docs/generator/site_hook.py lists the features here
-  - Hugging Face models: hugging-face.md
-  - Feature settings: feature-settings.md
-  - Unusual files: media.md
-  - Run settings: settings.md
-  - Results and datasets: results.md
-  - Many videos and clusters: runs.md
-  - Keep an index up to date: updating.md
-  - Recipes: recipes.md
-  - Shots and segments: shots.md
-  - Speech: speech.md
-  - Curate a training set: training-set.md
-  - Search and cut: search.md
-  - Train a classifier: classify.md
-  - Metrics: scores.md
-  - Duplicates: duplicates.md
-  - Viewer: view.md
-  - Python API: python.md
-  - Migration and parity: parity.md
-  - Alternatives: alternatives.md
-  - Measurements: measurements.md
-  - Plugins: plugins.md
-  - Contributing: contributing.md
-  - Changelog: changelog.md
-  - Security: security.md
+  - Reference:
+      - Inputs: inputs.md
+      - Unusual files: media.md
+      - Outputs: outputs.md
+      - Feature settings: feature-settings.md
+      - Hugging Face models: hugging-face.md
+      - Run settings: settings.md
+      - Analysis commands: commands.md
+      - Python API: python.md
+  - About:
+      - Migration and parity: parity.md
+      - Alternatives: alternatives.md
+      - Measurements: measurements.md
+      - Architecture: architecture.md
+      - Contributing: contributing.md
+      - Changelog: changelog.md
+      - Security: security.md
 
 theme:
   name: material

@@ -67,14 +67,14 @@ CHOICES = (
 )
 # The features to which each class's settings apply.
 SHARED = {
-    FeatureSettings: "all",
-    VisualSettings: "visual",
-    CropSettings: "cropping",
-    SizeSettings: "cropping",
-    ResizeSettings: "cropping",
-    FrameSettings: "per-frame",
-    ClipSettings: "per-clip",
-    AudioSettings: "audio",
+    FeatureSettings: "All features",
+    VisualSettings: "Visual features",
+    CropSettings: "Models that crop",
+    SizeSettings: "Models that crop",
+    ResizeSettings: "Models that crop",
+    FrameSettings: "Per-frame models",
+    ClipSettings: "Clip models",
+    AudioSettings: "Audio models",
 }
 
 
@@ -114,48 +114,56 @@ def render_features() -> str:
     rows = []
     for info in map(FamilyInfo, registry.installed()):
         row = info.card.embedding if info.card else info.summary
-        rows.append([f"`{info.name}`", info.title.partition(", one vector")[0], row, info.symbolic_shape])
+        rows.append([f"`{info.name}`", info.title.partition(", one ")[0], row, info.symbolic_shape])
     return format_table(["feature", "models", "output per window", "default shape"], rows)
 
 
 def render_shared_settings() -> str:
-    """Return the table of shared feature settings."""
-    rows = []
-    for declared_in, scope in SHARED.items():
-        names = declared_in.__annotations__
-        rows += [_format_setting(field, scope) for field in dataclasses.fields(declared_in) if field.name in names]
-    return format_table(["setting", "features", "default", "meaning"], rows)
+    """Return the shared feature settings, under a heading for each kind of feature."""
+    sections: dict[str, list[str]] = {}
+    for declared_in, heading in SHARED.items():
+        fields = [field for field in dataclasses.fields(declared_in) if field.name in declared_in.__annotations__]
+        sections.setdefault(heading, []).extend(map(_format_setting, fields))
+    return _format_sections(sections)
 
 
 def render_run_settings() -> str:
-    """Return the table of run settings."""
-    return format_table(["setting", "default", "meaning"], map(_format_setting, dataclasses.fields(RunSettings)))
+    """Return the list of run settings."""
+    return "\n".join(map(_format_setting, dataclasses.fields(RunSettings)))
 
 
-def _format_setting(field: dataclasses.Field[Any], *scope: str) -> list[str]:
+def _format_setting(field: dataclasses.Field[Any]) -> str:
     setting = describe_setting(field)
-    return [f"`{setting.name}`", *scope, setting.default, setting.help]
+    default = "" if setting.default in ("–", "`false`") else f" Default: {setting.default}."
+    return _format_item(setting.name, setting.help + default)
+
+
+def _format_item(name: str, description: str) -> str:
+    return f"- `{name}`: {' '.join(description.split())}"
+
+
+def _format_sections(sections: dict[str, list[str]]) -> str:
+    return "\n\n".join("\n".join([f"### {heading}", "", *items]) for heading, items in sections.items())
 
 
 def render_api() -> str:
-    """Return the table of public names: functions, then classes, then errors."""
-    rows = []
+    """Return the list of public names: functions, then classes, then errors."""
+    items = []
     for name in list_public_names():
         documentation = inspect.getdoc(getattr(video_features, name)) or ""
-        first = " ".join(documentation.partition("\n\n")[0].split())
-        rows.append([f"`{name}`", first])
-    return format_table(["name", "description"], rows)
+        items.append(_format_item(name, documentation.partition("\n\n")[0]))
+    return "\n".join(items)
 
 
 def render_fields() -> str:
-    """Return the table of the attributes of the result classes, from their docstrings."""
-    rows = []
-    for name in ("Outcome", "Features", "Plan", "Comparison", "Score", "Duplicates", "Pair"):
+    """Return the attributes of the result classes, from their docstrings. docs/commands.md has those of `Pair`."""
+    sections = {}
+    for name in ("Outcome", "Features", "Plan", "Comparison", "Score", "Duplicates"):
         docstring = griffe.Docstring(inspect.getdoc(getattr(video_features, name)) or "")
         for section in docstring.parse("google", warnings=False):
             if section.kind is griffe.DocstringSectionKind.attributes:
-                rows += [[f"`{name}`", f"`{each.name}`", " ".join(each.description.split())] for each in section.value]
-    return format_table(["class", "attribute", "description"], rows)
+                sections[name] = [_format_item(each.name, each.description) for each in section.value]
+    return _format_sections(sections)
 
 
 def list_public_names() -> list[str]:
@@ -175,7 +183,7 @@ TABLES: dict[str, Callable[[], str]] = {
 
 def refresh_tables(page: str) -> str:
     """Return the page with its generated tables up to date."""
-    return TABLE.sub(lambda match: f"{match[1]}{TABLES[match[2]]()}\n{match[3]}", page)
+    return TABLE.sub(lambda match: f"{match[1]}\n{TABLES[match[2]]()}\n\n{match[3]}", page)
 
 
 def main() -> None:

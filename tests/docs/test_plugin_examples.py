@@ -18,7 +18,7 @@ CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 
 
 def test_frame_model(tmp_path, monkeypatch):
-    import_example(CONTRIBUTING, "How to add a model", monkeypatch)
+    import_example(ROOT / "docs" / "plugins.md", "A frame model", monkeypatch)
     monkeypatch.setattr(registry, "_modules", lambda: {"tiny": "example"})
     torch.save({"0.weight": torch.ones(8, 3, 7, 7), "0.bias": torch.arange(8.0)}, tmp_path / "tiny.pth")
     extractor = load("tiny", weights=tmp_path / "tiny.pth", device="cpu")
@@ -47,8 +47,9 @@ def test_format(tmp_path, installed_families, monkeypatch):
     assert saved[:, 0] == pytest.approx([16, 22, 28, 34], abs=2)
 
 
-def test_files_named_in_contributing_exist():
-    paths = set(re.findall(r"(?<![\w/])(\w+/[\w/]*\.(?:py|yaml))\b", CONTRIBUTING.read_text(encoding="utf-8")))
+def test_files_named_for_maintainers_exist():
+    text = "".join(page.read_text(encoding="utf-8") for page in (CONTRIBUTING, ROOT / "docs" / "architecture.md"))
+    paths = set(re.findall(r"(?<![\w/])(\w+/[\w/]*\.(?:py|yaml))\b", text))
     assert len(paths) > 20
     assert {
         path for path in paths if not (ROOT / path).exists() and not (ROOT / "src/video_features" / path).exists()

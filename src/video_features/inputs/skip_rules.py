@@ -1,4 +1,4 @@
-"""What a folder scan skips, because it is not footage. The table in docs/runs.md lists the same rules."""
+"""What a folder scan skips, because it is not footage. The table in docs/inputs.md lists the same rules."""
 
 from __future__ import annotations
 
