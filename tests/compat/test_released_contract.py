@@ -21,7 +21,7 @@ from video_features.extraction import (
     normalize_embeddings,
 )
 from video_features.models import registry
-from video_features.models.base import ModelFamily
+from video_features.models.base import FrameModel, ModelFamily
 from video_features.runtimes.base import ModelSpec
 from video_features.settings import AudioSettings, setting
 from video_features.weights import Weights
@@ -119,3 +119,24 @@ def test_plugins_can_build_flow_streams() -> None:
     assert (padded.row_shape(256, 512), padded.postprocess) == ((2, 128, 256), identity)
     by_longer_side = pwc.build_pwc_stream(None, (128,), 1.0, weights_setting="weights.pwc")
     assert (by_longer_side.row_shape(256, 512), by_longer_side.weights_setting) == ((2, 64, 128), "weights.pwc")
+
+
+@pytest.mark.parametrize("predict", [False, True])
+def test_constructor_need_not_take_predict(predict: bool) -> None:
+    class Labeled(FrameModel):
+        name, dimension, weights, transform, build_model = "labeled", 1, Weights(), channels_first, str
+
+        def __init__(self, settings: Any) -> None:
+            super().__init__(settings)
+
+        def get_labels(self) -> list[str]:
+            return ["cat"]
+
+    assert Labeled.build(Labeled.Settings(), predict=predict).predicts is predict
+
+
+def test_subclass_of_pwc_may_set_align_corners() -> None:
+    class Unaligned(import_module("video_features.models.pwc").PwcNet):
+        align_corners = False
+
+    assert Unaligned(Unaligned.Settings()).align_corners is False

@@ -240,6 +240,7 @@ ADAPTERS = {
     "media.media_file": "signatures:adapt_media_file",
     "media.source": "signatures:adapt_source",
     "media.timeline.windows": "signatures:adapt_windows",
+    "models.base": "signatures:adapt_model_family",
     "models.pwc": "families:adapt_pwc",
     "models.raft": "families:adapt_raft",
     "models.registry": "signatures:adapt_registry",

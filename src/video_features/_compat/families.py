@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import wraps
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -50,11 +51,20 @@ def adapt_pwc(pwc: Any) -> None:
         align_corners: bool = True,
         **fields: Any,
     ) -> Stream:
-        model = pwc.PwcNet(pwc.Settings(weights=custom_weights), resize)
-        model.weights_setting, model.align_corners = "weights", align_corners
+        model = pwc.PwcNet(pwc.Settings(weights=custom_weights), resize, align_corners=align_corners)
+        model.weights_setting = "weights"
         return _build_stream(model, longest, **fields)
 
+    initialize = pwc.PwcNet.__init__
+
+    @wraps(initialize)
+    def initialize_from_class(self: Any, *arguments: Any, **keywords: Any) -> None:
+        keywords.setdefault("align_corners", self.align_corners)  # a subclass may have the released class attribute
+        initialize(self, *arguments, **keywords)
+
     adapt_family(pwc)
+    pwc.PwcNet.__init__ = initialize_from_class
+    pwc.PwcNet.align_corners = True
     pwc.build_pwc_stream = build_pwc_stream
     (pwc.MODEL_NAME,) = pwc.PwcNet.weights
 

@@ -197,6 +197,31 @@ def adapt_settings(settings: Any) -> None:
     settings.setting = adapt_function(settings.setting, renamed)
 
 
+def adapt_model_family(base: Any) -> None:
+    build = base.ModelFamily.build.__func__
+
+    @functools.wraps(build)
+    def build_any(cls: Any, settings: Any, *, predict: bool) -> Any:
+        _accept_predict(cls)
+        return build(cls, settings, predict=predict)
+
+    base.ModelFamily.build = classmethod(build_any)
+    base.ModelFamily.predicts = False
+
+
+def _accept_predict(family: Any) -> None:
+    """Add `predict` to a constructor that lacks it. Released families had `predicts` set after their `__init__`."""
+    initialize = family.__init__
+    if "predict" in inspect.signature(initialize).parameters:
+        return
+
+    def initialize_and_set(self: Any, *arguments: Any, predict: bool = False, **keywords: Any) -> None:
+        initialize(self, *arguments, **keywords)
+        self.predicts = predict
+
+    family.__init__ = initialize_and_set
+
+
 class ModuleFamily:
     """A plug-in whose module defines `Settings`, `list_models`, `published_weights`, `build` and maybe `CARD`."""
 

@@ -8,7 +8,7 @@ from .extractor import Extractor
 from .model_card import ModelCard, Paper
 from .preprocessing.array_ops import as_clip, channels_first, take_crops
 from .preprocessing.image_transform import ImageTransform, Resize, from_pil, resize_bilinear, resized_crops, unit_range
-from .stream import Stream, identity, normalize_embeddings
+from .stream import Stream, StreamFields, identity, normalize_embeddings
 from .time_steps import TimeSteps
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ __all__ = [
     "PointwiseHead",
     "Resize",
     "Stream",
+    "StreamFields",
     "TimeSteps",
     "Window",
     "WithHead",

@@ -6,7 +6,7 @@ import json
 import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from functools import cache, partial
 from pathlib import PurePath
 from typing import Any, Protocol, SupportsIndex
@@ -51,7 +51,7 @@ from .sampling.keyframe_sampler import KeyframeSampler
 from .segment_processor import Inference
 from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
-from .stream import ModelIdentity, Stream, flatten_streams
+from .stream import ModelIdentity, Stream, copy_with, flatten_streams
 from .stream_model import StreamModel
 
 log = logging.getLogger(__name__)
@@ -66,6 +66,35 @@ class SegmentProvider(Protocol):
 
     def get_segments(self, source: MediaSource) -> Sequence[Segment]:
         """Raises MediaError if there are none."""
+
+
+@dataclass(frozen=True)
+class Loader:
+    """Lets an extractor travel to another process without its models.
+
+    Attributes:
+        restore: Recreates the extractor from its settings, and is pickled in its place.
+        load: Loads the models of the recreated extractor.
+    """
+
+    restore: partial[Extractor]
+    load: Callable[[Extractor], object]
+
+
+@dataclass(frozen=True)
+class _ModelState:
+    """All that loading adds to an extractor.
+
+    Attributes:
+        runners: The weights and the model of each stream. An entry is created on first use.
+        placement: Where the models run. None until all of them are loaded.
+        decoding_gpu: The index of the GPU that decodes, or None for the CPU.
+    """
+
+    runners: dict[ModelIdentity, StreamModel] = field(default_factory=dict)
+    placement: Placement | None = None
+    decoding_gpu: int | None = None
+    loader: Loader | None = None
 
 
 @dataclass(kw_only=True)
@@ -83,10 +112,8 @@ class Extractor:
         requested_settings: What it was built from. `settings` adds defaults, and names a checkpoint folder without
             its path.
         fast_choices: What the setting `fast` changes, or would change.
-        segmenter: The extractor of `shots` or `speech`, set on loading if `segments` is "shots" or "sentences".
-        table: The segment table, set on loading if `segments` is a file.
-        restore: Set by `load`. Recreates the extractor from its settings, and is pickled in its place.
-        deferred_load: Loads the models of an unpickled extractor. Called on first use.
+        segmenter: The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
+        table: The segment table, if `segments` is a file.
     """
 
     feature: str
@@ -95,33 +122,52 @@ class Extractor:
     audio: AudioWindow | None = None
     audio_rate: int | None = None
     splitting: AudioSplitting | None = field(default=None, repr=False)
-    name: str = field(default="", init=False, repr=False, compare=False)
-    requested_settings: FeatureSettings | None = field(default=None, init=False, repr=False, compare=False)
-    fast_choices: FastChoices = field(default_factory=FastChoices, init=False, repr=False, compare=False)
-    segmenter: Extractor | None = field(default=None, init=False, repr=False)
-    table: SegmentProvider | None = field(default=None, init=False, repr=False)
-    restore: partial[Extractor] | None = field(default=None, init=False, repr=False, compare=False)
-    deferred_load: Callable[[], object] | None = field(default=None, init=False, repr=False, compare=False)
-    _runners: dict[ModelIdentity, StreamModel] = field(default_factory=dict, init=False, repr=False, compare=False)
-    _placement: Placement | None = field(default=None, init=False, repr=False, compare=False)
-    _decoding_gpu: int | None = field(default=None, init=False, repr=False)
+    name: str = field(default="", repr=False, compare=False)
+    requested_settings: FeatureSettings | None = field(default=None, repr=False, compare=False)
+    fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
+    segmenter: Extractor | None = field(default=None, repr=False)
+    table: SegmentProvider | None = field(default=None, repr=False)
+    _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        self.name = self.feature
+        self.name = self.name or self.feature
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
         self._check_frame_skipping()
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
-        if self.restore is None:
+        loader = self._models.loader
+        if loader is None:
             return super().__reduce_ex__(protocol)
-        return self.restore.func, self.restore.args
+        return loader.restore.func, loader.restore.args
 
     def __copy__(self) -> Extractor:
-        """Share the loaded models, which a copy through `restore` would load again."""
+        """Share the loaded models, which a copy through `Loader.restore` would load again."""
         extractor = object.__new__(type(self))
         vars(extractor).update(vars(self))
         return extractor
+
+    def changed(self, **changes: Any) -> Extractor:
+        """Return a copy with some fields replaced. Unlike `dataclasses.replace`, it keeps the loaded models.
+
+        Raises:
+            TypeError: A name is not a field.
+            SettingsError: The streams do not support the settings.
+        """
+        extractor = copy_with(self, changes)
+        extractor._models = replace(self._models, loader=None)  # it would restore the original
+        extractor._check_frame_skipping()
+        return extractor
+
+    def with_loader(self, loader: Loader) -> Extractor:
+        """Return a copy that is pickled as `loader.restore`, and that `loader` loads on first use if necessary."""
+        return copy_with(self, {"_models": replace(self._models, loader=loader)})
+
+    def ensure_loaded(self) -> None:
+        """Load the models of an unpickled extractor, unless that has happened."""
+        models = self._models
+        if models.placement is None and models.loader is not None:
+            models.loader.load(self)
 
     def _check_frame_skipping(self) -> None:
         """Refuse `keyframes` and `min_change` for a plug-in that has `FrameSettings`, but is no per-frame model."""
@@ -168,12 +214,11 @@ class Extractor:
 
     def _load_models(self, device: Device) -> Extractor:
         placement = self.placement(device)
-        self._placement = placement
         if is_fast(self.settings):
             log.info("%s: %s", self.name, self.fast_choices.describe(device))
         if device.type != "cpu":
             use_all_cores()
-        self._decoding_gpu = _choose_decoding_gpu(self.settings, device)
+        decoding_gpu = _choose_decoding_gpu(self.settings, device)
         for stream in self.all_streams():
             runner = self.get_runner(stream)
             runner.stream = stream  # it may have been created for an earlier copy
@@ -185,15 +230,16 @@ class Extractor:
                 runner = self.get_runner(stream)
                 batch_size = runner.choose_batch_size(stream, self.settings.batch_size)
                 get_thread_pools().warm_up(runner.model.runtime.prepare, batch_size)
-        self.deferred_load = None
+        self._models = replace(self._models, placement=placement, decoding_gpu=decoding_gpu)
         return self
 
     def get_runner(self, stream: Stream) -> StreamModel:
         """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
-        if stream.identity not in self._runners:
+        runners = self._models.runners
+        if stream.identity not in runners:
             command = fetch_command(self.feature, get_model_name(self.settings))
-            self._runners[stream.identity] = StreamModel(stream, command)
-        return self._runners[stream.identity]
+            runners[stream.identity] = StreamModel(stream, command)
+        return runners[stream.identity]
 
     def placement(self, device: Device) -> Placement:
         """Return the device, runtime and precision. Raises SettingsError if `device` does not support them."""
@@ -337,8 +383,9 @@ class Extractor:
         """
         weights = (get_weights or Extractor.describe_weights)(self)
         settings = get_recorded_settings(self.settings)
-        if self._placement is not None and "precision" in settings:
-            settings["precision"] = self._placement.precision
+        placement = self._models.placement
+        if placement is not None and "precision" in settings:
+            settings["precision"] = placement.precision
         for stream in self.streams:
             if stream.configuration:
                 settings["configuration"] = stream.configuration
@@ -375,7 +422,7 @@ class Extractor:
 
     @property
     def _read_options(self) -> ReadOptions:
-        return ReadOptions.of(self.settings, self._decoding_gpu)
+        return ReadOptions.of(self.settings, self._models.decoding_gpu)
 
     def segment_sampler(
         self,
@@ -418,9 +465,7 @@ def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list
     pipelines = []
     unfed = []  # those that did not get their frames from a shot detector's pass
     for extractor in extractors:
-        load = extractor.deferred_load  # another thread may reset it
-        if load is not None:
-            load()
+        extractor.ensure_loaded()
         shots = None
         if extractor.segmenter is not None:
             detector = extractor.segmenter.create_pipeline(source, Staging(), batcher)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import copy
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
 
 import numpy as np
 
@@ -27,6 +27,7 @@ from .zero_shot import ZeroShotPrompts, to_unit_length
 
 if TYPE_CHECKING:
     from torch import nn
+    from typing_extensions import Unpack
 
 # Peak memory of one embedding relative to its preprocessed frames: the frames, their stacked copy, and the activations
 # of the first layers.
@@ -34,6 +35,8 @@ WINDOW_MEMORY_FACTOR = 8
 LONG_WINDOW_FRAMES = 1024  # shorter windows fit in memory on any machine, unless the preprocessed frames are large
 PROBE_FRAME_SHAPE = (256, 256, 3)
 LARGE_EMBEDDING_SIZE = 1 << 14  # values; a long video has many thousand embeddings
+
+T = TypeVar("T")
 
 EmbeddingShape = tuple[int, ...] | Callable[[int, int], tuple[int, ...]]
 
@@ -61,6 +64,34 @@ class Chain(Protocol):
 
 class ModelIdentity:
     """Shared by a stream and its `changed` copies, which therefore run on the same loaded model."""
+
+
+class StreamFields(TypedDict, total=False):
+    """Arguments of `Stream`, which documents them. The classes of a model family each contribute some."""
+
+    key: str
+    model: str
+    weights: Weights
+    weights_setting: str
+    build_model: Callable[[Path], nn.Module]
+    configuration: str
+    embedding_shape: EmbeddingShape
+    preprocess: Callable[[Any], Array]
+    crops: int
+    encodes: bool
+    window: Window
+    steps: TimeSteps | None
+    join: Callable[[], StepJoiner] | None
+    has_texts: bool
+    collate: Callable[[Sequence[Any]], Any]
+    pad: Callable[[Sequence[Any], int], list[Any]]
+    postprocess: Callable[[Array, tuple[int, ...]], Array]
+    is_normalized: bool
+    dtype: type[np.floating[Any]]
+    over: Stream | None
+    labels: Sequence[str] | None
+    prompts: ZeroShotPrompts | None
+    load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -139,6 +170,9 @@ class Stream:
     identity: ModelIdentity = field(default_factory=ModelIdentity, init=False, repr=False)
 
     def __post_init__(self) -> None:
+        self._check_fields()
+
+    def _check_fields(self) -> None:
         if self.over is not None and self.over.window.tail != "drop":
             raise ValueError(
                 f"{self.key}: only the last stream of a chain may pad its tail; set tail='drop' for {self.over.key}"
@@ -146,10 +180,14 @@ class Stream:
         if self.crops > 1 and self.steps is not None:
             raise SettingsError(f"crops={self.crops} cannot be combined with one embedding per time step")
 
-    def changed(self, **fields: Any) -> Stream:
-        """Return a copy with some fields replaced. It shares the loaded model."""
-        stream = copy.copy(self)
-        vars(stream).update(fields)
+    def changed(self, **fields: Unpack[StreamFields]) -> Stream:
+        """Return a copy with some fields replaced, which are checked as for a new stream. It shares the loaded model.
+
+        Raises:
+            TypeError: A name is not a field.
+        """
+        stream = copy_with(self, fields)
+        stream._check_fields()
         return stream
 
     @property
@@ -276,6 +314,19 @@ class Stream:
             if stream.window.tail == "drop" and not (padded and stream is self):
                 required = (required - 1) * stream.window.step + stream.window.size - stream.window.spare
         return required
+
+
+def copy_with(original: T, changes: Mapping[str, Any]) -> T:
+    """Return a shallow copy with some attributes replaced. Raises TypeError for an unknown name.
+
+    No constructor runs: that of a plug-in's subclass may take other arguments, or wrap a field a second time.
+    """
+    for name in changes:
+        if name not in vars(original) and not hasattr(type(original), name):
+            raise TypeError(f"{type(original).__name__} has no field {name!r}")
+    changed = copy.copy(original)
+    vars(changed).update(changes)
+    return changed
 
 
 def flatten_streams(streams: Sequence[Stream]) -> list[Stream]:

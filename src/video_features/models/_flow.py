@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Literal
 
 import numpy as np
 
-from ..extraction import ImageTransform, Window
+from ..extraction import ImageTransform, StreamFields, Window
 from ..settings import Bounds, FrameSettings, setting
 from .base import ModelFamily
 
@@ -68,14 +68,14 @@ class FlowModel(ModelFamily):
     returns_logits = True
     transform_class: ClassVar[type[ImageTransform]] = ImageTransform
 
-    def __init__(self, settings: Any, resize: tuple[int, ...] | None = None) -> None:
-        super().__init__(settings)
+    def __init__(self, settings: Any, resize: tuple[int, ...] | None = None, *, predict: bool = False) -> None:
+        super().__init__(settings, predict=predict)
         self.weights_setting = "weights" if resize is None else f"weights.{self.name}"
         side, longest = settings.resized
         resize = side if resize is None else resize
         self.transform: ImageTransform = self.transform_class(resize=resize, longest=longest, keeps_levels=True)
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         return {
             **super().get_stream_fields(),
             "weights_setting": self.weights_setting,

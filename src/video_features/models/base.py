@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from ..errors import SettingsError
-from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, Window, as_clip
+from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.fast_mode import FastChoices, select_replaceable
 from ..media.timeline.frame_rates import as_fraction
 from ..runtimes.base import Array
@@ -79,7 +79,7 @@ class ModelFamily(ABC):
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.
         settings: The settings of this instance.
         model_name: The chosen model; without a choice, `name` or the first of `weights`.
-        predicts: Whether class predictions are requested. Set after `__init__`.
+        predicts: Whether class predictions are requested. A subclass's `__init__` passes `predict` on.
     """
 
     name: ClassVar[str]
@@ -93,7 +93,6 @@ class ModelFamily(ABC):
     is_normalized: bool = False
     tolerates_bf16: bool = False
     fast_settings: ClassVar[Mapping[str, Any]] = {}
-    predicts = False
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
 
@@ -115,8 +114,9 @@ class ModelFamily(ABC):
             return
         cls.Settings = dataclass(frozen=True, kw_only=True)(type("Settings", (base,), namespace))
 
-    def __init__(self, settings: Any) -> None:
+    def __init__(self, settings: Any, *, predict: bool = False) -> None:
         self.settings = settings
+        self.predicts = predict
         self.model_name = get_model_name(settings) or (self.name if self.selects_model else self.list_models()[0])
         self.check_model_name(self.model_name)
 
@@ -166,13 +166,10 @@ class ModelFamily(ABC):
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
         faster = select_replaceable(settings, cls.fast_settings)
-        model = cls(replace(settings, **faster) if is_fast(settings) else settings)
-        model.predicts = predict
+        model = cls(replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         if model.tolerates_bf16:  # applied on loading, since it depends on the device
             faster |= select_replaceable(settings, {"precision": "bf16"})
-        extractor = model.create_extractor()
-        extractor.fast_choices = FastChoices(faster, model.tolerates_bf16)
-        return extractor
+        return model.create_extractor().changed(fast_choices=FastChoices(faster, model.tolerates_bf16))
 
     def create_extractor(self) -> Extractor:
         """Return the extractor of `get_streams`."""
@@ -191,7 +188,7 @@ class ModelFamily(ABC):
             fields["labels"] = self.get_labels()
         return [self.stream_class(**fields)]
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         """Return the arguments of the model's `Stream`. Extend this for anything that the attributes do not cover."""
         return {
             "key": self.name,
@@ -266,13 +263,13 @@ class ClipModel(ModelFamily):
     clip_length: int = _required()
     Settings: ClassVar[type[Any]] = ClipSettings
 
-    def __init__(self, settings: Any) -> None:
-        super().__init__(settings)
+    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+        super().__init__(settings, predict=predict)
         # The resolved sizes are recorded with the outputs, so that giving the default explicitly changes nothing.
         sizes = {name: getattr(settings, name) or self.clip_length for name in ("stack_size", "step_size")}
         self.settings = replace(settings, **sizes)
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         window = Window(self.settings.stack_size, self.settings.step_size, self.settings.tail)
         return {**super().get_stream_fields(), "window": window, "collate": as_clip}
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
-from ..extraction import AudioWindow, ModelCard, Paper, Stream, TimeSteps, Window
+from ..extraction import AudioWindow, ModelCard, Paper, Stream, StreamFields, TimeSteps, Window
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
@@ -190,7 +190,7 @@ class HfAudio(TransformersModel, AudioModel):
     def get_labels(self) -> list[str] | None:
         return self.info["labels"]
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
         if "step" in self.info:
             fields["steps"] = TimeSteps(seconds=Fraction(self.info["step"], self.info["rate"]))

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
-from ..extraction import ModelCard, Paper
+from ..extraction import ModelCard, Paper, StreamFields
 from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
@@ -129,7 +129,7 @@ class HfImage(TransformersModel, FrameModel):
     def get_labels(self) -> list[str] | None:
         return self.info["labels"]
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         load_text_encoder = self.load_text_encoder if self.pool == "embedding" else None
         return {**super().get_stream_fields(), "load_text_encoder": load_text_encoder}
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
-from ..extraction import ModelCard, Paper, TimeSteps, Window
+from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
 from ..settings import Bounds, ClipSettings, ResizeSettings, setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
@@ -212,7 +212,7 @@ class HfVideo(TransformersModel, ClipModel):
     def get_labels(self) -> list[str] | None:
         return self.info["labels"]
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
         if self.settings.pool == "step":
             if self.predicts:

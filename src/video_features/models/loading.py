@@ -10,13 +10,13 @@ import pickle
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import fields, replace
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any
 
 from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
-from ..extraction import Extractor
+from ..extraction.extractor import Extractor, Loader
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
 from ..outputs.provenance import Provenance
@@ -50,22 +50,25 @@ def build_extractors(
     feature_by_name: Mapping[str, str] | None = None,
 ) -> list[Extractor]:
     """Build the extractor of each name, without weights. Raises SettingsError if a table cannot be read."""
+    requested = add_segmenting_features(features, None, feature_by_name)
     built = {}
-    for name, settings in add_segmenting_features(features, None, feature_by_name).items():
+    for name, settings in requested.items():
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
-            extractor = registry.family(feature).build(settings, predict=predict)
-        extractor.name = name
-        extractor.requested_settings = settings
-        built[name] = extractor
-    for extractor in built.values():
+            built[name] = registry.family(feature).build(settings, predict=predict)
+
+    @cache  # a segmenter is the same object for the run and for all extractors that use it
+    def complete(name: str) -> Extractor:
+        extractor = built[name].changed(name=name, requested_settings=requested[name])
         segments = _get_segments_setting(extractor.settings)
-        if segments in SEGMENTING_FEATURES:
-            feature = SEGMENTING_FEATURES[segments]
-            extractor.segmenter = next(other for other in built.values() if other.feature == feature)
-        elif segments is not None:
-            extractor.table = SegmentFile(segments, source_fps)
-    return [built[name] for name in features]
+        if segments is None:
+            return extractor
+        if segments not in SEGMENTING_FEATURES:
+            return extractor.changed(table=SegmentFile(segments, source_fps))
+        segmenter = next(other for other in built if built[other].feature == SEGMENTING_FEATURES[segments])
+        return extractor.changed(segmenter=complete(segmenter))
+
+    return [complete(name) for name in features]
 
 
 def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:
@@ -94,20 +97,11 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
 
 
 def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extractor:
-    """Load an extractor's weights and move its models to the device of `run`, by default the best one available."""
+    """Return a copy of the extractor with its models on the device of `run`, by default the best one available."""
     run = run or RunSettings()
-    obtain_weights([extractor], run, {})
-    if run.show_pred:
-        warn_without_classes([extractor])
-    if extractor.extras.preview:
-        raise SettingsError(
-            "load writes no files, so it cannot write a preview: use extract with preview and an output_path"
-        )
-    device = choose_device(run.device)
-    if extractor.segmenter is not None:
-        extractor.segmenter.load_on(device)
-    extractor.restore = partial(restore_extractor, extractor.feature, _pickle_settings(extractor, run))
-    return extractor.load_on(device)
+    restore = partial(restore_extractor, extractor.feature, _pickle_settings(extractor, run))
+    load = partial(_load_models, run=run)
+    return load(extractor.with_loader(Loader(restore, load)))
 
 
 def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
@@ -118,12 +112,10 @@ def restore_extractor(feature: str, pickled_settings: bytes) -> Extractor:
     # Pools send the extractor again with every task.
     rebuild = _rebuild_once if is_user_worker() else _rebuild
     try:
-        extractor = rebuild(pickled_settings)
+        return rebuild(feature, pickled_settings)
     except Exception as error:
-        extractor = Extractor(feature=feature, settings=FeatureSettings(), streams=[])
-        extractor.deferred_load = partial(_raise, error)
-    extractor.restore = partial(restore_extractor, feature, pickled_settings)
-    return extractor
+        loader = Loader(partial(restore_extractor, feature, pickled_settings), partial(_raise, error))
+        return Extractor(feature=feature, settings=FeatureSettings(), streams=[]).with_loader(loader)
 
 
 def obtain_weights(
@@ -223,19 +215,33 @@ def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
     return pickle.dumps((extractor.name, values, run.device, run.show_pred))
 
 
-def _rebuild(pickled_settings: bytes) -> Extractor:
+def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
+    obtain_weights([extractor], run, {})
+    if run.show_pred:
+        warn_without_classes([extractor])
+    if extractor.extras.preview:
+        raise SettingsError(
+            "load writes no files, so it cannot write a preview: use extract with preview and an output_path"
+        )
+    device = choose_device(run.device)
+    if extractor.segmenter is not None:
+        extractor.segmenter.load_on(device)
+    return extractor.load_on(device)
+
+
+def _rebuild(feature: str, pickled_settings: bytes) -> Extractor:
     extractor_name, values, device, show_pred = pickle.loads(pickled_settings)
     features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
-    extractor = build_extractors(features, predict=show_pred)[0]
-    extractor.name = extractor_name
-    extractor.deferred_load = partial(load_extractor, extractor, RunSettings(device=device, show_pred=show_pred))
-    return extractor
+    extractor = build_extractors(features, predict=show_pred)[0].changed(name=extractor_name)
+    restore = partial(restore_extractor, feature, pickled_settings)
+    load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
+    return extractor.with_loader(Loader(restore, load))
 
 
 _rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
 
 
-def _raise(error: Exception) -> None:
+def _raise(error: Exception, extractor: Extractor) -> None:
     raise error
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -59,11 +58,11 @@ class ObservedRun:
 def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
     """Extract features. Raises VideoFeaturesError if a loaded model did not run, or gave NaN or infinity."""
     windows: dict[str, list[Array]] = {stream.key: [] for stream in extractor.streams}
-    observed = copy.copy(extractor)
-    observed.streams = [_record_windows(stream, windows[stream.key]) for stream in extractor.streams]
+    streams = [_record_windows(stream, windows[stream.key]) for stream in extractor.streams]
+    observed = extractor.changed(streams=streams)
     if extractor.splitting is not None:
         create_splitter = partial(_create_splitter, extractor.splitting)
-        observed.splitting = replace(extractor.splitting, create_splitter=create_splitter)
+        observed = observed.changed(splitting=replace(extractor.splitting, create_splitter=create_splitter))
     with _recording_runtimes(extractor) as runtimes, open_source(clip) as source:
         (result,) = run_extractors(source, [observed])
         has_gpu_decoder = isinstance(getattr(observed.track(source), "decoder", None), GpuDecoder)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
 from ...errors import SettingsError, WeightsError, missing_extra_message, one_line_message
-from ...extraction import identity, normalize_embeddings
+from ...extraction import StreamFields, identity, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -56,10 +56,10 @@ class TransformersModel(ModelFamily):
     returns_logits = True
     has_text_encoder = False
 
-    def __init__(self, settings: Any) -> None:
+    def __init__(self, settings: Any, *, predict: bool = False) -> None:
         self.checkpoint = open_checkpoint(self.name, settings, self.published_weights(settings.model_name))
         settings = self.configure(settings)
-        super().__init__(replace(settings, model_name=self.checkpoint.display_name))
+        super().__init__(replace(settings, model_name=self.checkpoint.display_name), predict=predict)
 
     @abstractmethod
     def configure(self, settings: Any) -> Any:
@@ -81,10 +81,13 @@ class TransformersModel(ModelFamily):
     def get_transform(self) -> Callable[[Any], Any]:
         return self.transform  # `configure` has applied the settings
 
-    def get_stream_fields(self) -> dict[str, Any]:
-        fields = {**super().get_stream_fields(), "configuration": self.checkpoint.digest, "postprocess": identity}
+    def get_stream_fields(self) -> StreamFields:
+        fields = super().get_stream_fields()
+        fields["configuration"] = self.checkpoint.digest
+        fields["postprocess"] = identity
         if getattr(self.settings, "normalize", False):
-            fields.update(postprocess=normalize_embeddings, is_normalized=True)
+            fields["postprocess"] = normalize_embeddings
+            fields["is_normalized"] = True
         if self.has_text_encoder:
             fields["load_text_encoder"] = self.load_text_encoder
         if self.predicts and hasattr(self.settings, "pred_texts"):
@@ -92,7 +95,8 @@ class TransformersModel(ModelFamily):
             self._check_classes(texts)
             if texts:
                 head = functools.partial(build_zero_shot_head, self.load_text_encoder)
-                fields.update(labels=texts, prompts=ZeroShotPrompts(texts, head))
+                fields["labels"] = texts
+                fields["prompts"] = ZeroShotPrompts(texts, head)
         return fields
 
     def load_encoder(self, kind: Literal["VisualEncoder", "AudioEncoder"], path: Path, **options: Any) -> nn.Module:

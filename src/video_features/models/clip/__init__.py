@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from ...errors import SettingsError
-from ...extraction import ModelCard, Paper, from_pil, normalize_embeddings
+from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...runtimes.base import Array
 from ...settings import setting
@@ -127,8 +127,8 @@ class Clip(FrameModel):
     returns_logits = True
     Settings = Settings
 
-    def __init__(self, settings: Any) -> None:
-        super().__init__(settings)
+    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+        super().__init__(settings, predict=predict)
         self.model_name = name = settings.model_name
         self.is_custom = settings.weights is not None
         weights = self.select_checkpoint()
@@ -175,17 +175,19 @@ class Clip(FrameModel):
             transform, lambda: from_pil(build_open_clip_transform(preprocessing)), self.settings
         )
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
         if self.settings.normalize:
-            fields.update(postprocess=normalize_embeddings, is_normalized=True)
+            fields["postprocess"] = normalize_embeddings
+            fields["is_normalized"] = True
         if self.settings.pool is None:
             fields["load_text_encoder"] = self.load_text_encoder
         prompts = _get_prompts(self.settings.pred_texts) if self.predicts else {}
         if prompts:
             self._check_tokenizer()
             head = partial(build_zero_shot_head, self.load_text_encoder)
-            fields.update(labels=list(prompts), prompts=ZeroShotPrompts(tuple(prompts.values()), head))
+            fields["labels"] = list(prompts)
+            fields["prompts"] = ZeroShotPrompts(tuple(prompts.values()), head)
         return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:

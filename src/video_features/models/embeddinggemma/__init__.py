@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from ...errors import SettingsError, WeightsError
-from ...extraction import AudioWindow, ModelCard, Paper, Window, normalize_embeddings
+from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window, normalize_embeddings
 from ...extraction.preprocessing.array_ops import single_item
 from ...media.timeline.frame_rates import as_fraction
 from ...runtimes.base import Array
@@ -141,9 +141,10 @@ class EmbeddingGemma2(TransformersModel):
         self.dimension = min(settings.truncate_dim or info["width"], info["width"])
         return settings
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
-        fields.update(collate=self.collate, postprocess=self._truncate_and_normalize)
+        fields["collate"] = self.collate
+        fields["postprocess"] = self._truncate_and_normalize
         return {**fields, "window": self.window} if self.has_frames else fields
 
     def get_audio_window(self) -> AudioWindow | None:

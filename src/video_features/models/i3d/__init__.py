@@ -178,8 +178,8 @@ class I3D(ClipModel):
     returns_logits = True
     Settings = Settings
 
-    def __init__(self, settings: Any) -> None:
-        super().__init__(settings)
+    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+        super().__init__(settings, predict=predict)
         self.model_name = CHECKPOINTS[settings.checkpoint]
         self.files = settings.weights or {}
         self.dimension = 400 if settings.logits else 1024

@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
 from ...settings import ClipSettings, CropSettings, setting
 from ...weights import Weights
 from .. import i3d
@@ -81,5 +81,5 @@ class I3DResNet50(ClipModel):
 
         return load(checkpoint, non_local=self.model_name == "nonlocal")
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "model": f"i3d_{self.model_name}"}

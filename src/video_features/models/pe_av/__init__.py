@@ -18,7 +18,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, ModelCard, Paper, Window
+from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
 from ...media.timeline.frame_rates import as_fraction
 from ...settings import AudioSettings, ClipSettings, setting
@@ -114,7 +114,7 @@ class PeAudioVideo(TransformersModel):
         self.transform, self.collate = _get_input_functions(self.checkpoint, info, settings.modality)
         return replace(settings, extraction_fps=None if settings.extraction_total else fps, step_size=self.window.step)
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         window = Window() if self.settings.modality == "audio" else self.window
         return {**super().get_stream_fields(), "window": window, "collate": self.collate}
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import numpy as np
 import numpy.typing as npt
 
-from ...extraction import ModelCard, Paper, resize_bilinear
+from ...extraction import ModelCard, Paper, StreamFields, resize_bilinear
 from ...weights import Weights
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
 
@@ -70,10 +70,15 @@ class PwcNet(FlowModel):
     card = CARD
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False
-    align_corners = True  # see `modeling_pwc.warp`
     Settings = Settings
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def __init__(
+        self, settings: Any, resize: tuple[int, ...] | None = None, *, predict: bool = False, align_corners: bool = True
+    ) -> None:
+        super().__init__(settings, resize, predict=predict)
+        self.align_corners = align_corners  # see `modeling_pwc.warp`
+
+    def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "postprocess": rescale_to_frame}
 
     def build_model(self, checkpoint: Path) -> nn.Module:

@@ -13,13 +13,13 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError
-from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
@@ -115,7 +115,7 @@ class Raft(FlowModel):
     transform_class = RaftTransform
     Settings = Settings
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "model": f"raft {self.model_name}", "postprocess": crop_padding}
 
     def build_model(self, checkpoint: Path) -> nn.Module:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 import numpy as np
 
 from ...errors import SettingsError
-from ...extraction import RGB, ModelCard, Paper, Stream, TimeSteps, Window, identity
+from ...extraction import RGB, ModelCard, Paper, Stream, StreamFields, TimeSteps, Window, identity
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import Frame
 from ...media.rendering.frame_converter import shrink_to_rgb
@@ -128,6 +128,10 @@ class ShotStream(Stream):
         return MARGIN
 
 
+class ShotStreamFields(StreamFields):
+    shrink_yuv: bool
+
+
 class Shots(ModelFamily):
     name = "shots"
     card = CARD
@@ -149,7 +153,7 @@ class Shots(ModelFamily):
     def get_transform(self) -> Callable[[Any], Any]:
         return preprocess
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> ShotStreamFields:
         size = self.settings.window_frames
         return {
             **super().get_stream_fields(),

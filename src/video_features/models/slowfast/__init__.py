@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper, Stream, as_clip
+from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields, as_clip
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...settings import ClipSettings, CropSettings, setting
 from ...weights import Weights
@@ -93,6 +93,10 @@ class HeroStream(Stream):
         return self.changed(collate=partial(sample_clip, frames=self.frames, rate_ratio=ratio))
 
 
+class HeroStreamFields(StreamFields):
+    frames: int
+
+
 class SlowFastFamily(ClipModel):
     name = "slowfast"
     dimension = 2304
@@ -127,25 +131,27 @@ class SlowFastFamily(ClipModel):
         def shorter_side(self) -> int | None:  # see `_hero`
             return HERO_SIDE if self.preprocessing == HERO else None
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, *, predict: bool = False) -> None:
         self.check_model_name(settings.model_name)
         self.architecture = settings.model_name.partition(".")[0]
         self.frames = ARCHITECTURES[self.architecture].get("frames", FRAMES)
         self.clip_length = self.frames * SAMPLING_RATE
         self.transform = preprocess_hero if settings.preprocessing == HERO else preprocess
         self.stream_class = HeroStream if settings.preprocessing == HERO else Stream
-        super().__init__(settings)
+        super().__init__(settings, predict=predict)
         if self.settings.stack_size > self.clip_length:
             raise SettingsError(
                 f"{self.model_name} takes at most {self.clip_length} frames, got stack_size={settings.stack_size}; "
                 "use step_size for clips that are further apart"
             )
 
-    def get_stream_fields(self) -> dict[str, Any]:
-        fields = {**super().get_stream_fields(), "collate": partial(sample_clip, frames=self.frames)}
-        if self.settings.preprocessing == HERO:
-            fields.update(frames=self.frames, pad=pad_like_hero)
-        return fields
+    def get_stream_fields(self) -> StreamFields:
+        fields = super().get_stream_fields()
+        fields["collate"] = partial(sample_clip, frames=self.frames)
+        if self.settings.preprocessing != HERO:
+            return fields
+        hero_fields: HeroStreamFields = {**fields, "frames": self.frames, "pad": pad_like_hero}
+        return hero_fields
 
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ...errors import SettingsError, missing_extra_message
-from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, Window
+from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, StreamFields, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
 from ...runtimes.base import Array, Session
@@ -118,6 +118,10 @@ class SpeechStream(Stream):
         return decoder.compute_logits([vocabulary.start] * 2)  # the second step reads the cache
 
 
+class SpeechStreamFields(StreamFields):
+    transcriber: Transcriber
+
+
 class Speech(TransformersModel, AudioModel):
     name = "speech"
     card = CARD
@@ -126,9 +130,9 @@ class Speech(TransformersModel, AudioModel):
     dimension = 1
     stream_class = SpeechStream
 
-    def __init__(self, settings: Any) -> None:
+    def __init__(self, settings: Any, *, predict: bool = False) -> None:
         self.vad_weights = _locate_vad_weights()  # a missing extra is reported before any download
-        super().__init__(settings)
+        super().__init__(settings, predict=predict)
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
@@ -155,7 +159,7 @@ class Speech(TransformersModel, AudioModel):
         self.transcriber = Transcriber(vocabulary, self.transform, language_token, translate, prompt)
         return replace(settings, language=language)
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> SpeechStreamFields:
         return {**super().get_stream_fields(), "transcriber": self.transcriber, "join": WordJoiner, "has_texts": True}
 
     def get_audio_window(self) -> AudioWindow:

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ...errors import SettingsError
-from ...extraction import ModelCard, Paper, from_pil
+from ...extraction import ModelCard, Paper, StreamFields, from_pil
 from ...settings import setting, unknown_name_message
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -85,8 +85,8 @@ class Timm(FrameModel):
     returns_logits = True
     Settings = Settings
 
-    def __init__(self, settings: Any) -> None:
-        super().__init__(settings)
+    def __init__(self, settings: Any, *, predict: bool = False) -> None:
+        super().__init__(settings, predict=predict)
         name, pool = settings.model_name, settings.pool
         if self.published_weights(name).path and settings.weights is None:
             log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
@@ -132,7 +132,7 @@ class Timm(FrameModel):
             raise SettingsError(f"show_pred: {self.model_name} has no classifier, so there is nothing to predict")
         return _get_labels(self.timm_name)
 
-    def get_stream_fields(self) -> dict[str, Any]:
+    def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "configuration": self.configuration}
 
     def build_model(self, checkpoint: Path) -> nn.Module:
