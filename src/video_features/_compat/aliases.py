@@ -202,7 +202,6 @@ MOVED_MODULES = {
     "runner.cut.source_cutter": "cutting.source_cutter",
     "runner.cut.table_input": "cutting.table_input",
     "runner.cut.transcoding": "cutting.transcoding",
-    "runner.engines.local_executor": "runner.engines.executor_factory",
     "runner.engines.messages": "runner.engines.worker_loop",
     "runner.engines.worker_process": "runner.engines.process_executor",
     "runner.resume.legacy_decoding": "runner.resume.legacy_defects",

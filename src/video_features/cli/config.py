@@ -28,8 +28,9 @@ from ..settings.config_files import (
     render_config_template,
     split_setting_name,
 )
-from ..settings.parsing import QuotedString, coerce, get_setting_names, list_item_to_str, parse_list
+from ..settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
 from ..settings.recipes import find_recipe
+from ..settings.yaml_values import QuotedString
 from ..storage.locations import parse_location
 from ..storage.write_guard import WriteGuard
 

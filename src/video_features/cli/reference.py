@@ -24,8 +24,9 @@ from ..models.lookup import resolve_settings, select
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
-from ..settings.parsing import QuotedString, coerce, drop_empty_values, get_setting_names
+from ..settings.parsing import coerce, drop_empty_values, get_setting_names
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
+from ..settings.yaml_values import QuotedString
 from ..storage.locations import absolute_path
 from .config import (
     CLI_DEFAULTS,

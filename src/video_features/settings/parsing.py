@@ -17,6 +17,7 @@ from ..errors import SettingsError, short_repr
 from ..storage.locations import Location, parse_location
 from .validation import literal_values, union_members, unknown_name_message
 from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
+from .yaml_values import QuotedString, RawMapping
 
 log = logging.getLogger(__name__)
 
@@ -28,21 +29,6 @@ MAX_EXPONENT = 400  # larger than any float; Fraction("1e999999999") would exhau
 
 class ByteSize(int):
     """A number of bytes, which users may write as "4GB"."""
-
-
-# `yaml_loader` creates these two. They are defined here, so that PyYAML is imported only when it is needed.
-class QuotedString(str):
-    """A string that was written in quotes. Quoted, "null" is a string; unquoted, it means None."""
-
-
-class RawMapping(dict[str, Any]):
-    """A mapping that keeps its source text, because in a list of prompts `note: a dog` is meant as a string.
-
-    Attributes:
-        text: The source text, if the mapping has exactly one entry.
-    """
-
-    text: str = ""
 
 
 def coerce(name: str, value: Any, annotation: Any) -> Any:

@@ -14,7 +14,7 @@ from typing import Any, cast
 
 import yaml
 
-from .parsing import QuotedString, RawMapping
+from .yaml_values import QuotedString, RawMapping
 
 MAX_ALIAS_CHARACTERS = 1_000_000  # ten levels of nested aliases could otherwise expand to gigabytes
 YAML_NULLS = ("null", "Null", "NULL", "~")

@@ -12,8 +12,8 @@ from ...storage.disk_cache import on_cache_miss
 from ...storage.locations import Location
 from ..video_processor import VideoProcessor, WorkerConfig
 from .base import Executor, Observer
-from .process_executor import ProcessExecutor, prepare_worker_processes, probe_models_in_worker
-from .thread_executor import ThreadExecutor
+from .local_executor import create_local_executor
+from .process_executor import prepare_worker_processes, probe_models_in_worker
 
 log = logging.getLogger(__name__)
 
@@ -64,12 +64,3 @@ def choose_executor(config: WorkerConfig, processor: VideoProcessor, observer: O
 
         return RayExecutor(config, observer, on_worker_lost=processor.decider.remove_temporary_files)
     return create_local_executor(config, processor, observer)
-
-
-def create_local_executor(
-    config: WorkerConfig, processor: VideoProcessor, observer: Observer, *, threads: int | None = None
-) -> Executor:
-    """Create an executor for this machine: worker processes or a thread. `threads` limits a single process's CPUs."""
-    if config.run.in_processes:
-        return ProcessExecutor(config, observer, processor.decider.remove_temporary_files, threads=threads)
-    return ThreadExecutor(processor, choose_device(config.run.device), observer, config.max_in_progress)

@@ -18,7 +18,7 @@ from ....runtimes.devices import choose_device
 from ...video_processor import VideoProcessor, WorkerConfig
 from ..base import Completed, Observer
 from ..channel import LogForwarder, LogMessage
-from ..executor_factory import create_local_executor
+from ..local_executor import create_local_executor
 
 log = logging.getLogger(__name__)
 

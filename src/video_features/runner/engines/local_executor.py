@@ -1,0 +1,18 @@
+"""Chooses the executor of one machine, for a local run and inside each Ray worker."""
+
+from __future__ import annotations
+
+from ...runtimes.devices import choose_device
+from ..video_processor import VideoProcessor, WorkerConfig
+from .base import Executor, Observer
+from .process_executor import ProcessExecutor
+from .thread_executor import ThreadExecutor
+
+
+def create_local_executor(
+    config: WorkerConfig, processor: VideoProcessor, observer: Observer, *, threads: int | None = None
+) -> Executor:
+    """Create an executor for this machine: worker processes or a thread. `threads` limits a single process's CPUs."""
+    if config.run.in_processes:
+        return ProcessExecutor(config, observer, processor.decider.remove_temporary_files, threads=threads)
+    return ThreadExecutor(processor, choose_device(config.run.device), observer, config.max_in_progress)

@@ -1,0 +1,17 @@
+"""The types that `yaml_loader` creates. They are apart from it, so that checking for them does not import PyYAML."""
+
+from typing import Any
+
+
+class QuotedString(str):
+    """A string that was written in quotes. Quoted, "null" is a string; unquoted, it means None."""
+
+
+class RawMapping(dict[str, Any]):
+    """A mapping that keeps its source text, because in a list of prompts `note: a dog` is meant as a string.
+
+    Attributes:
+        text: The source text, if the mapping has exactly one entry.
+    """
+
+    text: str = ""
