@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
 from typing import Any, Literal
@@ -405,7 +405,11 @@ def embed_text(
         similarity = embeddings @ embed_text("clip", "a dog jumps over a fence", normalize=True)[0]
         ```
     """
-    texts = [texts] if isinstance(texts, str) else list(texts)
+    # A name has no spaces, unless it is the path of a checkpoint folder.
+    is_text = not isinstance(feature, str) or (" " in feature.strip() and not is_input_path(feature))
+    if is_text and isinstance(texts, str) and texts in list_names():
+        raise SettingsError(f"the arguments are swapped: the feature comes first, as in embed_text({texts!r}, texts)")
+    texts = list(texts) if isinstance(texts, Iterable) and not isinstance(texts, str) else [texts]
     if not texts or not all(isinstance(text, str) and text.strip() for text in texts):
         raise SettingsError("texts must be one or more non-empty strings")
     settings |= _drop_defaults(

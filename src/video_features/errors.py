@@ -26,6 +26,10 @@ class SettingsError(VideoFeaturesError, ValueError):
     """A setting, a name or a command line is invalid."""
 
 
+class MissingInputError(SettingsError):
+    """A list, a table or another input does not exist. Commands exit with 1, as for a missing video or folder."""
+
+
 class MediaError(VideoFeaturesError):
     """A video or audio file cannot be opened or fully decoded."""
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
@@ -106,7 +106,7 @@ def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
         raise click.UsageError(f"unexpected argument {extra[0]}; give labels with --labels")
     result = run(labels=[*labels, *extra] or None, **options, progress=True)
     if as_json:
-        click.echo(json.dumps(result.as_json(), indent=2))
+        click.echo(dump_json(result.as_json(), indent=2))
     else:
         click.echo("\n\n".join(_format_result(result, options["group"])))
     for name in ("save_classifier", "output", "figure"):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import textwrap
 from collections.abc import Iterator
@@ -10,6 +9,7 @@ from typing import Any
 
 import click
 
+from .._utils.strict_json import dump_json
 from ..analysis.metrics.comparison import Comparison, Score, format_score
 from ..errors import escape_unprintable
 from . import completion
@@ -78,7 +78,7 @@ def compare(as_json: bool, **options: Any) -> None:
 
     comparison = compute_metrics(**options, progress=True)
     if as_json:
-        click.echo(json.dumps(comparison.as_json(), indent=2))
+        click.echo(dump_json(comparison.as_json(), indent=2))
     elif comparison.scores:
         click.echo("\n".join(_format_comparison(comparison)))
     if options["output"]:

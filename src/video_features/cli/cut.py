@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import time
 from collections import Counter
@@ -15,6 +14,7 @@ import click
 
 from .._utils.hints import fit_hints
 from .._utils.signals import EXIT_INTERRUPTED
+from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK, handle_errors
@@ -120,7 +120,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
                 clips.append(clip)
                 with progress_bar_hidden():
                     if as_json:
-                        click.echo(json.dumps({"event": "outcome", **clip.as_json()}), err=True)
+                        click.echo(dump_json({"event": "outcome", **clip.as_json()}), err=True)
                     elif clip.status == "failed" or not quiet:
                         click.secho(_describe_clip(clip), fg="red" if clip.status == "failed" else None, err=True)
     except KeyboardInterrupt:
@@ -182,4 +182,4 @@ def _to_json(event: str, job: CutJob, clips: Sequence[Clip]) -> str:
     counts = {status.replace(" ", "_"): count for status, count in _count_statuses(clips).items()}
     extra = {"removed": len(job.removed), "unlisted": job.num_unlisted}
     counts |= {name: count for name, count in extra.items() if count}
-    return json.dumps({"event": event, "too_short": 0, **counts, "left": len(job.rows) - len(clips)})
+    return dump_json({"event": event, "too_short": 0, **counts, "left": len(job.rows) - len(clips)})

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
@@ -11,6 +10,7 @@ import click
 from click.core import ParameterSource
 
 from .._utils.hints import shell_quote
+from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location, join_location, parse_location
 from . import completion
@@ -78,7 +78,7 @@ def duplicates(folder: str, output: str | None, as_json: bool, **options: Any) -
         output = str(join_location(parse_location(folder), name))
     result = find_duplicates(folder, output=output, **options, progress=True)
     if as_json:
-        click.echo(json.dumps(result.as_json(), indent=2))
+        click.echo(dump_json(result.as_json(), indent=2))
     else:
         _print_report(result, folder, options)
 

@@ -20,10 +20,12 @@ from .._utils.option_names import ALIASES
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import (
     TRACEBACK_HINT,
+    MissingInputError,
     SettingsError,
     VideoFeaturesError,
     escape_unprintable,
     format_exception,
+    iter_causes,
     redact_urls,
 )
 from ..models import lookup, registry
@@ -75,7 +77,13 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
         sys.exit(EXIT_FAILED)
     except Exception as error:
         _print_error(error, as_json=as_json)
-        sys.exit(EXIT_USAGE if isinstance(error, SettingsError) else EXIT_FAILED)
+        sys.exit(_choose_exit_status(error))
+
+
+def _choose_exit_status(error: Exception) -> int:
+    """A missing input is no usage error, also after a caller has added its own context to the message."""
+    is_missing = any(isinstance(cause, MissingInputError) for cause in iter_causes(error))
+    return EXIT_USAGE if isinstance(error, SettingsError) and not is_missing else EXIT_FAILED
 
 
 def _print_error(error: Exception, *, as_json: bool) -> None:

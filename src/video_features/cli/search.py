@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from .._utils.hints import shell_quote
+from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
@@ -73,7 +73,7 @@ def search(folder: str, as_json: bool, **options: Any) -> None:
 
     hits = search_folder(folder, **options, progress=True)
     if as_json:
-        click.echo(json.dumps(hits.to_dicts(), indent=2))
+        click.echo(dump_json(hits.to_dicts(), indent=2))
     else:
         click.echo("\n\n".join(_format_hits(hits)) or "No hits.")
     if options["contact_sheet"]:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from typing import TYPE_CHECKING
 
 import click
 
 from .._utils.hints import fit_hints
+from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from ..results import NOT_APPLICABLE
 from .completion import folder_argument
@@ -33,7 +33,7 @@ def status(folder: str, as_json: bool, verify: bool) -> None:
 
     states = read_status(folder, verify=verify)
     if as_json:
-        click.echo(json.dumps([state.as_json() for state in states], indent=2))
+        click.echo(dump_json([state.as_json() for state in states], indent=2))
     else:
         latest: dict[tuple[str, str], Status] = {}
         for state in states:  # newest first

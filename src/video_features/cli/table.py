@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
@@ -72,7 +72,7 @@ def table(as_json: bool, **options: Any) -> None:
             summary["texts"] = dict(zip(name_similarity_columns(len(texts)), texts, strict=True))
             summary["columns"] = {name: _summarize_column(rows, name) for name in columns}
     if as_json:
-        click.echo(json.dumps(summary, indent=2))
+        click.echo(dump_json(summary, indent=2))
     else:
         click.echo("\n".join(_describe(summary)))
 

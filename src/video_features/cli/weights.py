@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import sys
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from urllib.parse import urlsplit
 import click
 
 from .._utils.signals import raise_on_interrupt
+from .._utils.strict_json import dump_json
 from ..errors import VideoFeaturesError
 from ..models import lookup, registry
 from ..settings.parsing import get_model_name, get_model_setting
@@ -53,7 +53,7 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
         feature, model_name = lookup.resolve_feature(feature, model_name)
     published = list(_iter_published_weights(feature, model_name))
     if as_json:
-        click.echo(json.dumps([_as_json(name, model, spec) for name, model, spec in published], indent=2))
+        click.echo(dump_json([_as_json(name, model, spec) for name, model, spec in published], indent=2))
         return
     rows = []
     for name, model, spec in published:

@@ -39,7 +39,7 @@ from ..storage.atomic_write import (
 )
 from ..storage.file_lock import file_lock
 from ..storage.locations import canonical_location, is_remote
-from ..storage.write_guard import Journal, WriteGuard, WrittenFile
+from ..storage.write_guard import Journal, WriteGuard, WrittenFile, warn_if_named_like_a_file
 from .clip import ClipTask
 
 log = logging.getLogger(__name__)
@@ -177,6 +177,7 @@ def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
     Raises:
         OutputError: The folder cannot be written, or has a metadata.csv that is not ours.
     """
+    warn_if_named_like_a_file(path)
     with ExitStack() as stack:
         with translate_write_errors(path):
             path.mkdir(parents=True, exist_ok=True)

@@ -19,7 +19,7 @@ from itertools import chain, groupby, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..errors import MediaError, OutputError, SettingsError, escape_unprintable, short_repr
+from ..errors import MediaError, MissingInputError, OutputError, SettingsError, escape_unprintable, short_repr
 from ..media.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video
@@ -161,7 +161,7 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
     except UnicodeError as error:
         raise SettingsError(f"{where}: not valid text ({error}); save the list as UTF-8") from None
     except FileNotFoundError:
-        raise SettingsError(f"{where}: no such file") from None
+        raise MissingInputError(f"{where}: no such file") from None
     except OSError as error:
         raise SettingsError(f"{where}: cannot be read ({error.strerror or error})") from None
 

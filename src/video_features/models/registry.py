@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import importlib
 import importlib.util
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from pathlib import Path
 from types import ModuleType
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, cast
 from .. import models
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.signals import signals_blocked
-from ..errors import SettingsError, missing_dependency_error
+from ..errors import SettingsError, missing_dependency_error, short_repr
 from ..settings import unknown_name_message
 
 if TYPE_CHECKING:
@@ -60,7 +60,12 @@ def summary(name: str) -> str:
 
 def split(features: str | Sequence[str]) -> list[str]:
     """Return the feature names in `"clip,r21d"` or `["clip", "r21d"]`, without duplicates."""
-    names = features.split(",") if isinstance(features, str) else features
+    if isinstance(features, str):
+        features = features.split(",")
+    names = list(features) if isinstance(features, Iterable) else [features]
+    for name in names:
+        if not isinstance(name, str):
+            raise SettingsError(f'expected the name of a feature or model, such as "clip", got {short_repr(name)}')
     return list(dict.fromkeys(name.strip() for name in names))
 
 

@@ -9,6 +9,8 @@ from itertools import groupby
 from statistics import fmean
 from typing import Any
 
+from .._utils.strict_json import dump_json
+
 
 @dataclass(frozen=True)
 class ClassScore:
@@ -62,7 +64,7 @@ def format_predictions(predictions: Iterable[Prediction]) -> Iterator[str]:
 def dump_predictions(predictions: Mapping[str, list[Prediction]]) -> str:
     """Serialize predictions as JSON Lines, one line per time step."""
     return "".join(
-        json.dumps({"row": index, "key": key, **prediction.as_json()}) + "\n"
+        dump_json({"row": index, "key": key, **prediction.as_json()}) + "\n"
         for key, steps in predictions.items()
         for index, prediction in enumerate(steps)
     )

@@ -26,7 +26,7 @@ from ..results.vectors import is_flow
 from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
 from ..storage.locations import Location, display_location, parse_location
-from ..storage.write_guard import WriteGuard
+from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
 from .resume.update_decision import Verb, decide_by_name
 
 log = logging.getLogger(__name__)
@@ -88,6 +88,7 @@ def convert(
         format = "save_print"  # printing is no conversion, so let it be reported as an unknown format
     on_extraction = normalize_format(format)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
+    warn_if_named_like_a_file(target)
     outputs = [*index.outputs, *index.former_outputs]
     return warn_if_unconsumed(_convert_all(outputs, create_sink(run, cache_listings=True), run), "convert")
 

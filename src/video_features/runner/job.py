@@ -59,6 +59,7 @@ from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name
 from ..storage.atomic_write import short_hash
 from ..storage.locations import URL_PREFIX, Location, display_location
+from ..storage.write_guard import warn_if_named_like_a_file
 from ..weights.resolve import find_local_weights
 from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
@@ -75,8 +76,6 @@ from .scheduler import Scheduler
 from .video_processor import VideoProcessor, WorkerConfig
 
 log = logging.getLogger(__name__)
-
-FILE_SUFFIXES = (".csv", ".h5", ".hdf5", ".json", ".npy", ".npz", ".parquet", ".pkl", ".pt", ".safetensors", ".tar")
 
 
 class Job:
@@ -116,9 +115,8 @@ class Job:
         check_distinct_folders(request, extractors)
         self._recipe = get_recipe_to_write(request, extractors) if self._run.writes_files else None
         self._new_folders = _list_missing_folders(self._run.output_path)
-        if self._run.writes_files and self._new_folders and self._new_folders[0].suffix.lower() in FILE_SUFFIXES:
-            text = "output_path (-o) is a folder, not a file: the outputs go into %s%s; --format sets their file type"
-            log.warning(text, self._new_folders[0], os.sep)
+        if self._run.writes_files and self._run.output_path is not None:
+            warn_if_named_like_a_file(self._run.output_path, "; --format sets their file type")
         try:
             self._prepare(extractors, devices)
         except BaseException:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from ..errors import OutputError, SettingsError, WriteError, escape_unprintable
+from ..errors import MissingInputError, OutputError, SettingsError, WriteError, escape_unprintable
 from ..media.video_spec import Video
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
@@ -31,7 +31,7 @@ def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> 
     """Raise SettingsError unless the inputs include a local folder, and all of them exist."""
     for path in given_paths:
         if not URL_PREFIX.match(path) and not any(sign in path for sign in "*?") and not Path(path).exists():
-            raise SettingsError(f"{path}: no such folder, so nothing is pruned; is its disk mounted?")
+            raise MissingInputError(f"{path}: no such folder, so nothing is pruned; is its disk mounted?")
     if not folders or not all(isinstance(folder, Path) for folder in folders):
         raise SettingsError("prune (--prune) needs local folders of videos as its inputs, such as videos/")
 

@@ -7,7 +7,7 @@ import io
 from pathlib import Path
 from typing import TextIO
 
-from ..errors import SettingsError
+from ..errors import MissingInputError, SettingsError
 from .locations import NOT_UTF8, why_not_a_file
 
 # UTF-32 comes first, because its byte order mark starts with that of UTF-16.
@@ -44,7 +44,8 @@ def read_text_file(file: str, where: str) -> str:
     try:
         path = Path(file).expanduser()
         if reason := why_not_a_file(path):
-            raise SettingsError(f"{where}: {reason}")
+            error_type = SettingsError if path.exists() else MissingInputError
+            raise error_type(f"{where}: {reason}")
         with open_as_text(path.open("rb")) as opened:
             text = opened.read()
         if "\0" in text or NOT_UTF8.search(text):

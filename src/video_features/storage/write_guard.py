@@ -11,6 +11,7 @@ Commands check their destinations before the work starts. Each write checks agai
 from __future__ import annotations
 
 import json
+import logging
 import mimetypes
 import os
 from collections import defaultdict
@@ -33,6 +34,15 @@ from .locations import (
     parse_location,
     split_location,
     why_not_a_file,
+)
+
+log = logging.getLogger(__name__)
+
+# The files that commands write when `--output` is not a folder, or that users expect them to.
+FILE_SUFFIXES = (
+    *(".csv", ".edl", ".json", ".jsonl", ".otio", ".parquet", ".srt", ".txt", ".vtt"),
+    *(".h5", ".hdf5", ".npy", ".npz", ".pkl", ".pt", ".safetensors", ".tar"),
+    *(".html", ".mp4", ".png"),
 )
 
 PathLike = str | os.PathLike[str]
@@ -210,6 +220,7 @@ class GuardedFolder:
         self, root: PathLike, command: str, guard: WriteGuard, recognize: Callable[[Storage, str], bool]
     ) -> None:
         location = _parse_destination(root)
+        warn_if_named_like_a_file(location)
         self.storage = open_storage(location)
         self._command = command
         self._guard = guard
@@ -264,6 +275,13 @@ class GuardedFolder:
             return self._recognize(self.storage, name)
         except OSError:
             return False
+
+
+def warn_if_named_like_a_file(folder: Location, hint: str = "") -> None:
+    """Warn about an output folder such as `pairs.csv`, unless it exists already."""
+    name = display_location(folder)
+    if name.lower().endswith(FILE_SUFFIXES) and not os.path.lexists(folder):
+        log.warning("the output (-o) is a folder, not a file: the outputs go into %s/%s", name, hint)
 
 
 def to_absolute_location(path: PathLike) -> Location:

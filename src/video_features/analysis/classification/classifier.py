@@ -14,7 +14,7 @@ import numpy as np
 import safetensors
 import safetensors.numpy
 
-from ...errors import OutputError, SettingsError, failure_reason
+from ...errors import MissingInputError, OutputError, SettingsError, failure_reason
 from ...inputs.segment_tables import parse_names
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
@@ -102,7 +102,7 @@ class Classifier:
             plain["training_videos"] = description.get("training_videos", ())
             return cls(method, parameters, provenance=Provenance.from_json(description["provenance"]), **plain)
         except FileNotFoundError:
-            raise SettingsError(f"{file}: no such file") from None
+            raise MissingInputError(f"{file}: no such file") from None
         except OSError as error:
             raise SettingsError(failure_reason(error, file)) from None
         except SettingsError:

@@ -22,7 +22,7 @@ from typing import Literal
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import SettingsError, pluralize
+from ...errors import MissingInputError, SettingsError, pluralize
 from ...inputs.folder_walk import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
@@ -252,7 +252,7 @@ def _add_folder_names(labels: Labels, folder: Location) -> None:
     has_splits = _has_split_layout([_get_subfolders(root, path) for path in current_paths])
     class_folders = _find_class_folders(labels, root, moved, depth=2 if has_splits else 1)
     if not class_folders and isinstance(root, Path) and not root.exists():
-        raise SettingsError(f"{display_location(folder)}: no such folder")
+        raise MissingInputError(f"{display_location(folder)}: no such folder")
     if not class_folders:
         raise SettingsError(
             f"{display_location(root)}: none of the extracted videos, such as {videos[0].path}, is in a subfolder "

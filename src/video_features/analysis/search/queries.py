@@ -23,6 +23,7 @@ from PIL import Image, UnidentifiedImageError
 from ..._utils.hints import shell_quote
 from ...errors import (
     MediaError,
+    MissingInputError,
     OutputError,
     SettingsError,
     VideoFeaturesError,
@@ -237,7 +238,9 @@ def _embed_moment(index: OutputIndex, outputs: Sequence[CatalogFeatures], video:
         video = Video(matches[0].path, video.start_seconds, video.end_seconds)
     if not (is_array or is_remote(video.path) or to_local_path(video.path).exists()):
         example = escape_unprintable(PurePath(outputs[0].output.source).name)
-        raise SettingsError(f"no such file, nor a video in the searched folder; give a path, or a name like {example}")
+        raise MissingInputError(
+            f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
+        )
     extractor = _get_loaded_extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
     _warn_if_weights_changed(outputs[0])
     return embed_span_query([extractor.extract(video)], 0, math.inf)
@@ -313,7 +316,7 @@ def _find_file(location: str) -> Path:
         raise SettingsError("a query image must be a local file; download it first")
     path = to_local_path(location)
     if reason := why_not_a_file(path):
-        raise SettingsError(reason)
+        raise SettingsError(reason) if path.exists() else MissingInputError(reason)
     return path
 
 

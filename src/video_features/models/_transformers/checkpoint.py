@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
-from ...errors import SettingsError, WeightsError, missing_extra_message, one_line_message
+from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import StreamFields, identity, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...weights import Weights, disk_cached, select_weights
@@ -132,7 +132,7 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
     folder = Path(name).expanduser()
     if not folder.is_dir():
         if not is_hub_name(name) or folder.exists():
-            raise SettingsError(
+            raise MissingInputError(
                 f"{name}: no such folder; give the folder of a checkpoint, or a repository as OWNER/NAME[@REVISION]"
             )
         repository, revision = split_revision(name)
