@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import shlex
 from pathlib import Path
 from typing import Any, NoReturn
@@ -15,6 +16,7 @@ import video_features
 from support.media_files import gray_frames, write_video
 from support.viewer_run import write_features
 from video_features import SegmentRow, SettingsError
+from video_features._utils.logs import log_and_ignore
 from video_features.cli.main import cli
 from video_features.outputs.segments import render_segments
 
@@ -122,3 +124,12 @@ def test_nested_values_of_a_table_are_valid_json() -> None:
 def test_misplaced_arguments_are_explained(function: str, arguments: tuple[Any, ...], message: str) -> None:
     with pytest.raises(SettingsError, match=message):
         getattr(video_features, function)(*arguments)
+
+
+def test_ignored_error_is_logged_without_secrets(caplog: pytest.LogCaptureFixture) -> None:
+    log = logging.getLogger("video_features.test")
+    with caplog.at_level(logging.DEBUG, log.name), log_and_ignore(OSError, log, "Skipping %s", "a.mp4"):
+        raise OSError("https://me:password@example.org/a.mp4?token=secret")
+    assert caplog.messages == ["Skipping a.mp4 (OSError: https://example.org/a.mp4)"]
+    with pytest.raises(KeyError), log_and_ignore(OSError, log, "Skipping"):
+        raise KeyError

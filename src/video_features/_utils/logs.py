@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 import re
 import traceback
+from types import TracebackType
 
-from ..errors import escape_unprintable, redact_urls
+from ..errors import escape_unprintable, format_exception, redact_urls
 
 PACKAGE = __name__.partition(".")[0]
 # HTTP clients also quote pieces of a URL, which `redact_urls` cannot recognize: `/a.mp4?token=…`, `password@host`.
@@ -22,6 +23,32 @@ def log_traceback(log: logging.Logger, title: str, error: BaseException) -> None
     if (error.__traceback__ or error.__cause__) and log.isEnabledFor(logging.DEBUG):
         text = URL_SECRETS.sub("", redact_urls("".join(traceback.format_exception(error))))
         log.debug("%s:\n%s", escape_unprintable(title), text.rstrip())
+
+
+class log_and_ignore:  # lowercase, like `contextlib.suppress`
+    """End a block on one of these errors, and log it at the level DEBUG after `message % arguments`."""
+
+    def __init__(
+        self,
+        errors: type[Exception] | tuple[type[Exception], ...],
+        log: logging.Logger,
+        message: str,
+        *arguments: object,
+    ) -> None:
+        self._errors = errors
+        self._log = log
+        self._message = message
+        self._arguments = arguments
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> bool:
+        if not isinstance(error, self._errors):
+            return False
+        text = f"{self._message % self._arguments} ({format_exception(error)})"
+        self._log.debug("%s", escape_unprintable(URL_SECRETS.sub("", redact_urls(text))))
+        return True
 
 
 class _OnceToRoot(logging.Handler):

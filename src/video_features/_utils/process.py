@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import platform
@@ -9,6 +10,10 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
+
+from .logs import log_and_ignore
+
+log = logging.getLogger(__name__)
 
 # `datasets` uses `multiprocess`, a fork of the standard module.
 MULTIPROCESSING_MODULES = ("multiprocessing.process", "multiprocess.process")
@@ -59,9 +64,10 @@ def cpu_quota(root: Path = Path("/")) -> int | None:
     """Return the cgroup's CPU limit, rounded up, or None. `docker --cpus` and Kubernetes set it, not the affinity."""
     quotas = []
     for folder in iter_cgroup_folders("cpu", root):
-        with suppress(OSError, ValueError):  # ValueError: "max", for no limit in v2
+        with log_and_ignore((OSError, ValueError), log, "No CPU limit in %s", folder), suppress(FileNotFoundError):
             if (folder / "cpu.max").exists():
-                quota, period = map(int, (folder / "cpu.max").read_bytes().split())
+                text = (folder / "cpu.max").read_bytes().replace(b"max", b"-1")  # no limit, as in v1
+                quota, period = map(int, text.split())
             else:
                 quota = int((folder / "cpu.cfs_quota_us").read_bytes())  # -1 for no limit
                 period = int((folder / "cpu.cfs_period_us").read_bytes())

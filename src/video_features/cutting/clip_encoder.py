@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import sys
-from contextlib import suppress
 from fractions import Fraction
 from pathlib import Path
 
+from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..extraction.sampling.frame_sampler import FrameSampler
@@ -23,6 +24,8 @@ from ..media.timeline.segments import Segment
 from ..media.video.video_track import VideoFileTrack
 from ..settings import VisualSettings
 from .clip import CutSettings, TooShort, WrittenClip
+
+log = logging.getLogger(__name__)
 
 ALPHA_CHECK_INTERVAL = 25  # frames; a check converts the frame to RGB
 
@@ -78,7 +81,7 @@ class VideoClipEncoder:
         return WrittenClip(self._path, self._output.suffix, float(self._output.start), float(self._output.end), count)
 
     def discard(self) -> None:
-        with suppress(*FFMPEG_ERRORS):
+        with log_and_ignore(FFMPEG_ERRORS, log, "Cannot close %s", self._path):
             if self._output is not None:
                 self._output.container.close()
             self._path.unlink(missing_ok=True)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
 from pathlib import Path
@@ -12,6 +12,7 @@ from typing import Any
 
 from av.packet import Packet
 
+from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..media import MediaSource
@@ -23,6 +24,8 @@ from ..media.seeking.seek import DELIVERY_CODECS, can_start_at, is_seekable
 from ..media.video.video_track import VideoFileTrack
 from .clip import ClipTask, CutResult, WrittenClip
 from .clip_encoder import empty_range_error
+
+log = logging.getLogger(__name__)
 
 MARGIN_SECONDS = 2  # a clip's packets may be stored this long before its start
 MIN_SEEK_SECONDS = 30  # a shorter gap between clips is read through
@@ -168,7 +171,7 @@ class CopyingPass:
 
 
 def _discard(copy: _Copy) -> None:
-    with suppress(*FFMPEG_ERRORS):
+    with log_and_ignore(FFMPEG_ERRORS, log, "Cannot close %s", copy.path):
         if copy.remuxer is not None:
             copy.remuxer.close()
         copy.path.unlink(missing_ok=True)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import logging
 import shutil
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
 
+from .._utils.logs import log_and_ignore
 from ..errors import MediaError, NotApplicableError
 from ..extraction.segmentation import warn_if_beyond_end
 from ..media import FrameTrack, MediaSource, open_source
@@ -28,6 +30,8 @@ from .clip import ClipTask, CutResult, CutSettings, WrittenClip
 from .clip_encoder import VideoClipEncoder, encode_audio_clip, is_interlaced
 from .copying import CopyingPass
 from .transcoding import TranscodingPass
+
+log = logging.getLogger(__name__)
 
 # Roughly what range requests for a clip would transfer. A smaller remote file is downloaded once instead.
 BYTES_PER_CLIP, BYTES_PER_SECOND = 32 << 20, 1 << 20
@@ -213,5 +217,5 @@ class SourceCutter:
 
 
 def _remove(path: Path) -> None:
-    with suppress(OSError):
-        path.unlink()
+    with log_and_ignore(OSError, log, "Cannot remove %s", path):
+        path.unlink(missing_ok=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
@@ -14,6 +15,7 @@ import av
 import av.error
 import av.logging
 
+from .._utils.logs import log_and_ignore
 from ..errors import MediaError
 from .audio.channel_layouts import detach_custom_layouts
 from .identity import Identity
@@ -24,6 +26,8 @@ from .timeline.segments import MAX_SECONDS
 if TYPE_CHECKING:
     from av.container import InputContainer
     from av.packet import Packet
+
+log = logging.getLogger(__name__)
 
 # An input for PyAV: "file:PATH", or an open binary file. If that has an `av_options` method, the method supplies extra
 # arguments for `av.open`.
@@ -121,7 +125,7 @@ class Container:
     @contextmanager
     def probe(self) -> Iterator[InputContainer]:
         """Yield a second PyAV container. A read error silently ends the block, since decoding reports it later."""
-        with self.reopen() as reopened, suppress(*FFMPEG_ERRORS):
+        with self.reopen() as reopened, log_and_ignore(FFMPEG_ERRORS, log, "A probe ended early"):
             yield reopened.handle
 
     def read_first_bytes(self, size: int) -> bytes:

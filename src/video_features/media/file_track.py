@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import cached_property
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 import av.error
 
+from .._utils.logs import log_and_ignore
 from ..errors import MediaError
 from .checks.encryption import EncryptionGuard
 from .checks.truncation import is_truncated
@@ -21,6 +23,8 @@ from .source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, Track,
 if TYPE_CHECKING:
     from av.packet import Packet
     from typing_extensions import Self
+
+log = logging.getLogger(__name__)
 
 S = TypeVar("S")
 TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
@@ -168,7 +172,7 @@ class FileTrack(Generic[S]):
 
     def flush_after_error(self, error: Exception) -> Iterator[S]:
         """Drain the decoder after a read error. `finish` later decides whether to raise or tolerate the error."""
-        with suppress(*FFMPEG_ERRORS):
+        with log_and_ignore(FFMPEG_ERRORS, log, "The decoder cannot be drained"):
             for decoded in self.decoder.decode(None):
                 yield from self._to_samples(decoded)
         self._error = self._error or error

@@ -8,12 +8,12 @@ from __future__ import annotations
 import logging
 import pickle
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import fields, replace
 from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any
 
+from .._utils.logs import log_and_ignore
 from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
 from ..extraction.extractor import Extractor, Loader
@@ -276,7 +276,7 @@ def _find_saved_provenance(feature: str, root: Location | None) -> Provenance | 
     """Return the provenance of the feature's first output in the folder `root`, if it has any."""
     if root is None:
         return None
-    with suppress(OutputError):
+    with log_and_ignore(OutputError, log, "No saved settings of %s", feature):
         for output in iter_outputs(join_location(root, feature)):
             if output.feature == feature:
                 return output.metadata.provenance

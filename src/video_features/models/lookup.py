@@ -9,14 +9,16 @@ checkpoints/finetuned    a folder, by its config            → hf_video
 from __future__ import annotations
 
 import json
+import logging
 import mimetypes
 import os
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from .._utils.hints import shell_quote
+from .._utils.logs import log_and_ignore
 from .._utils.model_catalog import WELL_KNOWN, Entry
 from .._utils.option_names import ALIASES, preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
@@ -28,6 +30,8 @@ from ..weights import Weights
 from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
+
+log = logging.getLogger(__name__)
 
 CONFIG_FILE = "config.json"
 TIMM_PREFIX = "hf-hub:"
@@ -182,7 +186,7 @@ def suggesting_feature(feature: str, model: str | None, command: str = "extract"
 
 def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) -> Selection | None:
     """Return what `model` stands for, if that is not a model of `feature`. The Hub is asked only if it `is_unknown`."""
-    with suppress(VideoFeaturesError):
+    with log_and_ignore(VideoFeaturesError, log, "No other feature has %s", model):
         listed = registry.family(feature).list_models()
         if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
             is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
@@ -262,7 +266,8 @@ def _find_owners(model: str, features: Iterable[str]) -> list[str]:
     """Return the features that offer `model` as a choice."""
     owners = []
     for feature in features:
-        with suppress(Exception):  # a broken plug-in must not affect other features
+        # A broken plug-in must not affect other features.
+        with log_and_ignore(Exception, log, "Skipping the models of %s", feature):
             family = registry.family(feature)
             if get_model_setting(family.Settings) is not None and model in family.list_models():
                 owners.append(feature)
@@ -288,7 +293,7 @@ def _config_path(folder: str) -> Path:
 
 
 def _read_config(path: Path) -> dict[str, Any]:
-    with suppress(OSError, ValueError):
+    with log_and_ignore((OSError, ValueError), log, "Ignoring %s", path):
         config = json.loads(path.read_bytes())
         if isinstance(config, dict):
             return config

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import logging
 from collections import deque
-from contextlib import suppress
 from fractions import Fraction
 from pathlib import Path
 
@@ -12,11 +12,14 @@ import numpy as np
 import PIL.Image
 from av.container import OutputContainer
 
+from .._utils.logs import log_and_ignore
 from ..errors import WriteError, one_line_message
 from ..media import RGB, Frame
 from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..results.flow_image import flow_to_image
 from .buffers import Array, OutputBuffer
+
+log = logging.getLogger(__name__)
 
 CODECS = ("libx264", "mpeg4")  # in order of preference; an FFmpeg build may lack the first
 NOMINAL_FPS = Fraction(25)  # the codecs require a rate, but playback follows the pts
@@ -59,7 +62,7 @@ class FlowPreviewWriter:
 
     def close(self) -> None:
         if self._container is not None:
-            with suppress(av.error.FFmpegError, OSError):
+            with log_and_ignore((av.error.FFmpegError, OSError), log, "Cannot close the preview"):
                 self._container.close()
 
     def _open(self, width: int, height: int) -> VideoEncoder:

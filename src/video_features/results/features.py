@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import copy
+import logging
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from numbers import Real
 from pathlib import PurePath
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, SupportsIndex, overload
 import numpy as np
 import numpy.typing as npt
 
+from .._utils.logs import log_and_ignore
 from ..errors import Fault, OutputError, SettingsError, short_repr
 from ..storage.locations import Location, display_location
 from .lazy_arrays import LazyArrays
@@ -25,6 +26,8 @@ from .vectors import SPEECH, get_measurement
 if TYPE_CHECKING:
     import pandas as pd
     from matplotlib.figure import Figure
+
+log = logging.getLogger(__name__)
 
 SCALE_SUFFIX = "_scale"  # the int8 scales of `clip` are saved as `clip_scale`
 TEXTS_KEY = "texts"  # the key under which `Features.texts` is saved
@@ -118,7 +121,8 @@ class Features:
         if self is other:
             return True
         if not self._may_download and not other._may_download:
-            with suppress(OutputError):  # a file was changed or removed
+            # A file was changed or removed.
+            with log_and_ignore(OutputError, log, "Comparing metadata in place of arrays"):
                 return _are_arrays_equal(self.arrays(), other.arrays())
         return bool(self.record) and self.record == other.record
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import Any
 
-from .._utils.logs import log_traceback
+from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings
@@ -232,7 +231,7 @@ def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSe
     for extractor in extractors:
         feature = extractor.feature
         if run.output_path is not None and feature in SEGMENTING_FEATURES.values():
-            with suppress(OutputError):  # not saved yet
+            with log_and_ignore(OutputError, log, "No saved %s for %s", feature, task.name):  # not saved yet
                 folder = join_location(run.output_path, feature)
                 outputs[feature] = load_features(folder, video=task.name, feature=feature)
     return outputs

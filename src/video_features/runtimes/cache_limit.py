@@ -6,14 +6,17 @@ video_features/texts/KEY                an entry: the embeddings of one list of 
 
 from __future__ import annotations
 
+import logging
 import os
 import shutil
-from contextlib import suppress
 from pathlib import Path
 
+from .._utils.logs import log_and_ignore
 from ..settings.parsing import ByteSize, coerce
 from ..storage.atomic_write import atomic_replace, remove_file, short_hash, temporary_path
 from ..storage.disk_cache import cache_folder
+
+log = logging.getLogger(__name__)
 
 OPENVINO_CACHE_FOLDER = "openvino"
 TEXT_CACHE_FOLDER = "texts"
@@ -31,7 +34,7 @@ def cache_entry_path(folder: str, key: str) -> Path:
 
 
 def mark_used(entry: Path) -> None:
-    with suppress(OSError):  # a read-only cache
+    with log_and_ignore(OSError, log, "Cannot mark %s as used", entry):  # a read-only cache
         os.utime(entry)
 
 
@@ -39,7 +42,7 @@ def disk_usage(path: Path) -> int:
     """Return the bytes in a file or folder, which other processes may be changing."""
     total = 0
     for file in (path, *path.rglob("*")):
-        with suppress(OSError):
+        with log_and_ignore(OSError, log, "Not counting %s", file):
             total += file.stat().st_size if file.is_file() else 0
     return total
 
@@ -49,15 +52,16 @@ def evict_cache_entries(*, keep: Path) -> None:
     last_used = {}
     for pattern in (f"{OPENVINO_CACHE_FOLDER}/*/*", f"{TEXT_CACHE_FOLDER}/*"):
         for entry in cache_folder().glob(pattern):
-            with suppress(OSError):
+            with log_and_ignore(OSError, log, "Not evicting %s", entry):
                 last_used[entry] = entry.stat().st_mtime_ns
     free_bytes = get_cache_limit() - disk_usage(keep)
     for entry in sorted(last_used.keys() - {keep}, key=last_used.__getitem__, reverse=True):
         free_bytes -= disk_usage(entry)
         if free_bytes < 0:
-            with suppress(OSError):  # owned by another user, or in use on Windows
+            with log_and_ignore(OSError, log, "Cannot evict %s", entry):  # owned by another user, or in use on Windows
                 remove_cache_entry(entry)
-                entry.parent.rmdir()  # unless it has other entries
+                if not any(entry.parent.iterdir()):
+                    entry.parent.rmdir()
 
 
 def remove_cache_entry(path: Path) -> None:

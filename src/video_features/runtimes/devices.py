@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Literal
 from weakref import WeakSet
 
+from .._utils.logs import log_and_ignore
 from .._utils.process import available_cpus, on_fork
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, iter_causes, pluralize
@@ -168,7 +169,7 @@ def _has_nvidia(root: Path) -> bool:
     if (root / "proc/driver/nvidia").exists() or (root / "sys/module/nvidia").exists():
         return True
     for device in (root / "sys/bus/pci/devices").glob("*"):
-        with suppress(OSError):
+        with log_and_ignore(OSError, log, "Skipping the PCI device %s", device):
             vendor, pci_class = ((device / name).read_text(encoding="ascii") for name in ("vendor", "class"))
             if vendor.startswith(PCI_VENDOR_NVIDIA) and pci_class.startswith(PCI_CLASS_DISPLAY):
                 return True

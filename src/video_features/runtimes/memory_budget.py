@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import logging
 import os
 import sys
 import threading
@@ -15,10 +16,13 @@ from contextlib import suppress
 from pathlib import Path
 from queue import Empty, SimpleQueue
 
+from .._utils.logs import log_and_ignore
 from .._utils.process import available_cpus, iter_cgroup_folders, on_fork
 from .._utils.signals import POLL_SECONDS, raise_if_stopped
 from ..settings import RunSettings
 from .timing import timed
+
+log = logging.getLogger(__name__)
 
 DEFAULT_MEMORY_DIVISOR = 4  # the models, their activations and other programs need the other three quarters
 DEFAULT_CPUS_PER_WORKER = 4.0  # with engine=ray, without a GPU
@@ -151,7 +155,7 @@ def default_memory_limit(processes: int) -> int:
 def machine_memory(root: Path = Path("/")) -> int:
     """Return the machine's memory in bytes, or the cgroup's limit if lower. `root` replaces the file system root."""
     sizes = _cgroup_limits(root)
-    with suppress(ValueError, OSError):
+    with log_and_ignore((ValueError, OSError), log, "The physical memory is unknown"):
         sizes.append(_physical_memory())
     return min((size for size in sizes if size > 0), default=FALLBACK_BYTES)
 
@@ -170,8 +174,10 @@ def _cgroup_limits(root: Path) -> list[int]:
     limits = []
     for folder in iter_cgroup_folders("memory", root):
         for name in ("memory.max", "memory.limit_in_bytes"):
-            with suppress(OSError, ValueError):  # ValueError: "max", for no limit
-                limits.append(int((folder / name).read_text(encoding="ascii")))
+            with log_and_ignore((OSError, ValueError), log, "Ignoring %s", folder / name), suppress(FileNotFoundError):
+                text = (folder / name).read_text(encoding="ascii").strip()
+                if text != "max":  # no limit
+                    limits.append(int(text))
     return limits
 
 

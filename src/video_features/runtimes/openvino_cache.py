@@ -9,10 +9,10 @@ import json
 import logging
 import shutil
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from .._utils.logs import log_and_ignore
 from ..errors import one_line_message
 from ..storage.atomic_write import atomic_write, short_hash
 from ..weights.digests import get_file_digests
@@ -38,7 +38,7 @@ class OpenVinoCache:
     @property
     def has_run(self) -> bool:
         """Whether the model has run before."""
-        with suppress(OSError):  # another user's folder may be unreadable
+        with log_and_ignore(OSError, log, "Assuming a first run"):  # another user's folder may be unreadable
             return self._folder.is_dir()
         return False
 
@@ -47,15 +47,15 @@ class OpenVinoCache:
         return self.has_run and not self.list_shapes()
 
     def mark_as_run(self) -> None:
-        with suppress(OSError):  # a read-only cache
+        with log_and_ignore(OSError, log, "Cannot record the first run"):  # a read-only cache
             self._folder.mkdir(parents=True, exist_ok=True)
 
     def list_shapes(self) -> set[str]:
         """Return the shapes that any version of OpenVINO has converted."""
         shapes = set()
-        with suppress(OSError):
+        with log_and_ignore(OSError, log, "Cannot list the converted models"):
             for manifest in self._folder.glob(f"*/{MANIFEST}"):
-                with suppress(OSError, ValueError, KeyError, TypeError):
+                with log_and_ignore((OSError, ValueError, KeyError, TypeError), log, "Skipping %s", manifest):
                     shapes.add(str(json.loads(manifest.read_text(encoding="utf-8"))["shape"]))
         return shapes
 

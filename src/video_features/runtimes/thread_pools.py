@@ -6,16 +6,20 @@ A separate thread decodes. PyTorch's thread count is set only if it is already i
 from __future__ import annotations
 
 import gc
+import logging
 import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from .._utils.logs import log_and_ignore
 from .._utils.process import available_cpus, cpu_quota, is_user_worker, on_fork
+
+log = logging.getLogger(__name__)
 
 MAX_CONCURRENT_PASSES = 4  # each needs memory for activations
 MAX_PREPROCESSING_THREADS = 64
@@ -219,7 +223,7 @@ def _physical_cores(root: Path = Path("/")) -> int | None:
     """Return the number of usable physical cores, or None if unknown. `root` replaces the file system root."""
     if sys.platform == "linux":
         folder = root / "sys/devices/system/cpu"
-        with suppress(OSError):
+        with log_and_ignore(OSError, log, "Counting logical cores as physical ones"):
             files = [folder / f"cpu{cpu}/topology/thread_siblings_list" for cpu in os.sched_getaffinity(0)]
             return len({file.read_text(encoding="ascii") for file in files})
         return len(os.sched_getaffinity(0))
@@ -232,6 +236,6 @@ def _physical_cores(root: Path = Path("/")) -> int | None:
 def _sysctl(name: str) -> int | None:
     import subprocess
 
-    with suppress(OSError, ValueError):
+    with log_and_ignore((OSError, ValueError), log, "sysctl does not report %s", name):
         return int(subprocess.run(["sysctl", "-n", name], capture_output=True, check=False).stdout)
     return None

@@ -10,6 +10,7 @@ with ties broken by name:
 
 from __future__ import annotations
 
+import logging
 import os
 import posixpath
 import socket
@@ -17,12 +18,15 @@ import threading
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import datetime, timezone
 
+from .._utils.logs import log_and_ignore
 from ..errors import OutputError
 from .base import PACKING_LOCK_NAME, Storage
 from .claims import hold_claim, is_process_dead
+
+log = logging.getLogger(__name__)
 
 TICKET_PREFIX, HEARTBEAT_SUFFIX = ".turn-", "~alive"
 SETTLE_SECONDS = 2.0  # object timestamps have a resolution of one second
@@ -58,13 +62,13 @@ def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking
 
 
 def _remove(storage: Storage, ticket: str) -> None:
-    with suppress(OutputError):  # it will expire
+    with log_and_ignore(OutputError, log, "Cannot remove %s", ticket):  # it will expire
         storage.remove([ticket, ticket + HEARTBEAT_SUFFIX])
 
 
 def _send_heartbeats(storage: Storage, ticket: str, released: threading.Event) -> None:
     while not released.wait(HEARTBEAT_SECONDS):
-        with suppress(OutputError):  # the next one may succeed
+        with log_and_ignore(OutputError, log, "Missed a heartbeat of %s", ticket):  # the next one may succeed
             storage.write(ticket + HEARTBEAT_SUFFIX, b"")
 
 

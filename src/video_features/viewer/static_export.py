@@ -7,11 +7,11 @@ import logging
 import re
 import shutil
 from collections.abc import Sequence
-from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 from typing import Any
 
+from .._utils.logs import log_and_ignore
 from ..analysis.search.catalog_items import CatalogVideo
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..outputs.readers.guard_inputs import folder_inputs
@@ -67,14 +67,15 @@ def export_viewer(
     for item in video.features:
         if item.output.feature == SPEECH:
             responses[f"api/features/{item.id}/transcript"] = api.transcript(item.id)
-        with suppress(VideoFeaturesError):  # the viewer has no similarity button for this feature
+        # The viewer has no similarity button for this feature.
+        with log_and_ignore(VideoFeaturesError, log, "Exporting without a similarity matrix"):
             responses[f"api/features/{item.id}/similarity"] = api.similarity(item.id)
 
     for asset in assets:
         target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
     if details["playing"]:
         strip = None
-        with suppress(VideoFeaturesError):  # the video is unreadable
+        with log_and_ignore(VideoFeaturesError, log, "Exporting without a filmstrip"):  # the video is unreadable
             strip = render_filmstrip(video)
         if strip is not None:
             target.write_bytes(STRIP_FILE, strip)

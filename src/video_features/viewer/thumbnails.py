@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import io
-from contextlib import suppress
+import logging
 from functools import cache
 
 import numpy as np
 import numpy.typing as npt
 from PIL import Image
 
+from .._utils.logs import log_and_ignore
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
 from ..errors import (
     MediaError,
@@ -26,6 +27,8 @@ from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
 from .transcoding import IMAGE_FOLDER_FPS
+
+log = logging.getLogger(__name__)
 
 JPEG_QUALITY = 80
 FRAME_HEIGHT, FLOW_HEIGHT, STRIP_HEIGHT = 180, 270, 72
@@ -66,12 +69,16 @@ def get_video_seconds(video: CatalogVideo) -> float:
     """Return the duration from the metadata, or else from the file, or else from the features; 0 if unknown."""
     if video.seconds:
         return video.seconds
-    with suppress(MediaError), open_source(video.location, fps=IMAGE_FOLDER_FPS) as source:
+    with (
+        log_and_ignore(MediaError, log, "Taking the duration from the features"),
+        open_source(video.location, fps=IMAGE_FOLDER_FPS) as source,
+    ):
         if end := source.frame_track(PLAYBACK_READ_OPTIONS).end_seconds:
             return float(end)
     ends = [0.0]
     for item in video.features:
-        with suppress(OutputError, ValueError):  # damaged, empty or without timestamps
+        # Damaged, empty or without timestamps.
+        with log_and_ignore((OutputError, ValueError), log, "A feature gives no duration"):
             ends.append(item.lanes.end_seconds)
     return max(ends)
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import shutil
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -13,6 +13,7 @@ from typing import Any
 import av
 
 from .._utils.hints import fit_hints
+from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped, set_stop_condition
 from ..errors import MediaError, VideoFeaturesError, one_line_message
 from ..media import AudioChunk, Frame, iter_samples, open_source
@@ -21,6 +22,8 @@ from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..media.source import PLAYBACK_READ_OPTIONS
 from ..storage.locations import display_location
 from ..storage.temporary_download import create_temporary_folder
+
+log = logging.getLogger(__name__)
 
 # By container. Matroska counts as WebM.
 BROWSER_VIDEO_CODECS = {"mp4": {"h264", "av1"}, "webm": {"vp8", "vp9", "av1"}}
@@ -124,7 +127,7 @@ def _transcode(location: str, path: Path, progress: Callable[[float], object]) -
         video = source.frame_track(options)
         tracks: list[Any] = [video]
         sample_rate = None
-        with suppress(MediaError):  # no audio
+        with log_and_ignore(MediaError, log, "Transcoding without audio"):  # no audio
             tracks.append(source.audio)
             sample_rate = source.audio.describe().sample_rate or FALLBACK_SAMPLE_RATE
         end = float(video.end_seconds or 0)

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from .._utils.hints import shell_quote
+from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
 from ..errors import WeightsError, one_line_message
 from .file_sniffing import sniff_file
@@ -17,6 +18,8 @@ from .shards import is_checkpoint_index, tensors_by_shard
 
 if TYPE_CHECKING:
     import torch
+
+log = logging.getLogger(__name__)
 
 StateDict = dict[str, "torch.Tensor"]
 Aliases = Mapping[str, str]
@@ -127,7 +130,8 @@ class ModelVariants:
         shapes = {name: tensor.to("meta") for name, tensor in state.items()}
         matches = []
         for value, build in self.models.items():
-            with suppress(Exception), init_on_meta():  # some models cannot be built on the meta device
+            # Some models cannot be built on the meta device.
+            with log_and_ignore(Exception, log, "Not comparing with %s", value), init_on_meta():
                 if not _load_matching(build(), shapes, published_name, aliases):
                     matches.append(value)
         if not matches:

@@ -6,13 +6,16 @@ https://huggingface.co/docs/huggingface_hub/guides/manage-cache.
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import sys
-from contextlib import suppress
 from pathlib import Path
 
+from .._utils.logs import log_and_ignore
 from ..errors import SettingsError
+
+log = logging.getLogger(__name__)
 
 MAX_SYMLINKS = 40  # the Linux limit
 
@@ -79,7 +82,7 @@ def _find_by_layout(repository: str, filenames: tuple[str, ...], revision: str =
     """Look for the files in the cache's folders directly, without `huggingface_hub`."""
     folder = repository_folder(repository)
     ref = folder / "refs" / (revision or "main")
-    with suppress(OSError, ValueError):
+    with log_and_ignore((OSError, ValueError), log, "No cached snapshot in %s", folder):
         commit = revision if re.fullmatch("[0-9a-f]{40}", revision) else ref.read_text(encoding="ascii")
         for filename in filenames:
             path = folder / "snapshots" / commit / filename

@@ -17,19 +17,23 @@ from __future__ import annotations
 
 import functools
 import io
+import logging
 import math
 import pickle
 import re
 import zipfile
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, ClassVar
 
 import numpy as np
 import torch
+
+from .._utils.logs import log_and_ignore
+
+log = logging.getLogger(__name__)
 
 STORAGE_DTYPES = {
     "DoubleStorage": torch.float64,
@@ -261,7 +265,7 @@ def _read_zip(path: Path) -> Any:
         is_torchscript = (folder / "constants.pkl").exists()
         if not is_torchscript:
             # PyTorch's own safe loader supports more kinds of tensors, but no NumPy arrays or configuration objects.
-            with suppress(pickle.UnpicklingError):
+            with log_and_ignore(pickle.UnpicklingError, log, "PyTorch's safe loader refuses %s", path):
                 return _unwrap(torch.load(path, map_location="cpu", weights_only=True))
         pickled = unpickle(io.BytesIO((folder / "data.pkl").read_bytes()))
         if is_torchscript:

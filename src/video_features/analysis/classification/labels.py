@@ -9,12 +9,12 @@ A label's time steps are those of `results.time_ranges`, as in `table`:
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePath, PurePosixPath
 from typing import Literal
@@ -22,6 +22,7 @@ from typing import Literal
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, pluralize
 from ...inputs.folder_walk import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
@@ -37,6 +38,8 @@ from ...results.vectors import Vectors
 from ...settings import unknown_name_message
 from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ..progress import with_progress_bar
+
+log = logging.getLogger(__name__)
 
 LabelSource = str | os.PathLike[str] | SegmentTable
 Overlap = Literal["refuse", "combine", "shortest"]
@@ -356,7 +359,7 @@ def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVid
         return {}
     by_size = defaultdict[int | None, list[str]](list)
     for file in walk_files(root):
-        with suppress(OSError):
+        with log_and_ignore(OSError, log, "Skipping %s", file):
             by_size[file.stat().st_size].append(str(file))
     moved = {}
     for video in gone:

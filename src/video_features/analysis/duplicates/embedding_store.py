@@ -6,18 +6,19 @@ Blank content is recognized by its similarity to the embeddings of solid colors 
 from __future__ import annotations
 
 import heapq
+import logging
 import os
 import tempfile
 import wave
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...extraction import Extractor
 from ...inputs.skip_rules import HIDDEN, find_proxies, find_rule
@@ -33,6 +34,8 @@ from ...storage.locations import display_location, is_remote
 from ..progress import with_progress_bar
 from ..saved_model import restore_model_settings
 from .neighbor_search import Indices
+
+log = logging.getLogger(__name__)
 
 BLANK_SIMILARITY = 0.97  # an embedding with this cosine similarity to a blank one is ignored
 MIN_DRIFT = 0.005  # accumulated cosine distance between consecutive embeddings that starts a new key row
@@ -213,7 +216,7 @@ def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Feat
     frame = np.full(BLANK_FRAME_SHAPE, rgb, np.uint8)
     frames = np.broadcast_to(frame, (CLIP_LENGTHS[-1], *BLANK_FRAME_SHAPE))
     for count in CLIP_LENGTHS[:-1]:
-        with suppress(MediaError):
+        with log_and_ignore(MediaError, log, "Trying more than %d frames", count):
             return extractor.extract(frames[:count], source_fps=fps)
     return extractor.extract(frames, source_fps=fps)
 

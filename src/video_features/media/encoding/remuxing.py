@@ -9,9 +9,9 @@ copied       [-------------------)            back to a keyframe, and on until n
 
 from __future__ import annotations
 
+import logging
 import struct
 from bisect import bisect_left, bisect_right
-from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import islice
@@ -24,6 +24,7 @@ from av.error import FFmpegError
 from av.packet import Packet
 from av.video.reformatter import VideoReformatter
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import detach_custom_layouts
@@ -38,6 +39,8 @@ from ..timeline.frame_ranges import FrameRange
 from ..timeline.segments import Segment
 from ..video.video_track import VideoFileTrack
 from .video_encoder import DISK_ERRNOS, open_output
+
+log = logging.getLogger(__name__)
 
 CHECKED_FRAMES = 32  # decoded to verify the order of the timestamps
 REENCODE_HINT = "remove copy (--copy) to re-encode it"
@@ -301,7 +304,7 @@ def _describe_decoding(stream: Any, packets: list[Packet[Any]]) -> object:
     if stream.codec_context is None:
         return None
     for packet in [*packets, None]:
-        with suppress(FFmpegError):
+        with log_and_ignore(FFmpegError, log, "Skipping a packet that cannot be decoded"):
             for frame in stream.codec_context.decode(packet):
                 if stream.type == "audio":
                     return frame.sample_rate, frame.layout.nb_channels

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from fractions import Fraction
 
 from ..._utils.log_once import log_once
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..source import FrameTrack
@@ -14,6 +16,8 @@ from ..timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
 from .packet_index import get_packet_index, was_indexed
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS
+
+log = logging.getLogger(__name__)
 
 # Seeking is inexact in these formats, but their packets can be indexed, and then read without being decoded.
 SCANNABLE_FORMATS = {"avi", "flv", "mpegts", "mxf"}
@@ -80,7 +84,7 @@ def estimate_keyframe_times(track: FrameTrack, read_frame_times: Callable[[], Fr
 def _scan_keyframes(track: VideoFileTrack) -> set[int]:
     """Return the frame indices of the keyframes, by reading all packets in a separate pass."""
     keyframes = set()
-    with suppress(*FFMPEG_ERRORS), track.reopen() as reopened:
+    with log_and_ignore(FFMPEG_ERRORS, log, "The scan of keyframes ended early"), track.reopen() as reopened:
         for index, packet in enumerate(iter_packets(reopened.container.handle, reopened.stream)):
             if packet.is_keyframe:
                 keyframes.add(round(index / track.packets_per_frame))

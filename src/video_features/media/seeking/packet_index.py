@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 from array import array
 from bisect import bisect_left
 from collections.abc import MutableSequence, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MP4, iter_packets
 from ..file_track import BROADCAST_FORMATS, decode_track
@@ -22,6 +23,8 @@ from ..parsers.h264 import NalParser
 from ..timestamps import MAX_GAP_SECONDS, FrameTimes
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
+
+log = logging.getLogger(__name__)
 
 # For these codecs, FFmpeg's decoder can skip non-reference frames.
 NONREFERENCE_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4"}
@@ -121,7 +124,7 @@ def get_packet_index(track: VideoFileTrack) -> PacketIndex | None:
     """Index a track in a separate pass, only once. Returns None if its timestamps are unreliable."""
     if track not in _indexes:
         _indexes[track] = None  # a failure is not retried
-        with suppress(*FFMPEG_ERRORS), track.reopen() as reopened:
+        with log_and_ignore(FFMPEG_ERRORS, log, "Decoding without a packet index"), track.reopen() as reopened:
             _indexes[track] = build_packet_index(reopened)
         packets = _indexes[track]
         if packets is not None:

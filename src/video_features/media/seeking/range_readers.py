@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections import deque
 from collections.abc import Generator, Iterator
@@ -14,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 from av.audio.resampler import AudioResampler
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import is_custom
@@ -25,6 +27,8 @@ from ..source import PLAYBACK_READ_OPTIONS, RGB, AudioChunk, Frame, FrameTrack, 
 from ..timeline.segments import Segment
 from ..video.video_track import VideoFileTrack
 from .seek import SEEKABLE_FORMATS, decode_from
+
+log = logging.getLogger(__name__)
 
 Waveform = npt.NDArray[np.float32]  # (n, channels)
 
@@ -131,7 +135,10 @@ class AudioReader:
         seconds = min(seconds, self.track.end_seconds or seconds)
         target = seconds - PREROLL_SECONDS
         if self._can_seek and target > self.track.start_seconds:
-            with self.track.reopen() as reopened, suppress(*FFMPEG_ERRORS):
+            with (
+                self.track.reopen() as reopened,
+                log_and_ignore(FFMPEG_ERRORS, log, "Decoding the audio from its start"),
+            ):
                 # By the default stream: Matroska indexes only the video.
                 reopened.container.handle.seek(int((target + reopened.container.clock_start) * av.time_base))
                 chunks = decode_track(reopened)

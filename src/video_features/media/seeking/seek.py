@@ -9,13 +9,14 @@ clips they may appear in-band and only once:
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import suppress
 from fractions import Fraction
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MATROSKA, MP4, iter_packets
 from ..file_track import FileTrack, decode_track
@@ -25,6 +26,8 @@ from ..video.video_track import VideoFileTrack
 
 if TYPE_CHECKING:
     from av.packet import Packet
+
+log = logging.getLogger(__name__)
 
 FramesOrError = Generator[Frame | MediaError, None, None]  # an error is the last item
 
@@ -160,7 +163,7 @@ def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> lis
         return _cached_changes[1]
     header = track.stream.codec_context.extradata or b""
     ticks = []
-    with suppress(*FFMPEG_ERRORS), track.reopen() as reopened:
+    with log_and_ignore(FFMPEG_ERRORS, log, "The scan of parameter sets ended early"), track.reopen() as reopened:
         handle, stream = reopened.container.handle, reopened.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek
         for entry in [entry for entry in stream.index_entries if entry.is_keyframe]:

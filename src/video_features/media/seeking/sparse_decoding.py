@@ -13,13 +13,14 @@ As a check, the first few frames and the last one are decoded too, unless only k
 from __future__ import annotations
 
 import itertools
+import logging
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any
 
 from ..._utils.log_once import log_once
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..file_track import decode_track
@@ -33,6 +34,8 @@ from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, Frames
 if TYPE_CHECKING:
     from av.packet import Packet
     from av.video.frame import VideoFrame
+
+log = logging.getLogger(__name__)
 
 # For a segment that covers less of the file, decoding all its frames is faster than indexing all packets.
 MIN_SEGMENT_SHARE = Fraction(1, 10)
@@ -73,7 +76,7 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         return
     track.skips_frames = True
     end: Fraction | None = None
-    with suppress(_PacketMismatch, *FFMPEG_ERRORS), track.reopen() as reopened:
+    with log_and_ignore((_PacketMismatch, *FFMPEG_ERRORS), log, "Sparse decoding failed"), track.reopen() as reopened:
         try:
             for frame in _SparseReader(reopened, packets, wants).frames():
                 yield frame

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from contextlib import suppress
 from fractions import Fraction
 from functools import cached_property
@@ -10,6 +11,7 @@ from typing import Any
 import av.error
 from av.format import Flags
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, pluralize
 from ..container import FFMPEG_ERRORS, MP4, Container, decoding_error, iter_packets
 from ..file_track import FileTrack
@@ -18,6 +20,8 @@ from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import MAX_SECONDS
 from ..timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
+
+log = logging.getLogger(__name__)
 
 # For these formats FFmpeg derives the end from the timestamps or from the frame rate.
 FORMATS_WITHOUT_DECLARED_END = {"avi", "mpeg", "mpegts"}
@@ -233,7 +237,8 @@ class MissingFrameDetector:
             handle = reopened.handle
             if not handle.streams.audio:
                 return []
-            with suppress(*FFMPEG_ERRORS):  # decoding reports a damaged file
+            # Decoding reports a damaged file.
+            with log_and_ignore(FFMPEG_ERRORS, log, "The scan of audio packets ended early"):
                 for packet in iter_packets(handle, *handle.streams.audio):
                     if packet.pts is None:
                         continue

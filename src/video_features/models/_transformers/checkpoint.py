@@ -5,13 +5,14 @@ from __future__ import annotations
 import functools
 import hashlib
 import importlib.util
+import logging
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import StreamFields, identity, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from torch import nn
 
     from .._text.text_tower import TextTower
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -216,7 +219,7 @@ class TransformersCheckpoint:
                 "copy the file from the checkpoint that this one is derived from"
             )
         for class_name in class_names[:-1]:
-            with suppress(WeightsError):
+            with log_and_ignore(WeightsError, log, "Not using %s", class_name):
                 return load_component(class_name, self.folder)
         return load_component(class_names[-1], self.folder)
 

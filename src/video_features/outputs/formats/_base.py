@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import copyreg
 import importlib
+import logging
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -18,9 +18,12 @@ from typing import IO, Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.logs import log_and_ignore
 from ..._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from ...errors import SettingsError, missing_extra_message, one_line_message
 from ...settings import unknown_name_message
+
+log = logging.getLogger(__name__)
 
 Arrays = Mapping[str, npt.NDArray[Any]]
 
@@ -207,7 +210,7 @@ def list_array_formats() -> list[Format]:
     for module, name in _get_readable_formats().items():
         if name in DATASET_FORMAT_SUFFIXES and module == _get_builtin_formats()[name]:
             continue
-        with suppress(SettingsError):
+        with log_and_ignore(SettingsError, log, "Skipping the format %s", name):
             format = _import_format(module, name)
             if isinstance(format, Format):
                 formats.append(format)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path, PurePath, PureWindowsPath
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, SettingsError, escape_unprintable
 from ...media.start_timecode import MediaRange, probe_range
 from ...storage.locations import is_remote
@@ -54,7 +54,7 @@ def to_edits(rows: Iterable[SegmentRow]) -> list[Edit]:
 
 def _probe(path: str) -> MediaRange:
     if not is_remote(path):  # a URL in saved metadata lacks its credentials, and may come from anyone
-        with suppress(MediaError):
+        with log_and_ignore(MediaError, log, "Cannot probe %s", path):
             return probe_range(path)
     message = "%s: not a readable local file, so its start timecode is assumed to be 00:00:00:00"
     log.warning(message, escape_unprintable(path))

@@ -5,16 +5,17 @@ from __future__ import annotations
 import csv
 import io
 import json
+import logging
 import os
 import pkgutil
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from importlib import import_module
 from itertools import chain, islice
 from pathlib import Path, PurePath
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, overload
 
+from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, missing_extra_message
 from ...storage import Storage
 from ...storage.locations import display_location, parse_location, split_location
@@ -23,6 +24,8 @@ from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 
 if TYPE_CHECKING:
     import pandas as pd
+
+log = logging.getLogger(__name__)
 
 Columns = Sequence[str] | Mapping[str, type | None]
 
@@ -145,7 +148,10 @@ def peek_table(storage: Storage, name: str) -> dict[str, Any]:
 
     Returns {} for a file that cannot be parsed.
     """
-    with suppress(ValueError, LookupError, TypeError, ImportError, csv.Error), storage.open(name) as file:
+    with (
+        log_and_ignore((ValueError, LookupError, TypeError, ImportError, csv.Error), log, "%s is not a table", name),
+        storage.open(name) as file,
+    ):
         if name.endswith(".json"):
             return dict(json.load(file)[0])
         if name.endswith(".csv"):
