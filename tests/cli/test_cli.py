@@ -120,7 +120,6 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnet", "--from-list", "."], "is a folder"),
         (["models", "timm", "zzz"], "no timm model has 'zzz' in its name"),
         (["models", "tim"], "unknown feature 'tim': did you mean timm?"),
-        (["extract", "resnet", "--file-with-video-paths", "nowhere.txt"], "nowhere.txt: no such file"),
         # An unset shell variable: --output-path "$OUT".
         (["extract", "resnet", "a.mp4", "--output-path", ""], "output_path is empty; was a shell variable unset?"),
         (["status", ""], "folder: an empty path"),

@@ -83,7 +83,6 @@ USAGE_ERRORS = {
     "extract resnett a.mp4": "did you mean resnet",
     "extract resnet a.mp4 --modle-name x": "did you mean --model?",
     "extract resnet": "no videos",
-    "extract resnet --file-with-video-paths nowhere.txt": "no such file",
     "extract resnet a.mp4 --batch-size two": "batch_size must be a whole number",
     "extract s3d a.mp4 --stack-size 5": "s3d needs a stack_size of at least 13",
     "extract i3d a.mp4 --flow-type rft --dry-run": "flow_type 'rft'",
@@ -94,16 +93,20 @@ USAGE_ERRORS = {
     "main.py feature_type=resnett video_paths=a.mp4": "did you mean resnet",
     "main.py feature_type=resnet video_paths=a.mp4 modle_name=x": "did you mean model_name?",
     "main.py feature_type=resnet video_paths=a.mp4 batch_size=two": "batch_size must be a whole number",
+}
+MISSING_INPUTS = {
+    "extract resnet --file-with-video-paths nowhere.txt": "no such file",
     "main.py feature_type=resnet file_with_video_paths=nowhere.txt": "no such file",
 }
 
 
 def test_help_and_usage_errors_import_no_model_libraries() -> None:
-    commands = {**dict.fromkeys(HELP, 0), **dict.fromkeys(USAGE_ERRORS, 2)}
+    commands = {**dict.fromkeys(HELP, 0), **dict.fromkeys(USAGE_ERRORS, 2), **dict.fromkeys(MISSING_INPUTS, 1)}
+    messages = {**HELP, **USAGE_ERRORS, **MISSING_INPUTS}
     given = json.dumps([command.split() for command in commands]), json.dumps(sorted(HEAVY))
     ends: Any = subprocess.check_output([sys.executable, "-c", RUN_COMMANDS, *given], text=True)
     for (command, expected_status), (output, status, packages) in zip(commands.items(), json.loads(ends), strict=True):
-        assert {**HELP, **USAGE_ERRORS}[command] in output and (status or 0) == expected_status, f"{command}: {output}"
+        assert messages[command] in output and (status or 0) == expected_status, f"{command}: {output}"
         assert not packages, f"{command} imports {packages}"
 
 

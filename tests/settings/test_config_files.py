@@ -122,7 +122,7 @@ def test_mistakes_in_a_file_are_explained(text: str, message: str, tmp_path: Pat
     found = run("extract", "--config", written(tmp_path / "run.yaml", text), tmp_path / "a.mp4")
     assert found.exit_code == 2 and message in " ".join(found.stderr.split()) and "secret" not in found.stderr
     missing = run("extract", f"--config={tmp_path / 'none.yaml'}", "a.mp4")
-    assert missing.exit_code == 2 and "none.yaml: no such file" in " ".join(missing.stderr.split())
+    assert missing.exit_code == 1 and "none.yaml: no such file" in " ".join(missing.stderr.split())
 
 
 @pytest.mark.parametrize("level", ["[{0}, {0}, {0}]", "{{a: {0}, b: {0}, c: {0}}}", "{{<<: [{0}, {0}, {0}]}}"])
