@@ -397,4 +397,4 @@ def test_percentiles_of_a_column_with_infinity(run: Path) -> None:
     labels.write_text("path,start_seconds,end_seconds,psnr\na.mp4,0,1,20\na.mp4,1,2,30\na.mp4,2,3,inf\n")
     result = CliRunner().invoke(cli, ["table", str(run), "--segments", str(labels), "--json"])
     psnr = json.loads(result.stdout)["columns"]["psnr"]
-    assert [psnr[key] for key in ("min", "p25", "p50", "max")] == [20, 25, 30, np.inf]
+    assert [psnr[key] for key in ("min", "p25", "p50", "max")] == [20, 25, 30, None]  # JSON has no infinity
