@@ -1,24 +1,19 @@
 """Times `video-features search` over 500,000 SigLIP embeddings against a plain script, and measures its memory.
 
-    python benchmarks/search.py [--memory | --many-videos CHECKOUT]
+    python benchmarks/search.py [--memory]
 
 The embeddings are those of real frames plus noise, as 1,000 videos of 500 s. They take 1.5 GB, and their index 0.4 GB.
 `--memory` instead searches by a moment in 500,000 and 5,000,000 embeddings of 64 dimensions, which needs no model.
-`--many-videos` instead compares a second search over 20,000 videos of ten embeddings with another checkout's.
 """
 
 from __future__ import annotations
 
 import argparse
-import hashlib
 import json
 import os
 import sys
 import tempfile
-import uuid
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,8 +26,6 @@ MODEL = "google/siglip-base-patch16-224"
 VIDEOS, STEPS, SHOT_STEPS = 1000, 500, 10
 TEXTS = ["a taxi sign on top of a car", "a cyclist with a helmet", "a bicycle leans against a wall"]
 TOP = 5
-MANY_VIDEOS, SHORT_STEPS, REPEATS = 20_000, 10, 3
-VIDEOS_PER_SHARD = 8000  # about as many as fit into a shard of the default size
 
 PLAIN_SCRIPT = f"""
 import json, sys
@@ -123,97 +116,10 @@ def measure_memory() -> None:
     harness.print_table(["embeddings", "first search, peak MB", "second search, peak MB"], rows)
 
 
-def build_many_videos(folder: Path, count: int = MANY_VIDEOS) -> None:
-    """Write small, distinct videos, and outputs that are modeled on a real one, as npy files."""
-    from video_features.media.fingerprint import Fingerprint
-    from video_features.media.identity import identify
-    from video_features.outputs.checksums import checksum_file
-
-    template, videos, final_folder = folder.with_name("template.mp4"), folder / "videos", harness.CACHE / folder.name
-    harness.ffmpeg("-i", harness.footage("bikes.mp4"), "-vf", "fps=1,scale=32:32", "-t", SHORT_STEPS, template)
-    harness.run([*VIDEO_FEATURES, "extract", MODEL, template, "--fps", 1, "-o", real := folder.with_name("real")])
-    (sidecar,) = real.rglob("template_hf_image.json")
-    outputs = folder / "npy" / sidecar.parent.relative_to(real)
-    outputs.mkdir(parents=True)
-    videos.mkdir()
-    metadata, frames = json.loads(sidecar.read_text()), np.load(sidecar.with_suffix(".npy"))
-    arrays = {key: np.load(sidecar.with_name(f"template_{key}.npy")) for key in metadata["arrays"]}
-    random, content = np.random.default_rng(0), template.read_bytes()
-    for number in range(count):
-        name = f"v{number:05}"
-        video = videos / f"{name}.mp4"
-        video.write_bytes(content + b"\0\0\0\x0efree" + name.encode())  # an MP4 box that players skip
-        arrays["hf_image"] = frames + frames.std() * random.standard_normal(frames.shape, np.float32)
-        for key, array in arrays.items():
-            np.save(outputs / f"{name}_{key}.npy", array)
-        fingerprint = Fingerprint(identify(str(video)))
-        source = metadata["source"] | {
-            "path": str(final_folder / "videos" / video.name),
-            "relative_path": os.path.relpath(video, outputs),
-            "size_bytes": fingerprint.size_bytes,
-            "modified_ns": fingerprint.modified_ns,
-            "sample_digest": fingerprint.sample_digest,
-            "sha256": hashlib.sha256(video.read_bytes()).hexdigest(),
-        }
-        sizes = {file.replace("template", name): size for file, size in metadata["bytes"].items()}
-        checksums = {file.replace("template", name): value for file, value in metadata["checksums"].items()}
-        with (outputs / f"{name}_hf_image.npy").open("rb") as values:
-            checksums[f"{name}_hf_image.npy"] = checksum_file(values)
-        text = json.dumps({**metadata, "source": source, "bytes": sizes, "checksums": checksums})
-        (outputs / f"{name}_hf_image.json").write_text(text)
-
-
-def build_parquet_shards(source: Path, folder: Path) -> None:
-    """Pack the outputs directly, which is much faster than `convert`."""
-    from video_features import open_index
-    from video_features.outputs.checksums import checksum_features
-    from video_features.outputs.datasets.shard_index import ShardEntry, ShardIndex
-    from video_features.outputs.formats.parquet import write
-
-    outputs = open_index(source).outputs
-    shards = folder / Path(outputs[0].files[0]).parent.relative_to(source)
-    shards.mkdir(parents=True)
-    for number, start in enumerate(range(0, len(outputs), VIDEOS_PER_SHARD)):
-        entries, arrays = [], []
-        for output in outputs[start : start + VIDEOS_PER_SHARD]:
-            features = output.load()
-            features = replace(features, values={key: np.array(values) for key, values in features.values.items()})
-            final_folder = harness.CACHE / shards.relative_to(folder.parent)
-            metadata = replace(output.metadata, source=output.metadata.source.with_relative_path(final_folder))
-            checksum = checksum_features(features, None)
-            entries.append(ShardEntry(output.name, uuid.uuid4().hex, metadata, features.fps, checksum=checksum))
-            arrays.append(entries[-1].to_video_arrays(features))
-        write(shards / f"hf_image-{number:05}-00000000.parquet", ShardIndex(entries).as_text(), arrays)
-
-
-def measure_many_videos(checkout: Path) -> None:
-    folder, rows = harness.cached("search_many_videos", build_many_videos), []
-    parquet = harness.cached("search_many_videos_parquet", partial(build_parquet_shards, folder / "npy"))
-    versions = {"this": {}, "other": {"PYTHONPATH": str(checkout.absolute() / "src")}}
-    for format, outputs in {"npy": folder / "npy", "Parquet": parquet}.items():
-        for kind, query in {"a moment": ["--like", "v00007.mp4@2-5"], "a text": [TEXTS[0]]}.items():
-            command = [*VIDEO_FEATURES, "search", outputs, *query, "--json"]
-            timings: dict[str, list[harness.Timing]] = {name: [] for name in versions}
-            for _ in range(1 + REPEATS):  # the first search builds the index
-                for name, environment in versions.items():
-                    timings[name].append(harness.run(command, environment))
-            ours, theirs = (harness.median(timings[name][1:]) for name in versions)
-            assert json.loads(ours.stdout) == json.loads(theirs.stdout), f"the hits of {query} differ"
-            figures = [ours.seconds, theirs.seconds, theirs.seconds / ours.seconds]
-            figures += [ours.cpu_seconds, theirs.cpu_seconds, theirs.cpu_seconds / ours.cpu_seconds]
-            rows.append([f"{format}, {kind}", *(f"{figure:.2f}" for figure in figures)])
-    header = ["a second search over 20,000 videos", "seconds", checkout.name, "speedup"]
-    harness.print_table([*header, "CPU seconds", checkout.name, "speedup"], rows)
-
-
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--memory", action="store_true", help="measure memory instead of speed")
-    parser.add_argument("--many-videos", type=Path, metavar="CHECKOUT", help="compare with this checkout")
-    arguments = parser.parse_args()
-    if arguments.many_videos:
-        measure_many_videos(arguments.many_videos)
-    elif arguments.memory:
+    if parser.parse_args().memory:
         measure_memory()
     else:
         measure_speed()

@@ -146,6 +146,8 @@ def redact_urls(text: str) -> str:
 
 def redact_location(location: str) -> str:
     """Like `redact_urls`, for a string that is a single path or URL, which may contain spaces."""
+    if ":/" not in location:  # a plain path, of which there may be millions
+        return location
     match = FULL_URL.fullmatch(location)
     if match:
         scheme, rest = match.groups()

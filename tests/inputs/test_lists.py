@@ -150,7 +150,7 @@ def touch_files(folder: Path, *names: str) -> list[Path]:
 
 
 def sources(*given: Any) -> list[Any]:
-    return [video.source for video in collect_videos(*given)]
+    return [Path(video.path) for video in collect_videos(*given)]
 
 
 def test_folder_of_videos_needs_no_pattern(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -244,10 +244,10 @@ def test_quoted_glob_is_expanded_like_in_a_shell(tmp_path: Path) -> None:
     assert sources(f"{tmp_path}/one/*.mp4") == [one, two]
     assert sources(f"{tmp_path}/*/[ac].mp4") == sources([f"{tmp_path}/**/?.mp4"]) == [one, three]
     assert sources(two) == [two], "a file name is not a pattern"
-    assert sources(f"{tmp_path}/*.mkv") == [f"{tmp_path}/*.mkv"], "which fails with `no such file`"
+    assert sources(f"{tmp_path}/*.mkv") == [tmp_path / "*.mkv"], "which fails with `no such file`"
     (named,) = touch_files(tmp_path, "Show [2]/a.mp4")
     assert sources(f"{tmp_path}/Show [2]/*.mp4") == [named], "the folder is there"
-    assert sources(f"{tmp_path}/Show [2].mp4") == [f"{tmp_path}/Show [2].mp4"], "brackets alone are a name"
+    assert sources(f"{tmp_path}/Show [2].mp4") == [tmp_path / "Show [2].mp4"], "brackets alone are a name"
 
 
 def test_previous_outputs_are_not_inputs(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -481,11 +481,12 @@ def test_extracted_features_are_read_back(tmp_path: Path, installed_families: No
 def test_video_is_found_without_listing_the_folder(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for other in ("v", "v3", "v3_a", "v33", "folder/v3"):
         save(tmp_path, "save_numpy", make_features("resnet", f"/videos/{other}.mp4"), other)
-    entries, read, seen = LocalStorage.list_folder, LocalStorage.read, set[str]()
+    entries, read, seen, tried = LocalStorage.list_folder, LocalStorage.read, set[str](), set[str]()
     monkeypatch.setattr(LocalStorage, "list_folder", lambda *given: seen.update(found := entries(*given)) or found)
-    monkeypatch.setattr(LocalStorage, "read", lambda self, file: seen.add(file) or read(self, file))
+    monkeypatch.setattr(LocalStorage, "read", lambda self, file: tried.add(file) or read(self, file))
     assert load_features(tmp_path, video=name).source == f"/videos/{name.removesuffix('.mp4')}.mp4"
-    assert len([file for file in seen if file.endswith(".json")]) == 1
+    assert not [file for file in seen if file.endswith(".json")]
+    assert len([file for file in tried if file.endswith(".json") and (tmp_path / file).exists()]) == 1
 
 
 def test_dataset_video_is_loaded_in_its_latest_version(tmp_path: Path, installed_families: None) -> None:

@@ -166,6 +166,15 @@ def test_no_model_runs_for_known_content(destination: dict[str, str], embedded: 
     assert summarize(run("w", **destination)) == [("skipped", "")] * 4
 
 
+def test_video_that_gets_its_first_stem_back_is_not_missing() -> None:
+    write(v__a=1)
+    run()
+    for old, new in (("a.avi", "b.avi"), ("b.avi", "a.AVI")):
+        Path("v", old).rename(Path("v", new))
+        run()
+    assert listed() == {"v/a.AVI": 1}
+
+
 def test_rows_of_a_table_get_the_new_path() -> None:
     import pyarrow.parquet
 

@@ -149,6 +149,7 @@ def test_permission_error_is_not_treated_as_corruption(tmp_path: Path, monkeypat
     given = videos(3)
     extracted(given, tmp_path, "parquet")
     with monkeypatch.context() as refused:
+        refused.setattr("video_features.outputs.readers.catalog._open_catalogs", {})  # as in a new process
         refused.setattr(LocalStorage, "open", lambda *_: (_ for _ in ()).throw(PermissionError("Access Denied")))
         with pytest.raises(OutputError, match=r"cannot be read .*Access Denied"):
             extracted(given, tmp_path, "parquet")

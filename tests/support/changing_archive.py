@@ -50,6 +50,7 @@ from video_features import (
 )
 from video_features.cli.main import cli
 from video_features.runtimes.thread_pools import get_thread_pools
+from video_features.storage.disk_cache import cache_folder
 from video_features.viewer.catalog import Catalog
 
 FORMATS = ("numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "lance")
@@ -137,6 +138,7 @@ class Archive:
         self.retimed = set[int]()  # the contents that have had several modification times
         self.contents_by_path = defaultdict[str, set[int]](set)  # at any time
         self.unmounted: Path | None = None
+        self.has_missing_input = False  # a run started after its folder had moved, which stays a failure, like a typo
         self.embedded = embedded
         self.history: list[str] = []
         self._counter = self._contents = 0
@@ -279,7 +281,9 @@ class Archive:
 
         def run(settings: dict[str, Any]) -> None:
             try:
-                list(extract(videos, "colour", device="cpu", **{**self._get_settings(self.outputs), **settings}))
+                all_settings = {**self._get_settings(self.outputs), **settings}
+                for outcome in extract(videos, "colour", device="cpu", **all_settings):
+                    self.has_missing_input |= outcome.location == str(videos)
             except OSError as error:
                 if error.errno not in (*ERRNOS, errno.ENOENT):
                     raise
@@ -365,6 +369,8 @@ class Archive:
         answers = self._ask(self.outputs, gone)
         expected = self._ask(fresh, set())
         for command, answer in answers.items():
+            if self.has_missing_input and command in ("status", "view"):
+                continue
             assert answer == expected[command], f"{command}: {answer}, but {expected[command]} in a fresh folder"
         assert answers["iter_features"] == sorted((str(self.videos / path), one) for path, one in self.files.items())
 
@@ -407,6 +413,15 @@ class Archive:
         return [evaluation.support for evaluation in result.evaluations]
 
 
+def damage_a_catalog_file(rng: random.Random) -> None:
+    files = sorted((cache_folder() / "catalogs").glob("*/*.zip"))
+    if files:
+        path = rng.choice(files)
+        content = bytearray(path.read_bytes())
+        content[rng.randrange(len(content))] ^= 1
+        path.write_bytes(content)
+
+
 def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Run one sequence, and return how often each kind of run was checked."""
     embedded: list[int] = []
@@ -418,11 +433,14 @@ def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> 
     colour.change_stream(monkeypatch, preprocess=preprocess)
     for module in ("runner.scheduler", "storage.claims"):
         monkeypatch.setattr(f"video_features.{module}.POLL_SECONDS", 0.01)
+    monkeypatch.setattr("video_features.outputs.readers.catalog.MIN_LOCAL_OUTPUTS", 0)
     archive = Archive(folder.resolve(), seed, embedded)
     try:
         archive.extract(archive.outputs)
         for _ in range(STEPS):
             archive.step()
+            if seed % 5 == 0:
+                damage_a_catalog_file(random.Random(len(archive.history)))
         archive.do("prune" if seed % 3 else "rerun")
         archive.compare_with_fresh_folder()
     except Exception as error:

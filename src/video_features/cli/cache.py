@@ -14,6 +14,7 @@ CACHE_CONTENTS = {
     "openvino": "models converted to OpenVINO",
     "texts": "tokenizers and prompt embeddings",
     "view": "search indexes",
+    "catalogs": "listings of output folders",
     "facts": "model metadata",
     "digests": "checksums of checkpoints",
     "demo": "videos and weights of the demo",

@@ -65,11 +65,11 @@ def run_and_report(
                 pending.append(outcome)
                 if len(pending) < len(job.names):
                     continue
-                with progress_bar_hidden():
-                    if as_json:
-                        for item in pending:
-                            click.echo(json.dumps({"event": "outcome", **item.as_json()}), err=True)
-                    else:
+                if as_json:
+                    for item in pending:
+                        click.echo(json.dumps({"event": "outcome", **item.as_json()}), err=True)
+                elif not quiet or not all(map(_is_plain_skip, pending)):
+                    with progress_bar_hidden():
                         printer.add(pending)
                 pending.clear()
     except KeyboardInterrupt:
@@ -90,6 +90,10 @@ def run_and_report(
     if profile:
         _print_profile(observer.seconds, as_json)
     return EXIT_FAILED if summary.has_failures else EXIT_OK
+
+
+def _is_plain_skip(outcome: Outcome) -> bool:
+    return outcome.status == "skipped" and (outcome.features is None or outcome.features.predictions is None)
 
 
 @dataclass

@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import cache
 from itertools import islice
 from pathlib import Path
 
@@ -25,7 +26,7 @@ from ..media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ..outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ..storage.locations import Location, absolute_path, is_system_file
 from .folder_walk import ANY_DEPTH, FolderWalk, Glob
-from .skip_rules import SkippedEntries, find_path_rule, find_rule
+from .skip_rules import SkippedEntries, find_path_rule, find_rule, is_ordinary_video
 
 log = logging.getLogger(__name__)
 
@@ -61,7 +62,7 @@ IGNORED_SUFFIXES = (
 
 def expand_path(
     path: Path, pattern: str | None, output_path: Location | None, *, recursive: bool = False
-) -> list[Path] | None:
+) -> Sequence[Path | str] | None:
     """Expand a folder or a glob into sorted inputs, or return None if `path` should be treated as a single video.
 
     Args:
@@ -79,6 +80,10 @@ def expand_path(
         if pattern is None:
             if recursive:
                 return _scan_tree(path, output_path)
+            if videos := _list_tidy_folder(path):
+                _warn_skipped_subfolders(path, (*VIDEO_SUFFIXES, ".gif"), output_path)
+                _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
+                return videos
             inputs = _scan_folder(path, output_path)
             if not inputs or not os.path.isdir(inputs[0]):  # noqa: PTH112  # never raises
                 _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
@@ -93,6 +98,24 @@ def expand_path(
         inputs = _glob(folder, Glob(str(path.relative_to(folder))))
         return _without_outputs(folder, inputs, output_path) if inputs else None
     return None
+
+
+def _list_tidy_folder(folder: Path) -> list[str]:
+    """Return a folder's videos if its other files are only notes, and else []. This needs no `Path` for each."""
+    names = []
+    try:
+        with os.scandir(folder) as entries:
+            for entry in entries:
+                if entry.is_dir():
+                    continue
+                if is_ordinary_video(entry.name) and not entry.name.endswith(FLOW_PREVIEW_ENDING):
+                    names.append(entry.name)
+                elif not entry.name.lower().endswith(IGNORED_SUFFIXES) and not is_system_file(entry.name):
+                    return []
+    except OSError:  # the full scan takes what it can list
+        return []
+    prefix = str(folder / "x").removesuffix("x")
+    return [prefix + name for name in sorted(names, key=os.path.normcase)]
 
 
 def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
@@ -281,7 +304,8 @@ def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location 
     outputs = absolute_path(output_path)
     if absolute_path(folder).is_relative_to(outputs):  # the user asked for files in output_path
         return files
-    others = [path for path in files if outputs not in absolute_path(path).parents]
+    is_in_outputs = cache(lambda parent: absolute_path(parent).is_relative_to(outputs))
+    others = [path for path in files if not is_in_outputs(os.path.dirname(path))]  # noqa: PTH120  # a Path is slower
     count = len(files) - len(others)
     if count:
         text = (

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from ..errors import escape_unprintable
 from ..media.checks.placeholders import describe_pointer
-from ..media.image_folders import VIDEO_SUFFIXES
+from ..media.image_folders import COMMON_VIDEO_SUFFIXES, VIDEO_SUFFIXES
 from ..storage.locations import SYSTEM_FOLDERS, Location, display_location, is_system_file
 
 log = logging.getLogger(__name__)
@@ -112,6 +112,14 @@ MAYBE_PROXY = re.compile(r"lr[fv]|s0\d\.|prox")  # spares most files the search 
 SHARED_SUFFIXES = (".mod", ".mts", ".nut", ".ts")
 TEXT = re.compile(rb"(\xff\xfe|\xfe\xff)([\t-\r -~]\0|\0[\t-\r -~]){4}.*|[^\0-\x08\x0e-\x1a]+", re.DOTALL)
 TEXT_SAMPLE_BYTES = 1024
+ORDINARY_SUFFIXES = frozenset(COMMON_VIDEO_SUFFIXES) - set(SHARED_SUFFIXES)
+
+
+def is_ordinary_video(name: str) -> bool:
+    """Return True for a file name like `a.mp4`, which no rule above concerns. Checking that is much faster."""
+    lowercase = name.lower()
+    stem, dot, suffix = lowercase.partition(".")
+    return bool(stem) and dot + suffix in ORDINARY_SUFFIXES and not MAYBE_PROXY.search(lowercase)
 
 
 def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> SkipRule | None:
@@ -119,6 +127,8 @@ def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> Ski
 
     `#recycle/*.mp4` asks for that folder, and `*.part` for those files. `*/*.mp4` asks for neither.
     """
+    if not is_folder and is_ordinary_video(name):
+        return None
     rule = next((rule for rule in NAME_RULES if rule.matches(name, is_folder=is_folder)), None)
     if rule is None:
         return None

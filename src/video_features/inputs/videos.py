@@ -6,8 +6,9 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path, PurePosixPath
+from urllib.parse import unquote
 
 import numpy as np
 
@@ -23,7 +24,7 @@ from ..errors import (
 )
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
 from ..media.fingerprint import Fingerprint
-from ..media.identity import Frames, check_unchanged, read_version
+from ..media.identity import Frames, check_unchanged, get_stem, read_version
 from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..outputs.file_names import get_colliding_names, is_too_long, shorten_stem
@@ -38,6 +39,7 @@ from ..storage.filesystems import get_concurrency, glob_urls
 from ..storage.locations import (
     EMPTY_PATH_MESSAGE,
     URL_PREFIX,
+    LocalAddresses,
     Location,
     absolute_path,
     canonical_location,
@@ -53,6 +55,8 @@ from .folder_scan import expand_path
 from .skip_rules import SkippedEntries
 
 log = logging.getLogger(__name__)
+
+SHORT_NAME_CHARS = 30  # a name this short fits in any file system, and a shortened name keeps as many characters
 
 VideoInputs = Source | Frames | Video | Iterable[Source | Frames | Video | SegmentRow] | Mapping[str, Source | Frames]
 
@@ -148,6 +152,8 @@ def collect_videos(
     paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None, *, recursive: bool = False
 ) -> list[Video]:
     """Return the videos of `iter_videos` without duplicates."""
+    if isinstance(paths, (str, os.PathLike)) or (isinstance(paths, (list, tuple)) and len(paths) == 1):
+        return list(iter_videos(paths, pattern, output_path, recursive=recursive))  # a scan finds each path once
     videos: dict[tuple[object, ...], Video] = {}
     for video in iter_videos(paths, pattern, output_path, recursive=recursive):
         videos.setdefault(video.key(), video)
@@ -254,8 +260,12 @@ def iter_tasks(
     shard, num_shards = run.part
     by_name: dict[str, Video] = {}
     tracks_names = run.writes_files and (run.overwrite or run.recursive or not run.streams_list)
-    # Unless their names are needed, the files of other shards are never touched.
-    indexed = ((index, video) for index, video in enumerate(videos) if tracks_names or index % num_shards == shard)
+    # The files of other shards are never touched, unless their names are needed.
+    indexed: Iterator[tuple[int, Video]] = enumerate(videos)
+    if not tracks_names:
+        indexed = islice(indexed, shard, None, num_shards)
+    elif num_shards > 1 and isinstance(videos, Sequence):
+        indexed = _iter_similarly_named(videos, videos[shard::num_shards])
     for task in _create_tasks(indexed, run, folders):
         if choose_name is not None:
             task = choose_name(task)
@@ -274,6 +284,22 @@ def iter_tasks(
             yield task
 
 
+def _iter_similarly_named(videos: Sequence[Video], chosen: Sequence[Video]) -> Iterator[tuple[int, Video]]:
+    """Yield, with their indices, the videos that may compete with the chosen ones for an output name."""
+    starts = set(map(_get_name_start, chosen))
+    for index, video in enumerate(videos):
+        start = _get_name_start(video)
+        if not start or start in starts or "" in starts:
+            yield index, video
+
+
+def _get_name_start(video: Video) -> str:
+    """Return what all output names that a video may get, or collide with, start with. "" if that is unknown."""
+    path = unquote(video.shown) if ":" in video.path else video.path
+    name = video.named(get_stem(os.path.basename(path)))  # noqa: PTH119  # a Path is slower
+    return name.partition(".")[0].partition("?")[0].partition("_end")[0][:SHORT_NAME_CHARS].casefold()
+
+
 def _create_tasks(
     indexed: Iterator[tuple[int, Video]], run: RunSettings, folders: Sequence[Location]
 ) -> Iterator[Task]:
@@ -282,16 +308,20 @@ def _create_tasks(
     if first is not None:
         concurrency = get_concurrency(first[1].path)
         items = chain([first], indexed)
-        yield from map_concurrently(lambda item: _create_task(*item, run, folders), items, concurrency)
+        addresses = LocalAddresses(folders)
+        yield from map_concurrently(lambda item: _create_task(*item, run, folders, addresses), items, concurrency)
 
 
-def _create_task(index: int, video: Video, run: RunSettings, folders: Sequence[Location]) -> Task:
+def _create_task(
+    index: int, video: Video, run: RunSettings, folders: Sequence[Location], addresses: LocalAddresses
+) -> Task:
     try:
-        identity = identify(video.source, array_name=video.id or "array")
-        if folders and identity.modified_ns is not None:  # a local file or folder
+        identity = identify(video.source, array_name=video.id or "array", get_address=addresses.get)
+        if folders and identity.is_stills and identity.modified_ns is not None:  # perhaps a folder of frames
             identity = replace(identity, address=local_address(to_local_path(video.path), folders))
         name = get_output_name(video, identity, run.input_root)
-        if run.writes_files and is_too_long(PurePosixPath(name).name, find_format(run.on_extraction or DEFAULT_FORMAT)):
+        may_be_too_long = run.writes_files and len(name) > SHORT_NAME_CHARS
+        if may_be_too_long and is_too_long(PurePosixPath(name).name, find_format(run.on_extraction or DEFAULT_FORMAT)):
             name = get_output_name(video, replace(identity, name=shorten_stem(identity.name)), run.input_root)
         return Task(video, index, name, identity)
     except Exception as error:  # any error fails this video only

@@ -152,10 +152,15 @@ def _to_array(value: Any) -> npt.NDArray[Any]:
     return np.asarray(ImageOps.exif_transpose(value).convert("RGB"))  # upright, as an image file would be
 
 
-def identify(source: Source, *, array_name: str = "array") -> Identity:
+def identify(
+    source: Source, *, array_name: str = "array", get_address: Callable[[str], str] = local_address
+) -> Identity:
     """Return the identity of anything that `open_source` accepts.
 
     An array is hashed. A file's content is not read, except for the page list of a TIFF.
+
+    Args:
+        get_address: Returns the `address` of a local file.
 
     Raises:
         MediaError: The source does not exist or is of an unsupported type.
@@ -171,21 +176,29 @@ def identify(source: Source, *, array_name: str = "array") -> Identity:
         raise MediaError(EMPTY_PATH_MESSAGE)
     if is_remote(location):
         return _identify_remote(location)
-    path = to_local_path(location)
+    # Building a Path takes longer than all the rest, so it is done only if it might change the string.
+    folder, name = os.path.split(location)
+    file = location if name.strip(".") and ":" not in folder else str(to_local_path(location))
     try:
-        status = path.stat()
+        status = os.stat(file)  # noqa: PTH116
         if stat.S_ISDIR(status.st_mode):
-            return _identify_folder(path, location)
-        address = local_address(path)
+            return _identify_folder(Path(file), location)
+        address = get_address(file)
     except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: a symlink loop, before Python 3.13
-        raise MediaError(f"{location}: {describe_stat_error(path, error)}") from None
-    kind = describe_special_file(status.st_mode)
-    if kind:
+        raise MediaError(f"{location}: {describe_stat_error(Path(file), error)}") from None
+    if not stat.S_ISREG(status.st_mode) and (kind := describe_special_file(status.st_mode)):
         raise MediaError(f"{location}: expected a file, found {kind}")
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
-    is_stills = _is_tiff_stack(path.name, lambda: path.open("rb"))
-    return Identity(path.stem, location, address, status.st_size, status.st_mtime_ns, is_stills, status.st_ino)
+    name = name if file is location else Path(file).name
+    is_stills = _is_tiff_stack(name, lambda: Path(file).open("rb"))  # noqa: SIM115
+    return Identity(get_stem(name), location, address, status.st_size, status.st_mtime_ns, is_stills, status.st_ino)
+
+
+def get_stem(name: str) -> str:
+    """Return `Path(name).stem`."""
+    stem, _, suffix = name.rpartition(".")
+    return stem if stem and suffix else name
 
 
 def _check_array(rgb: npt.NDArray[Any], name: str) -> None:

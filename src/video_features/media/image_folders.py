@@ -46,11 +46,10 @@ def walk_subfolders(folder: Path, exclude: Path | None = None) -> Iterator[Path]
         current = folders.popleft()
         with suppress(OSError), os.scandir(current) as entries:
             for entry in entries:
-                path = current / entry.name
-                if entry.is_dir(follow_symlinks=False) and path != exclude:
-                    folders.append(path)
-                if current != folder:
-                    yield path
+                if entry.is_dir(follow_symlinks=False) and current / entry.name != exclude:
+                    folders.append(current / entry.name)
+                if current is not folder:
+                    yield current / entry.name
 
 
 class FolderImages(NamedTuple):

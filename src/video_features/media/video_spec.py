@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from dataclasses import dataclass
+from pathlib import Path
 
 import numpy as np
 
@@ -37,6 +38,9 @@ class Video:
     id: str | None = None
 
     def __post_init__(self) -> None:
+        is_plain = self.start_seconds is None and self.end_seconds is None and self.id is None
+        if is_plain and (isinstance(self.source, Path) or (isinstance(self.source, str) and self.source.strip())):
+            return  # nothing to check, and there may be millions
         object.__setattr__(self, "source", as_source(self.source))
         if not isinstance(self.source, (str, os.PathLike, np.ndarray)):
             raise SettingsError(f"expected {EXPECTED_SOURCE}, found {short_repr(self.source)}")
@@ -91,7 +95,9 @@ class Video:
         """Return (absolute path, start_seconds, end_seconds, id), which is independent of the working directory."""
         if isinstance(self.source, np.ndarray):
             return f"array {id(self.source)}", self.start_seconds, self.end_seconds, self.id
-        path = self.path if URL_PREFIX.match(self.path) else os.path.abspath(self.path)  # noqa: PTH100
+        path = self.path
+        if not URL_PREFIX.match(path):
+            path = os.path.abspath(path)  # noqa: PTH100
         return path, self.start_seconds, self.end_seconds, self.id
 
     def recorded_key(self) -> tuple[str, float | None, float | None, str | None]:

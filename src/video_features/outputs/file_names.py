@@ -104,7 +104,7 @@ class OutputPaths:
         return {*arrays, self.predictions, self.preview}
 
     def _with_suffix(self, suffix: str) -> str:
-        return posixpath.join(self.folder, self.stem + suffix) if self.folder else self.stem + suffix
+        return f"{self.folder}/{self.stem}{suffix}" if self.folder else self.stem + suffix
 
 
 def get_model_folder(provenance: Provenance) -> str:

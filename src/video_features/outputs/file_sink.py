@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from posixpath import basename
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, cast
 
 import numpy as np
 
@@ -25,13 +25,16 @@ from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
 from .file_names import ExtraFiles, NameLimits, OutputPaths
-from .formats import Format
+from .formats import SIDECAR_SUFFIX, Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
 from .readers.array_files import check_not_replaced, get_lazy_array, load_array_files
-from .readers.base import SavedOutput
+from .readers.base import CatalogedFeatures, SavedOutput
+from .readers.catalog import IntactFiles, open_catalog
+from .readers.catalog_entry import CatalogEntry
+from .readers.output_folder import OutputFolder
 from .readers.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
-from .readers.sidecar_outputs import SidecarOutput
+from .readers.sidecar_outputs import SidecarOutput, read_sidecar
 
 if TYPE_CHECKING:
     from .flow_preview import FlowPreviewWriter
@@ -61,6 +64,7 @@ class FileSink:
         self._overwrite = overwrite
         self._verify = verify
         self._limits = NameLimits.for_location(root)
+        self._last_folders: dict[str, tuple[str, OutputFolder]] = {}  # by model, with the subfolder in its name
         self._fresh_sidecars = set[str]()
         self._resolved_folders: dict[str, str] = {}
 
@@ -146,9 +150,42 @@ class FileSink:
     def is_intact(self, output: SavedOutput) -> bool:
         if not isinstance(output, SidecarOutput) or output.format.suffix != self._format.suffix:
             return False
-        paths = OutputPaths(output.folder.name, output.stem, output.feature)
-        check_sidecar_output(self.storage, paths, output.sidecar, self._format, ExtraFiles(), verify=self._verify)
+        entry, catalog = output.entry, output.folder.catalog
+        state = None if self._verify or not entry.key else output.hash_array_states()  # first: they may change later
+        if catalog is not None and state is not None and catalog.intact.get(entry.key) == (entry.key, state):
+            return True
+        check_sidecar_output(
+            self.storage, output.paths, entry.to_metadata(), self._format, ExtraFiles(), verify=self._verify
+        )
+        if catalog is not None and state is not None:
+            catalog.intact.add(IntactFiles(entry.key, state))
         return True
+
+    def find_intact(self, name: str, provenance: Provenance) -> tuple[CatalogEntry, SinkResult] | None:
+        """Return a local output that passes `is_intact`, or None. Files that the catalog knows are not opened."""
+        if not isinstance(self.root, Path):
+            return None
+        folder, stem = self._get_folder(name, provenance), name.rpartition("/")[2]
+        sidecar = f"{stem}_{provenance.feature}{SIDECAR_SUFFIX}"
+        try:
+            key = folder.get_catalog_key(sidecar)
+            entry = read_sidecar(folder, sidecar, key) if key else None
+            if entry is None or not self.is_intact(SidecarOutput(entry, folder, self._format)):
+                return None
+        except OutputError:  # `find` reports it
+            return None
+        names = [*(f"{stem}_{key}{self._format.suffix}" for key in entry.kind.arrays), sidecar]
+        features = CatalogedFeatures(partial(_load_entry, self.storage, folder.name, entry, self._format), entry)
+        return entry, SinkResult(features, tuple(map(cast(Path, folder.location).joinpath, names)))
+
+    def _get_folder(self, name: str, provenance: Provenance) -> OutputFolder:
+        """The last folder of each model is kept, because a run meets the videos of a folder one after another."""
+        subfolder = name.rpartition("/")[0]
+        last_subfolder, folder = self._last_folders.get(provenance.model_label, (None, None))
+        if folder is None or last_subfolder != subfolder:
+            folder = OutputFolder(self.storage, OutputPaths.for_video(name, provenance).folder, open_catalog(self.root))
+            self._last_folders[provenance.model_label] = subfolder, folder
+        return folder
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         paths = OutputPaths.for_video(name, provenance)
@@ -228,6 +265,12 @@ def _measure_staged_file(path: Path) -> tuple[int, str]:
     """Return a file's size and checksum."""
     with translate_write_errors(path.parent), path.open("rb", buffering=0) as file:
         return os.fstat(file.fileno()).st_size, checksum_file(file)
+
+
+def _load_entry(storage: Storage, folder: str, entry: CatalogEntry, format: Format) -> Features:
+    metadata = entry.to_metadata()
+    paths = OutputPaths(folder, entry.stem, metadata.provenance.feature)
+    return load_array_files(storage, paths, metadata, format, ExtraFiles(), metadata.gathered)
 
 
 def _load_from_files(

@@ -16,6 +16,7 @@ import numpy as np
 
 from ..errors import DamagedError, OutputError
 from ..results import Features
+from ..results.lazy_arrays import read_npy_header
 from ..results.predictions import load_predictions
 from ..storage import Storage
 from ..storage.locations import display_location
@@ -26,7 +27,6 @@ from .readers.array_files import (
     NPY_HEADER_BYTES,
     load_array_files,
     open_stored_file,
-    read_npy_header,
     translate_read_errors,
 )
 from .readers.reference_outputs import ReferenceOutput
@@ -90,7 +90,7 @@ def check_array_file(storage: Storage, name: str, format: Format, size: int, sha
     with translate_read_errors(storage, name):
         if format.is_npy:
             with io.BytesIO(storage.read(name, NPY_HEADER_BYTES)) as head:
-                actual_shape, dtype = read_npy_header(head)
+                actual_shape, dtype, _ = read_npy_header(head)
                 if not dtype.hasobject and size < head.tell() + math.prod(actual_shape) * dtype.itemsize:
                     raise ValueError("the file is truncated")
         else:

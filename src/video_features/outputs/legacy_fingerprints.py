@@ -10,6 +10,7 @@ import logging
 import threading
 from contextlib import suppress
 from dataclasses import replace
+from typing import Any
 
 from ..errors import OutputError
 from ..storage import Storage
@@ -29,6 +30,9 @@ class LegacyFingerprints:
         self._digests: dict[FileState, tuple[str, str | None]] | None = None
         self._unsaved: list[str] = []
         self._lock = threading.Lock()
+
+    def __reduce__(self) -> Any:
+        return type(self), (self._storage,)  # another process reads the log again
 
     def complete(self, source: SourceMetadata) -> SourceMetadata:
         """Return the metadata with the logged digests, if it lacks its own."""

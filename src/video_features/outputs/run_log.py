@@ -8,12 +8,14 @@ import os
 import socket
 import time
 import uuid
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone
+from operator import itemgetter
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -37,6 +39,7 @@ RUNS_FOLDER = ".video_features/runs"
 CLAIMS_FOLDER = ".video_features/claims"
 WRITE_EVERY_SECONDS, WRITE_EVERY_LINES = 30.0, 1000  # for object storage
 PROBE_BYTES = 1 << 20  # a disk with less free space counts as full
+MAX_WANTED_VIDEOS = 20_000  # for a larger run, reading all entries costs little in comparison
 RECORDED_SETTINGS = ("on_extraction", "layout", "input_root", "source_fps")
 KEY_FIELDS = ("path", "start_seconds", "end_seconds", "id")  # the items of `Video.recorded_key`
 VideoKey = tuple[Any, ...]
@@ -60,8 +63,7 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
     }
 
 
-@dataclass(frozen=True)
-class LoggedOutcome:
+class LoggedOutcome(NamedTuple):
     """The fields of a log entry that are kept in memory. `is_new` means logged after the first `RunLog.read`."""
 
     status: str
@@ -92,7 +94,8 @@ class RunLog:
         self._read_offset = 0
         self._new_run_file: str | None = None  # None if an identical run was already registered
         self._end_file: str | None = None  # of a registered run that streams its list
-        self._latest: dict[tuple[str, str, VideoKey], LoggedOutcome] = {}  # by (feature, model, video)
+        self._latest = defaultdict[tuple[str, str], dict[VideoKey, LoggedOutcome]](dict)  # by feature and model
+        self._wanted_paths: set[bytes] | None = None  # as JSON
         self.has_read = False  # whether `read` has been called
 
     def exists(self) -> bool:
@@ -212,7 +215,7 @@ class RunLog:
         """
         if reread or not self.has_read:
             self.read()
-        return self._latest.get((feature, model, video.recorded_key()))
+        return self._latest[feature, model].get(video.recorded_key())
 
     def list_failed_videos(self, features: Iterable[Provenance]) -> list[Video]:
         """Return the videos whose latest outcome is a failure for any of the features."""
@@ -221,46 +224,61 @@ class RunLog:
     def list_logged_videos(self, feature: Provenance) -> list[Video]:
         return [video for video, _ in self._iter_videos([feature])]
 
+    def restrict_to(self, videos: Sequence[Video]) -> None:
+        """Let `read` pass over the entries of other videos, so that a small run does not pay for a long log."""
+        if len(videos) <= MAX_WANTED_VIDEOS and not any(isinstance(video.source, np.ndarray) for video in videos):
+            self._wanted_paths = {json.dumps(video.recorded_key()[0]).encode() for video in videos}
+
     def read(self) -> None:
         """Read the entries that were appended since the last call, skipping damaged lines."""
         is_new = self.has_read
         self.has_read = True
         if is_new and not self._is_local:  # in object storage, processes do not wait for each other's outcomes
             return
-        appended = self._storage.read_appended(OUTCOMES_LOG, self._read_offset)
-        complete_lines = appended[: appended.rfind(b"\n") + 1]
-        self._read_offset += len(complete_lines)
-        for text in complete_lines.splitlines():
-            with suppress(ValueError, KeyError, TypeError):
+        finished: dict[LoggedOutcome, LoggedOutcome] = {}  # most entries are alike, and share one object
+        for text in self._storage.iter_appended_lines(OUTCOMES_LOG, self._read_offset):
+            self._read_offset += len(text)
+            if self._wanted_paths is not None:
+                path = text.rpartition(b'"path": ')[2].partition(b', "start_seconds"')[0]
+                if path not in self._wanted_paths and b"://" not in path:  # legacy logs have URLs in another form
+                    continue
+            try:
                 line = json.loads(text)
-                key = _parse_video_key([line[name] for name in KEY_FIELDS])
-                outcome = LoggedOutcome(
-                    status=line["status"],
-                    reason=redact_urls(line["reason"]),
-                    error=line["error"],
-                    location=display_location(line["location"]),
-                    is_new=is_new,
-                    range_rule=line.get("range_rule"),
-                    revision=line.get("revision"),
-                    fault=line.get("fault", ""),
-                )
-                self._latest[line["feature"], line["model_name"], key] = outcome
+                outcome = _parse_outcome(line, is_new)
+                if not outcome.location:
+                    outcome = finished.setdefault(outcome, outcome)
+                self._latest[line["feature"], line["model_name"]][_parse_video_key(_get_key_fields(line))] = outcome
+            except (ValueError, KeyError, TypeError) as error:
+                log.debug("Skipping a damaged line of the run log: %s", format_exception(error))
 
     def _iter_videos(self, features: Iterable[Provenance]) -> Iterator[tuple[Video, LoggedOutcome]]:
         """Yield each video that has a path once, with a failure if any of the features' latest outcomes is one."""
         self.read()
-        wanted = {(provenance.feature, provenance.model_name) for provenance in features}
+        wanted = [(provenance.feature, provenance.model_name) for provenance in features]
         outcomes: dict[VideoKey, LoggedOutcome] = {}
-        for (feature, model, key), outcome in self._latest.items():
-            if (feature, model) in wanted and key[0] is not None:
-                previous = outcomes.setdefault(key, outcome)
-                if outcome.status == "failed" and previous.status != "failed":
-                    outcomes[key] = outcome
+        for model in wanted:
+            for key, outcome in self._latest[model].items():
+                if key[0] is not None:
+                    previous = outcomes.setdefault(key, outcome)
+                    if outcome.status == "failed" and previous.status != "failed":
+                        outcomes[key] = outcome
         return ((Video(*key), outcome) for key, outcome in outcomes.items())
 
 
 def _get_end_file(run_file: str) -> str:
     return run_file.removesuffix(".json") + ".end"
+
+
+_get_key_fields = itemgetter(*KEY_FIELDS)
+
+
+def _parse_outcome(line: dict[str, Any], is_new: bool) -> LoggedOutcome:
+    """Only an entry without outputs keeps its reason and location."""
+    status, audit = line["status"], (line.get("range_rule"), line.get("revision"))
+    if status in ("done", "skipped"):
+        return LoggedOutcome(status, "", "", "", is_new, *audit)
+    reason, location = redact_urls(line["reason"]), display_location(line["location"])
+    return LoggedOutcome(status, reason, line["error"], location, is_new, *audit, line.get("fault", ""))
 
 
 def _parse_video_key(items: Iterable[Any]) -> VideoKey:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import copy
+import io
+import math
+import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
-from typing import IO, Any, Literal
+from typing import IO, Any, Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -16,7 +20,14 @@ from ..errors import DamagedError, OutputError, one_line_message
 
 # A memory map keeps its file open, and a process may open only about 1000 files. Smaller arrays are therefore copied.
 MIN_MAPPED_BYTES = 1 << 23
-MAPPING_TOO_LONG_ERROR = 8  # Windows: ERROR_NOT_ENOUGH_MEMORY, for a read-only mapping beyond the end of a file
+MAX_READ_BYTES = 1 << 18  # a smaller file is read faster than it is mapped
+_NPY_HEADER_LOCK = threading.Lock()  # see `load_npy`
+
+
+class NpyHeader(NamedTuple):
+    shape: tuple[int, ...]
+    dtype: np.dtype[Any]
+    order: Literal["C", "F"]
 
 
 @dataclass(frozen=True)
@@ -70,14 +81,31 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
 
     def shape(self, key: str) -> tuple[int, ...]:
         """Return the shape of an array, without fetching its file."""
+        if key in self.files:
+            if self.files[key] not in self._layouts:
+                with self._reading(key) as path:
+                    self._get_layout(path)
+            return tuple(self._layouts[self.files[key]]["shape"])
         return tuple(self._deferred[key].shape if key in self._deferred else self._get_array(key).shape)
 
     def read(self, key: str, steps: slice | npt.NDArray[np.intp] = slice(None)) -> npt.NDArray[Any]:
         """Return time steps as a writable NumPy array, without the converter. Writing never changes a file."""
+        if self._is_small_file(key):
+            return self.view(key)[steps].copy()
         whole = self.with_converter(np.asarray)._get_array(key)  # with a converter, memory maps are copy-on-write
         array = np.asarray(whole)[steps]
         is_small_map = key not in self._arrays and array.nbytes < MIN_MAPPED_BYTES
         return array.copy() if is_small_map or not array.flags.writeable else array
+
+    def view(self, key: str) -> npt.NDArray[Any]:
+        """Return an array in the fastest way, without the converter. It may be read-only."""
+        if not self._is_small_file(key):
+            return self._get_array(key)
+        with self._reading(key) as path, path.open("rb", buffering=0) as file:
+            return parse_npy(file.read())
+
+    def _is_small_file(self, key: str) -> bool:
+        return key in self.files and self._versions[key][0] < min(MAX_READ_BYTES, MIN_MAPPED_BYTES)
 
     def __getitem__(self, key: str) -> npt.NDArray[Any]:
         return self.convert(self._get_array(key))
@@ -94,12 +122,18 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
             return self._arrays[key]
         if key in self._deferred:
             return self._fetch_array(key, self._deferred[key])
+        with self._reading(key) as path:
+            return self._map(path)
+
+    @contextmanager
+    def _reading(self, key: str) -> Iterator[Path]:
+        """Yield an array's file, unless it has changed."""
         path = self.files[key]
         hint = "leave the file unchanged while these features are in use, or load them again"
         try:
             if _get_file_version(path) != self._versions[key]:
                 raise OutputError(f"{path}: {key} is read from this file, which was changed or replaced; {hint}")
-            return self._map(path)
+            yield path
         except OSError as error:
             raise OutputError(f"{path}: {key} cannot be read from this file ({error.strerror}); {hint}") from error
 
@@ -115,20 +149,23 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
 
     def _map(self, path: Path) -> npt.NDArray[Any]:
         mode: Literal["r", "c"] = "r" if self._convert is None else "c"
-        if path in self._layouts:
-            return np.memmap(path, mode=mode, **self._layouts[path])
-        try:
-            view: npt.NDArray[Any] = load_npy(path, mmap_mode=mode)
-        except (ValueError, EOFError) as error:
-            raise ValueError(f"{path.name}: {error}") from error
-        except OSError as error:
-            if getattr(error, "winerror", None) == MAPPING_TOO_LONG_ERROR:
-                raise ValueError(f"{path.name}: the file is shorter than its header declares") from error
-            raise
-        if isinstance(view, np.memmap):
-            order = "C" if view.flags.c_contiguous else "F"
-            self._layouts[path] = {"dtype": view.dtype, "offset": view.offset, "shape": view.shape, "order": order}
-        return view
+        return np.memmap(path, mode=mode, **self._get_layout(path))
+
+    def _get_layout(self, path: Path) -> dict[str, Any]:
+        """Return the arguments of `np.memmap`. Raises ValueError if the file is damaged."""
+        if path not in self._layouts:
+            with path.open("rb", buffering=0) as file:
+                try:
+                    shape, dtype, order = read_npy_header(file)
+                except (ValueError, EOFError) as error:
+                    raise ValueError(f"{path.name}: {error}") from error
+                offset = file.tell()
+                if dtype.hasobject:
+                    raise ValueError(f"{path.name}: holds Python objects")
+                if file.seek(0, io.SEEK_END) < offset + math.prod(shape) * dtype.itemsize:
+                    raise ValueError(f"{path.name}: the file is shorter than its header declares")
+            self._layouts[path] = {"dtype": dtype, "offset": offset, "shape": shape, "order": order}
+        return self._layouts[path]
 
     def __contains__(self, key: object) -> bool:
         return key in self._keys or key in self.aliases
@@ -159,6 +196,29 @@ def load_npy(file: Path | IO[bytes], **options: Any) -> Any:
         if not isinstance(file, Path):
             file.seek(0)
     return np.load(file, **options)
+
+
+def parse_npy(content: bytes) -> npt.NDArray[Any]:
+    """Return a read-only view of a `.npy` file's content, much faster than `np.load`. Raises ValueError."""
+    file = io.BytesIO(content)
+    shape, dtype, order = read_npy_header(file)
+    return np.frombuffer(content, dtype, math.prod(shape), file.tell()).reshape(shape, order=order)
+
+
+def read_npy_header(file: IO[bytes]) -> NpyHeader:
+    """Read the header of a `.npy` file, and seek to its data. Raises ValueError if it is invalid."""
+    is_version_1 = np.lib.format.read_magic(file) == (1, 0)
+    length = file.read(2 if is_version_1 else 4)  # the header's length is a uint16, or from version 2 on a uint32
+    header = length + file.read(int.from_bytes(length, "little"))
+    with _NPY_HEADER_LOCK:
+        return _parse_npy_header(header, is_version_1)
+
+
+@lru_cache(maxsize=4096)  # parsing is slower than reading, and many videos have identical headers
+def _parse_npy_header(header: bytes, is_version_1: bool) -> NpyHeader:
+    parse = np.lib.format.read_array_header_1_0 if is_version_1 else np.lib.format.read_array_header_2_0
+    shape, is_fortran_order, dtype = parse(io.BytesIO(header))
+    return NpyHeader(tuple(shape), dtype, "F" if is_fortran_order else "C")
 
 
 def _get_file_version(path: Path) -> tuple[int, int]:

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import MEASURE_UNITS, QUALITY
 
@@ -62,7 +63,8 @@ def get_vector_dim(shape: Sequence[int]) -> int:
 
 def to_vectors(features: FeaturesLike, key: str, steps: npt.NDArray[np.intp] | slice = slice(None)) -> Vectors:
     """Return time steps as dequantized float32 (n, D). Tokens or patches, (N, …, D), are mean-pooled."""
-    values = np.asarray(features.values[key][steps], np.float32)
+    array = features.values.view(key) if isinstance(features.values, LazyArrays) else features.values[key]
+    values = np.asarray(array[steps], np.float32)
     if values.ndim > 2:
         values = values.mean(axis=tuple(range(1, values.ndim - 1)))
     values = values.reshape(len(values), get_vector_dim(values.shape))

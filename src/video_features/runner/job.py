@@ -6,7 +6,7 @@ import glob
 import logging
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, nullcontext, suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import takewhile, tee
 from pathlib import Path
@@ -35,6 +35,7 @@ from ..inputs.videos import (
     list_given_paths,
 )
 from ..media import identify
+from ..media.image_folders import VIDEO_SUFFIXES
 from ..media.video_spec import Video
 from ..models.loading import (
     check_segment_tables,
@@ -48,6 +49,7 @@ from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.file_names import get_model_folder
 from ..outputs.provenance import OutputMetadata, Provenance, get_recorded_settings
+from ..outputs.readers.catalog import open_catalog
 from ..outputs.run_log import RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import Features, Outcome
@@ -160,11 +162,12 @@ class Job:
                 self.videos, lookahead = tee(self.videos)
                 self._match_labels(lookahead)
             return
-        if self._run_log is not None:
-            self._run_log.read()  # outcomes that other processes log after this point count as part of this run
         self.videos = videos = self._list_videos()
         shard, num_shards = run.part
         self.total = len(videos[shard::num_shards])
+        if self._run_log is not None:
+            self._run_log.restrict_to(videos[shard::num_shards])
+            self._run_log.read()  # outcomes that other processes log after this point count as part of this run
         if not self.total:
             why_empty = f"shard {run.shard} is empty" if run.shard else "the list is empty"
             log.warning("no videos to extract: %s", "none has failed" if run.retry_failed else why_empty)
@@ -203,7 +206,11 @@ class Job:
         packer = create_background_packer(self._decider.sink, self._decider.provenance.values(), run.claim_seconds)
         has_saved_settings = write_error is not None
         tails = DroppedTails()
-        with nullcontext() if packer is None else closing(packer):
+        with ExitStack() as stack:
+            if self.root is not None:
+                stack.callback(open_catalog(self.root).save)
+            if packer is not None:
+                stack.callback(packer.close)
             for outcome in scheduler.outcomes(self._iter_tasks()):
                 self._has_outcomes = True
                 if not has_saved_settings and outcome.error != OutputError.__name__:  # a refused run changes nothing
@@ -227,9 +234,11 @@ class Job:
         # Listing the outputs would be out of proportion for one video, or for a list of them in object storage.
         # Nor should each of many jobs do it.
         is_large_run = bool(self._folders) or (isinstance(self.root, Path) and (self.total or 0) > 1)
-        if is_large_run and self.root is not None and scheduler.has_local_videos and not scheduler.shares_folder:
+        is_alone = not run.shard and not scheduler.shares_folder  # or each job would pay for all the others' videos
+        if is_large_run and is_alone and self.root is not None and scheduler.has_local_videos:
             try:
-                self.num_missing = count_missing(open_run_index(run, self.features), self.features)
+                index = open_run_index(run, self.features, trusts_folders=True)
+                self.num_missing = count_missing(index, self.features)
             except VideoFeaturesError as error:
                 log.debug("Not counting the missing videos: %s", error)
 
@@ -310,7 +319,7 @@ class Job:
         """Return the run's videos or, with `retry_failed`, those that have failed."""
         videos = collect_request_videos(self._request, self._folders)
         if self._folders:  # without the folders of frames, which are videos themselves
-            paths = {video.key()[0] for video in videos}
+            paths = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
             self._folders[:] = [folder for folder in self._folders if str(folder) not in paths]
         if get_label_files(self._decider.extractors):
             self._match_labels(videos)

@@ -90,9 +90,9 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
                 return
             stack.enter_context(claim)
         current = read_sidecar(OutputFolder(storage, folder.name), output.sidecar_name)
-        if current is None or current[1].source != output.sidecar.source:  # or has just done so
+        if current is None or current.to_metadata().source != output.stored_metadata.source:  # or has just done so
             return
-        for names in (list_possible_files(output.stem, output.sidecar) & folder.files, [output.sidecar_name]):
+        for names in (folder.files & list_possible_files(output.entry), [output.sidecar_name]):
             paths = [folder.path(name) for name in names]
             storage.remove(paths)
             if storage.has_fast_size:

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..errors import WriteError
 from ..inputs.videos import Task
@@ -31,6 +31,11 @@ FLUSH_INTERVAL_SECONDS = 1.0  # for outcomes without a claim, such as skipped vi
 MAX_DEFERRED = 256  # tasks that wait for another task of the same name or content
 POLL_SECONDS = 0.5  # between looks at the claims of other processes
 MAX_FIRST_CLAIMS = 8  # per worker until a video is done: a model's first batch may take minutes, to convert or compile
+
+
+class _Unchanged(NamedTuple):
+    task: Task
+    outcomes: list[Outcome]
 
 
 class Scheduler:
@@ -100,7 +105,7 @@ class Scheduler:
         """
         storage = self._decider.sink.storage
         concurrency = 1 if storage is None else storage.concurrency
-        remaining = map_concurrently(self._look_up, self._skip_claimed(tasks), concurrency)
+        remaining = map_concurrently(self._look_up_first, self._skip_claimed(tasks), concurrency)
         has_more = True
         try:
             while True:
@@ -109,8 +114,12 @@ class Scheduler:
                     if looked_up is None:
                         has_more = False
                         break
-                    yield from self._start(*looked_up)
-                    yield from self._collect(timeout=0)
+                    if isinstance(looked_up, _Unchanged):
+                        yield from self._report_unchanged(*looked_up)
+                    else:
+                        yield from self._start(*looked_up)
+                    if not self._executor.is_idle():
+                        yield from self._collect(timeout=0)
                 can_only_wait = not has_more or self._num_waiting >= MAX_DEFERRED
                 self._release_held_tasks(may_poll=can_only_wait)
                 for task in self._take_deferred():
@@ -196,6 +205,26 @@ class Scheduler:
                 sink.note_fresh(task.name, provenance)
         decision = self._decider.look_up(task)
         return decision, {} if decision.writes else self._audit(task, self._decider.to_outcomes(decision))
+
+    def _look_up_first(self, task: Task) -> _Unchanged | tuple[Decision, dict[str, Outcome]]:
+        """Like `_look_up`, with the short way for a video that a previous run has finished."""
+        is_recent = task.name in self._running_names or (self.shares_folder and self._is_done_elsewhere(task))
+        outcomes = None if is_recent else self._decider.unchanged.skip(task)
+        return self._look_up(task) if outcomes is None else _Unchanged(task, outcomes)
+
+    def _report_unchanged(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
+        log.debug("%s: skip (%s, and unchanged)", task.location, outcomes[0].reason)
+        if self._run_log is not None and self._run_log.has_read:
+            for outcome in outcomes:
+                logged = self._last_logged(task, outcome.extractor_name, reread=False)
+                if logged is None or logged.status not in ("done", "skipped"):
+                    self._pending_entries.append(self._to_log_entry(task, outcome))
+            if self._pending_entries and time.monotonic() - self._flushed_at > FLUSH_INTERVAL_SECONDS:
+                self._flush_log()
+        self.num_ended += 1
+        self.has_local_videos = True
+        self._observer.ended(outcomes)
+        return self._in_order(task, outcomes)
 
     def _audit(self, task: Task, outcomes: dict[str, Outcome]) -> dict[str, Outcome]:
         return {name: self._legacy_audit.audit(task, outcome) for name, outcome in outcomes.items()}
@@ -363,11 +392,8 @@ class Scheduler:
         if self._write_error is None:
             self._updater.remember(task, outcomes)
         try:
-            self._pending_entries += [
-                outcome_to_log_entry(outcome, task.video, self._decider.provenance[outcome.extractor_name].model_name)
-                for outcome in outcomes
-                if not self._is_logged(task, outcome)
-            ]
+            unlogged = (outcome for outcome in outcomes if not self._is_logged(task, outcome))
+            self._pending_entries += (self._to_log_entry(task, outcome) for outcome in unlogged)
             if claim is not None or time.monotonic() - self._flushed_at > FLUSH_INTERVAL_SECONDS:
                 self._flush_log()
         except WriteError:
@@ -414,6 +440,9 @@ class Scheduler:
             return None
         provenance = self._decider.provenance[name]
         return self._run_log.get_latest_outcome(provenance.feature, provenance.model_name, task.video, reread=reread)
+
+    def _to_log_entry(self, task: Task, outcome: Outcome) -> dict[str, Any]:
+        return outcome_to_log_entry(outcome, task.video, self._decider.provenance[outcome.extractor_name].model_name)
 
     def _flush_log(self) -> None:
         entries, self._pending_entries = self._pending_entries, []

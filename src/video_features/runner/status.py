@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import partial
@@ -13,11 +14,13 @@ from typing import Any
 from ..errors import (
     LongNameError,
     MediaError,
+    OutputError,
     SettingsError,
     VideoFeaturesError,
     escape_unprintable,
     failure_category,
     failure_reason,
+    is_access_error,
     pluralize,
 )
 from ..inputs.videos import Task
@@ -25,8 +28,11 @@ from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.legacy_fingerprints import LegacyFingerprints
 from ..outputs.provenance import Provenance, WeightsMetadata
+from ..outputs.readers.base import SavedOutput
+from ..outputs.readers.catalog import open_catalog
 from ..outputs.readers.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.index import OutputIndex
+from ..outputs.readers.output_lookup import is_in_place
 from ..outputs.run_log import LoggedOutcome, RunLog
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
@@ -38,6 +44,7 @@ from ..weights import Weights
 from ..weights.resolve import verify_weights
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
+from .resume.unchanged_outputs import has_settings
 from .resume.update_decision import Action, Verb, decide_by_name, is_up_to_date
 
 
@@ -108,6 +115,7 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
     groups = list_run_groups(RunLog(root))
     index = open_run_index(RunSettings(output_path=root), {group.provenance.feature for group in groups})
     counted = [_count_videos(group, index, verify=verify) for group in groups]
+    open_catalog(root).save()
     names = get_extractor_names(groups)
     for group, (report, _) in zip(groups, counted, strict=True):
         report.extractor_name = names.get(group.provenance.model_label, report.feature)
@@ -156,8 +164,17 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     sink = create_sink(run, cache_listings=True)
     concurrency = 1 if sink.storage is None else sink.storage.concurrency
     # The index settles most videos. The others are checked one by one, as a rerun would check them.
-    videos = list(group.iter_videos(index))
-    videos += list(group.iter_unlogged_videos(index, videos))
+    is_finished = None if verify or run.source_fps is not None else _build_finished_check(sink, provenance)
+    videos: list[ExpectedVideo] = []
+    output_names = set[str]()
+    for expected in group.iter_videos(index, is_finished):
+        output_names.update(output.name for output in expected.outputs)
+        if expected.is_settled:
+            report.videos += 1
+            report.done += 1
+        else:
+            videos.append(expected)
+    videos += group.iter_unlogged_videos(index, output_names)
     others: list[ExpectedVideo] = []
     unlisted: list[ExpectedVideo] = []
     num_missing = 0
@@ -197,6 +214,24 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     return report, num_missing
 
 
+def _build_finished_check(sink: Sink, provenance: Provenance) -> Callable[[SavedOutput], bool]:
+    """Return the short way to `is_up_to_date`, for a video that is unchanged at its recorded path."""
+    fitting_kinds: dict[str, bool] = {}
+
+    def is_finished(output: SavedOutput) -> bool:
+        entry = output.entry
+        if entry.kind_text not in fitting_kinds:
+            fitting_kinds[entry.kind_text] = output.model_label == provenance.model_label and has_settings(
+                entry, provenance
+            )
+        try:
+            return fitting_kinds[entry.kind_text] and is_in_place(entry) and sink.is_intact(output)
+        except OutputError:  # the update decision reports it
+            return False
+
+    return is_finished
+
+
 def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run: RunSettings) -> bool:
     video = expected.saved_video
     return video is not None and any(is_up_to_date(video, output, sink, provenance, run) for output in expected.outputs)
@@ -217,7 +252,8 @@ def _count_video(
     elif action.verb in (Verb.SKIP, Verb.UPDATE) or (action.lacks_metadata and logged_status == "skipped"):
         report.done += 1  # arrays without metadata count once a run has compared them with the video
     elif action.error is not None:
-        counts = report.failed if isinstance(action.error, LongNameError | MediaError) else report.conflicting
+        is_failure = isinstance(action.error, LongNameError | MediaError) or is_access_error(action.error)
+        counts = report.failed if is_failure else report.conflicting
         counts[categorize(action.error)] += 1
     elif holder is not None:
         report.under_way.append(f"{escape_unprintable(task.location)} ({holder})")

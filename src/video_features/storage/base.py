@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import io
 import os
 import posixpath
 import shutil
@@ -127,6 +128,10 @@ class Storage(ABC):
     @abstractmethod
     def read_appended(self, name: str, start: int) -> bytes:
         """Return what `append` wrote, from the byte offset `start`. Object storage only supports offset 0."""
+
+    def iter_appended_lines(self, name: str, start: int) -> Iterator[bytes]:
+        """Yield the complete lines of `read_appended`, with their line breaks."""
+        return (line for line in io.BytesIO(self.read_appended(name, start)) if line.endswith(b"\n"))
 
     @abstractmethod
     def add_suffix(self, name: str, suffix: str) -> None:

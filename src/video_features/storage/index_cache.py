@@ -1,9 +1,8 @@
-"""An SQLite cache of an output folder's listing and search index, so that the next command need not read it again."""
+"""An SQLite cache of an output folder's search index, so that the next command need not compute it again."""
 
 from __future__ import annotations
 
 import logging
-import os
 import sqlite3
 import threading
 import time
@@ -15,13 +14,13 @@ from pathlib import Path
 from .atomic_write import short_hash
 from .disk_cache import cache_folder
 from .locations import Location, absolute_path, display_location
+from .table_cache import MAX_IDLE_SECONDS
 
 log = logging.getLogger(__name__)
 
-CHUNK_FORMAT = 4  # version of the chunk layouts in analysis/search/ and of the listing
-LISTING_KEY = "listing"  # the other keys are versions of outputs
+CHUNK_FORMAT = 5  # version of the chunk layouts in analysis/search/
 CHUNKS_PER_QUERY = 256  # SQLite before 3.32 allows 999 parameters
-MAX_IDLE_SECONDS = 30 * 24 * 3600  # cache files unused for this long are deleted
+BYTES_PER_TRANSACTION = 1 << 22
 SCHEMA = """
     PRAGMA page_size = 32768;
     PRAGMA synchronous = OFF;
@@ -71,26 +70,32 @@ class IndexCache:
         return set()
 
     def put(self, key: str, number: int, content: bytes) -> None:
+        self.put_many([(key, number, content)])
+
+    def put_many(self, chunks: Sequence[tuple[str, int, bytes]]) -> None:
+        """Store each (key, number, content) in one transaction, which costs about as much as that of a single one."""
         for db in self._databases:
-            with self._lock, suppress(sqlite3.Error):
-                db.execute("REPLACE INTO pieces VALUES (?, ?, ?)", (key, number, content))
+            try:
+                with self._lock, db:
+                    db.execute("BEGIN")
+                    db.executemany("REPLACE INTO pieces VALUES (?, ?, ?)", chunks)
                 return
+            except sqlite3.Error as error:
+                log.debug("The index cache cannot be written: %s", error)
 
     def keep_only(self, keys: Collection[str]) -> None:
         """Evict the outputs that were deleted or rewritten."""
         with self._lock, suppress(sqlite3.Error):
-            stored = self._databases[0].execute("SELECT DISTINCT key FROM pieces WHERE key != ?", (LISTING_KEY,))
+            stored = self._databases[0].execute("SELECT DISTINCT key FROM pieces")
             stale = [row for row in stored if row[0] not in keys]
-            self._databases[0].executemany("DELETE FROM pieces WHERE key = ?", stale)
+            with self._databases[0] as db:
+                db.execute("BEGIN")
+                db.executemany("DELETE FROM pieces WHERE key = ?", stale)
 
     def close(self) -> None:
         with self._lock:
             for db in self._databases:
                 db.close()
-
-
-def has_index_cache(root: Location) -> bool:
-    return os.path.exists(_get_cache_path(root))  # noqa: PTH110  # never raises
 
 
 def _get_cache_path(root: Location) -> Path:
@@ -119,3 +124,26 @@ def _connect(path: str) -> sqlite3.Connection:
     connection = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
     connection.executescript(SCHEMA)
     return connection
+
+
+class ChunkWriter:
+    """Collects chunks from any thread, and stores them some megabytes at a time. `close` stores the rest."""
+
+    def __init__(self, cache: IndexCache) -> None:
+        self._cache = cache
+        self._lock = threading.Lock()
+        self._chunks: list[tuple[str, int, bytes]] = []
+        self._num_bytes = 0
+
+    def put(self, key: str, number: int, content: bytes) -> None:
+        with self._lock:
+            self._chunks.append((key, number, content))
+            self._num_bytes += len(content)
+        if self._num_bytes > BYTES_PER_TRANSACTION:
+            self.close()
+
+    def close(self) -> None:
+        with self._lock:
+            if self._chunks:
+                self._cache.put_many(self._chunks)
+            self._chunks, self._num_bytes = [], 0

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import re
 import stat
+import time
 import urllib.parse
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePath, PurePosixPath
 
 from ..errors import one_line_message, redact_location
@@ -117,6 +118,26 @@ def local_address(path: str | os.PathLike[str], folders: Iterable[Location] = ()
             if ".." not in path.parts or os.path.realpath(address) == os.path.realpath(path):
                 return str(address)
     return str(Path(os.path.realpath(path.parent), path.name))
+
+
+class LocalAddresses:
+    """`local_address` for many files. The links on the way to a folder are resolved once per second, not per file."""
+
+    def __init__(self, folders: Sequence[Location] = ()) -> None:
+        self._folders = folders
+        self._prefixes: dict[str, str] = {}  # by folder, as it was given
+        self._expires_at = 0.0
+
+    def get(self, file: str) -> str:
+        folder, name = os.path.split(file)
+        if name in ("", ".", ".."):
+            return local_address(file, self._folders)
+        if time.monotonic() > self._expires_at:
+            self._prefixes, self._expires_at = {}, time.monotonic() + 1
+        prefix = self._prefixes.get(folder)
+        if prefix is None:
+            prefix = self._prefixes[folder] = local_address(file, self._folders).removesuffix(name)
+        return prefix + name
 
 
 def why_not_a_file(path: Path) -> str:

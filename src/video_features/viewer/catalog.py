@@ -16,10 +16,9 @@ from os import PathLike
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogItems, CatalogVideo, format_title
 from ..analysis.search.search_index import SearchIndex
 from ..errors import OutputError, SettingsError, VideoFeaturesError
-from ..outputs.readers.catalog import list_outputs
+from ..outputs.readers.discovery import list_outputs
 from ..outputs.readers.expected_videos import RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.index import OutputIndex
-from ..outputs.readers.output_folder import ListingCache
 from ..outputs.readers.saved_videos import SavedVideo
 from ..outputs.run_log import RunLog
 from ..results.selectors import format_model_title
@@ -44,8 +43,7 @@ class Catalog:
     def __init__(self, path: str | PathLike[str], previous: Catalog | None = None, limit: int | None = None) -> None:
         self.root: Location = parse_location(path)
         self._ids: dict[str, dict[Hashable, int]] = previous._ids if previous else {"videos": {}, "features": {}}
-        self._listing_cache: ListingCache = previous._listing_cache if previous else {}
-        outputs = list_outputs(self.root, limit=limit, listing=self._listing_cache)
+        outputs = list_outputs(self.root, limit=limit)
         self.is_complete = len(outputs) != limit
         self.index = OutputIndex(self.root, outputs)
         self._items = items = CatalogItems(self.index)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path, PurePath
@@ -49,7 +49,7 @@ class CatalogFeatures:
     """One finished output of a video. The viewer reuses the object across rescans until the output is rewritten.
 
     Attributes:
-        version: The hash of `SavedOutput.version`.
+        version: See `get_index_key`.
         metadata: None for outputs of the reference tool, v-iashin/video_features.
         space, dim, is_searchable: See `EmbeddingSpace`.
         is_chosen: False if the index prefers another output of this video and model.
@@ -173,25 +173,54 @@ class CatalogVideo:
 class CatalogItems:
     """The content of an index. The separately extracted time ranges of a file are features of one video.
 
+    Args:
+        is_lazy: Add only the items that `get` is asked for, with the other features of their videos.
+
     Attributes:
         videos: By `SavedVideo.file_key`.
         features: In file order. An output that is saved in several formats or under several names counts once.
     """
 
-    def __init__(self, index: OutputIndex) -> None:
+    def __init__(self, index: OutputIndex, *, is_lazy: bool = False) -> None:
         self.index = index
         self.videos: dict[Hashable, CatalogVideo] = {}
         self.features: list[CatalogFeatures] = []
+        self._by_position: dict[int, CatalogFeatures] = {}  # in the index's listing
         self._spaces: dict[Hashable, EmbeddingSpace] = {}
-        for output in index.outputs:
-            saved_video = index.get_video(output)
-            is_chosen = output in saved_video.outputs.values()
-            if is_chosen or output in drop_copies(saved_video.all_outputs):
-                self._add(output, self._get_or_add_video(saved_video), is_chosen)
+        if not is_lazy:
+            self._add_all(index.outputs)
+
+    def get(self, position: int) -> CatalogFeatures:
+        """Return the item of a chosen output, by its position in the listing."""
+        if position not in self._by_position:
+            videos = self.index.listing.list_videos([position])
+            self._add_all(output for video in videos for output in video.all_outputs)
+        return self._by_position[position]
 
     @cached_property
     def transcripts(self) -> list[CatalogFeatures]:
-        return [saved for saved in self.features if saved.is_chosen and saved.output.feature == SPEECH]
+        return [self.get(position) for position, output in self._iter_chosen() if output.feature == SPEECH]
+
+    def list_spaces(self) -> list[SpaceItems]:
+        """Return the chosen outputs that are searchable, by embedding space."""
+        positions: dict[str, list[int]] = {}
+        for position, output in self._iter_chosen():
+            space = self._get_space(output)
+            if space.is_searchable:
+                positions.setdefault(space.key, []).append(position)
+        return [SpaceItems(self, group) for group in positions.values()]
+
+    def _iter_chosen(self) -> Iterator[tuple[int, SavedOutput]]:
+        listing = self.index.listing
+        return (item for item in enumerate(listing.outputs) if item[0] not in listing.unchosen)
+
+    def _add_all(self, outputs: Iterable[SavedOutput]) -> None:
+        for output in outputs:
+            saved_video = self.index.get_video(output)
+            is_chosen = output in saved_video.outputs.values()
+            is_new = self.index.listing.get_position(output) not in self._by_position
+            if is_new and (is_chosen or output in drop_copies(saved_video.all_outputs)):
+                self._add(output, self._get_or_add_video(saved_video), is_chosen)
 
     def _get_or_add_video(self, video: SavedVideo) -> CatalogVideo:
         key = video.file_key
@@ -200,18 +229,45 @@ class CatalogItems:
         return self.videos[key]
 
     def _add(self, output: SavedOutput, video: CatalogVideo, is_chosen: bool) -> None:
-        version = short_hash(output.version)
-        metadata = output.stored_metadata
-        space = self._get_space(metadata) if metadata else EmbeddingSpace(output.feature)
-        saved = CatalogFeatures(version, output, metadata, video, space.key, space.dim, space.is_searchable, is_chosen)
+        space = self._get_space(output)
+        saved = CatalogFeatures(
+            get_index_key(output),
+            output,
+            output.stored_metadata,
+            video,
+            space.key,
+            space.dim,
+            space.is_searchable,
+            is_chosen,
+        )
         self.features.append(saved)
+        self._by_position[self.index.listing.get_position(output)] = saved
         video.features.append(saved)
 
-    def _get_space(self, metadata: OutputMetadata) -> EmbeddingSpace:
-        key = id(metadata.provenance), *map(tuple, metadata.shapes.values())  # cached outputs share their provenance
+    def _get_space(self, output: SavedOutput) -> EmbeddingSpace:
+        entry = output.entry
+        if not entry.kind_text:
+            return EmbeddingSpace(output.feature)
+        key = entry.kind_text, entry.num_steps == 0
         if key not in self._spaces:
-            self._spaces[key] = EmbeddingSpace.from_metadata(metadata)
+            self._spaces[key] = EmbeddingSpace.from_metadata(entry.to_metadata())
         return self._spaces[key]
+
+
+@dataclass(frozen=True)
+class SpaceItems:
+    """The outputs of one embedding space, by their positions in the listing."""
+
+    items: CatalogItems
+    positions: list[int]
+
+    @property
+    def first(self) -> CatalogFeatures:
+        return self.items.get(self.positions[0])
+
+
+def get_index_key(output: SavedOutput) -> str:
+    return short_hash(output.version)
 
 
 def format_title(model: str, segment: Segment | None) -> str:

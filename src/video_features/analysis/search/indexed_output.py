@@ -13,18 +13,20 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, cached_property
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
+from ...outputs.readers.base import SavedOutput
 from ...results import Features, Prediction
 from ...results.lanes import compute_step_edges
 from ...results.vectors import Vectors, l2_normalize, to_vectors
-from ...storage.index_cache import IndexCache
-from .catalog_items import CatalogFeatures
+from ...storage.index_cache import ChunkWriter, IndexCache
+from .catalog_items import CatalogFeatures, CatalogItems, get_index_key
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
 BLOCK_ROWS = 1024  # of several chunks that are scanned at once
@@ -107,13 +109,14 @@ class IndexedOutput:
 
     def __init__(self, item: CatalogFeatures, cache: IndexCache) -> None:
         self.item, self.cache = item, cache
+        self.version, self.num_steps = item.version, item.num_steps
 
     def load_class_stats(self) -> dict[str, list[float]]:
         """Return, for each predicted class: its seconds as the top prediction, its highest probability, and where."""
         return json.loads(self.get_content(CLASSES_CHUNK))
 
     def iter_chunks(self) -> Iterator[Chunk]:
-        return map(self._get_chunk, range(math.ceil(self.item.num_steps / CHUNK_ROWS)))
+        return map(self._get_chunk, range(math.ceil(self.num_steps / CHUNK_ROWS)))
 
     def vector(self, step: int) -> Vectors:
         chunk = self._get_chunk(step // CHUNK_ROWS)
@@ -128,18 +131,39 @@ class IndexedOutput:
         return Chunk.from_bytes(self.get_content(number), self.item.dim)
 
     def get_content(self, number: int) -> bytes:
-        return self.cache.get(self.item.version, number) or add_to_index(self.item, self.cache, number)
+        return self.cache.get(self.version, number) or self._add_to_cache(number)
+
+    def _add_to_cache(self, wanted: int) -> bytes:
+        found = None
+        with closing(ChunkWriter(self.cache)) as writer:
+            for number, content in _encode(self.item.output.load()):
+                writer.put(self.version, number, content)
+                if number == wanted:
+                    found = content
+        assert found is not None, "loaded features have the shapes in their metadata"
+        return found
 
 
-def add_to_index(item: CatalogFeatures, cache: IndexCache, wanted: int = CLASSES_CHUNK) -> bytes:
-    """Cache all chunks of an output, and return the wanted one. Raises OutputError, or ValueError without times."""
-    found = None
-    for number, content in _encode(item.output.load()):
-        cache.put(item.version, number, content)
-        if number == wanted:
-            found = content
-    assert found is not None, "loaded features have the shapes in their metadata"
-    return found
+class ListedOutput(IndexedOutput):
+    """An output of which only the index is read, unless it has a hit. Then its `item` is created."""
+
+    def __init__(self, items: CatalogItems, position: int, cache: IndexCache) -> None:
+        listed = items.index.listing.outputs[position]
+        self._items, self._position, self.cache = items, position, cache
+        self.version, self.num_steps = get_index_key(listed), listed.num_steps
+
+    @cached_property
+    def item(self) -> CatalogFeatures:  # type: ignore[override]
+        return self._items.get(self._position)
+
+    @property
+    def output(self) -> SavedOutput:
+        return self._items.index.listing.outputs[self._position]
+
+    def write_chunks(self, writer: ChunkWriter) -> None:
+        """Raises OutputError, or ValueError if the output has no times."""
+        for number, content in _encode(self.output.copy().load()):
+            writer.put(self.version, number, content)
 
 
 def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
@@ -147,7 +171,7 @@ def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
     chunks: list[tuple[int, int]] = []  # the position of the output, and the number of the chunk
     num_rows = 0
     for position, output in enumerate(outputs):
-        num_steps = output.item.num_steps
+        num_steps = output.num_steps
         for number, start in enumerate(range(0, num_steps, CHUNK_ROWS)):
             chunks.append((position, number))
             num_rows += min(CHUNK_ROWS, num_steps - start)
@@ -160,7 +184,7 @@ def iter_blocks(outputs: Sequence[IndexedOutput]) -> Iterator[Block]:
 
 def _read_block(outputs: Sequence[IndexedOutput], chunks: Sequence[tuple[int, int]]) -> Block:
     """Read chunks, given as (position in `outputs`, chunk number). Those that the cache lacks are recomputed."""
-    contents = outputs[0].cache.get_many([(outputs[position].item.version, number) for position, number in chunks])
+    contents = outputs[0].cache.get_many([(outputs[position].version, number) for position, number in chunks])
     complete = [
         content or outputs[position].get_content(number)
         for content, (position, number) in zip(contents, chunks, strict=True)
@@ -179,6 +203,8 @@ def iter_unit_vectors(features: Features) -> Iterator[tuple[slice, Vectors]]:
 def get_step_times(features: Features) -> tuple[Seconds, Seconds]:
     """Return the starts and ends, with missing ends inferred. Raises ValueError without timestamps."""
     starts, ends = features.start_seconds, features.end_seconds
+    if not np.isnan(starts + ends).any():
+        return starts, ends
     return starts, np.where(np.isnan(ends), compute_step_edges(starts, ends)[1:], ends)
 
 
@@ -188,7 +214,7 @@ def _encode(features: Features) -> Iterator[tuple[int, bytes]]:
     for number, (steps, vectors) in enumerate(iter_unit_vectors(features)):
         yield number, Chunk.quantize(vectors, starts[steps], ends[steps]).to_bytes()
     predictions = (features.predictions or {}).get(next(iter(features.values)), [])
-    durations = np.diff(compute_step_edges(starts, ends)).tolist()
+    durations = np.diff(compute_step_edges(starts, ends)).tolist() if predictions else []
     yield CLASSES_CHUNK, json.dumps(_compute_class_stats(predictions, durations)).encode()
 
 

@@ -46,7 +46,7 @@ from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...storage.disk_cache import CacheMissError, cached_only
 from ...storage.locations import Location, display_location, is_remote, split_location, to_local_path, why_not_a_file
 from ..saved_model import restore_model_settings
-from .catalog_items import CatalogFeatures, CatalogItems
+from .catalog_items import CatalogFeatures, CatalogItems, SpaceItems
 from .indexed_output import CHUNK_ROWS, get_step_times
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 
@@ -68,11 +68,12 @@ IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
 
 def check_outputs(items: CatalogItems) -> None:
     """Warn about the outputs without metadata. Raises OutputError if there are no others."""
-    without_metadata = sum(saved.metadata is None for saved in items.features)
+    outputs = items.index.listing.outputs
+    without_metadata = sum(not output.entry.kind_text for output in outputs)
     if without_metadata:
         message = "%s: %s not searched, as no metadata names the model or the video"
         log.warning(message, items.index.name, pluralize(without_metadata, "output"))
-    if without_metadata == len(items.features):
+    if without_metadata == len(outputs):
         raise OutputError(
             f"{items.index.name}: no saved features; if these are videos, first run `video-features extract "
             "siglip VIDEOS --fps 1 -o index`, and search index"
@@ -88,25 +89,21 @@ def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
     raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
 
 
-def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: str | None) -> list[CatalogFeatures]:
+def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
     """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
     root = items.index.root
-    outputs = [saved for saved in items.features if saved.metadata and saved.is_chosen]
-    spaces: dict[str, list[CatalogFeatures]] = {}
-    for saved in outputs:
-        if saved.is_searchable:
-            spaces.setdefault(saved.space, []).append(saved)
-    groups = [group for group in spaces.values() if group[0].output.matches(feature)]
+    spaces = items.list_spaces()
+    groups = [group for group in spaces if group.first.output.matches(feature)]
     if not groups:
-        raise SettingsError(_explain_missing_embeddings(root, outputs, feature))
+        raise SettingsError(_explain_missing_embeddings(items.index, spaces, feature))
     fitting = groups
     if len(groups) > 1:  # a single model reports better why it does not fit
-        fitting = [group for group in groups if _can_embed(group[0], queries)]
+        fitting = [group for group in groups if _can_embed(group.first, queries)]
     if len(fitting) == 1:
-        items.index.warn_about_other_settings([fitting[0][0].model])
+        items.index.warn_about_other_settings([fitting[0].first.model])
         return fitting[0]
     folder = display_location(root)
-    models = list(dict.fromkeys(group[0].model for group in fitting or groups))
+    models = list(dict.fromkeys(group.first.model for group in fitting or groups))
     if not fitting:
         kinds = {TextQuery: "a text", ImageQuery: "an image"}
         needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
@@ -115,7 +112,7 @@ def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: st
     if len(models) > 1:
         choices = " or ".join(f'--feature "{model}"' for model in models)
         raise SettingsError(f"{folder} has several features that fit the query; choose one with {choices}")
-    folders = " or ".join(display_location(split_location(group[0].output.files[0])[0]) for group in fitting)
+    folders = " or ".join(display_location(split_location(group.first.output.files[0])[0]) for group in fitting)
     raise SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
 
 
@@ -134,9 +131,8 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
     return extractor.streams[0].load_text_encoder is not None
 
 
-def compute_query_vectors(index: OutputIndex, outputs: Sequence[CatalogFeatures], queries: Sequence[Query]) -> Vectors:
-    """Return one vector per query, (Q, D), in the embedding space that `outputs` share."""
-    saved = outputs[0]
+def compute_query_vectors(index: OutputIndex, saved: CatalogFeatures, queries: Sequence[Query]) -> Vectors:
+    """Return one vector per query, (Q, D), in the embedding space of an output."""
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
     if texts:
@@ -148,7 +144,7 @@ def compute_query_vectors(index: OutputIndex, outputs: Sequence[CatalogFeatures]
                 for warning in warnings:
                     log.warning("%s: %s", escape_unprintable(query.label), warning)
             elif isinstance(query, MomentQuery):
-                vectors[query] = _embed_moment(index, outputs, query.video)
+                vectors[query] = _embed_moment(index, saved, query.video)
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
             raise SettingsError(f"{escape_unprintable(query.label)}: {error}") from error
@@ -224,25 +220,25 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
     return l2_normalize(total)
 
 
-def _embed_moment(index: OutputIndex, outputs: Sequence[CatalogFeatures], video: Video) -> Vectors:
-    """Use the saved embeddings if the video is among `outputs`, and else run the model on it."""
+def _embed_moment(index: OutputIndex, saved: CatalogFeatures, video: Video) -> Vectors:
+    """Use the saved embeddings if the video has some of this model, and else run the model on it."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
     is_array = isinstance(video.source, np.ndarray)
     matches = [] if is_array else index.match_paths([video.path])[video.path]
-    label = outputs[0].model
+    label = saved.model
     found = prefer_entire_videos([match for match in matches if label in match.outputs])
     if found:
         return embed_span_query((match.outputs[label].load() for match in found), start, end)
     if matches and matches[0].sources and not is_remote(matches[0].path):  # it has only other features
         video = Video(matches[0].path, video.start_seconds, video.end_seconds)
     if not (is_array or is_remote(video.path) or to_local_path(video.path).exists()):
-        example = escape_unprintable(PurePath(outputs[0].output.source).name)
+        example = escape_unprintable(PurePath(saved.output.source).name)
         raise MissingInputError(
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
         )
-    extractor = _get_loaded_extractor(outputs[0].output.feature, json.dumps(_model_settings(outputs[0])))
-    _warn_if_weights_changed(outputs[0])
+    extractor = _get_loaded_extractor(saved.output.feature, json.dumps(_model_settings(saved)))
+    _warn_if_weights_changed(saved)
     return embed_span_query([extractor.extract(video)], 0, math.inf)
 
 
@@ -377,13 +373,13 @@ def _can_embed(saved: CatalogFeatures, queries: Sequence[Query]) -> bool:
     return TextQuery not in kinds or supports_text_search(saved)
 
 
-def _explain_missing_embeddings(root: Location, outputs: Sequence[CatalogFeatures], feature: str | None) -> str:
-    folder = display_location(root)
-    models = list(dict.fromkeys(saved.model for saved in outputs if saved.is_searchable))
+def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems], feature: str | None) -> str:
+    root, folder = index.root, index.name
+    models = list(dict.fromkeys(space.first.model for space in spaces))
     if models:
         choices = " or ".join(f'--feature "{model}"' for model in models)
         return f"{folder} has no embeddings of {feature!r}; use {choices}"
-    features = sorted({saved.output.feature for saved in outputs})
+    features = sorted({output.feature for output in index.listing.outputs if output.entry.kind_text})
     spoken = "use --said to find spoken words, or " if SPEECH in features else ""
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
     return f"{folder} has no embeddings, only {' and '.join(features)}; {spoken}{advice}"

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, takewhile
 from os import PathLike, fspath
+from typing import TypeVar
 
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...outputs.readers.guard_inputs import folder_inputs
@@ -18,13 +19,13 @@ from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, pr
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
 from ...storage import open_storage
-from ...storage.index_cache import IndexCache
+from ...storage.index_cache import ChunkWriter, IndexCache
 from ...storage.locations import Location, display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
-from .catalog_items import CatalogFeatures, CatalogItems
+from .catalog_items import CatalogFeatures, CatalogItems, SpaceItems, get_index_key
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
-from .indexed_output import CLASSES_CHUNK, IndexedOutput, add_to_index
+from .indexed_output import CLASSES_CHUNK, ListedOutput
 from .queries import (
     MATCH_PROBABILITY,
     check_outputs,
@@ -49,6 +50,7 @@ from .spoken_words import FOLDING_VERSION, compile_phrase, find_phrase_in_all, l
 
 log = logging.getLogger(__name__)
 
+Searched = TypeVar("Searched", CatalogFeatures, ListedOutput)
 DEFAULT_TOP = 10
 MAX_PAD_SECONDS = 3600
 QUERIES_PER_SCAN = 64
@@ -150,7 +152,7 @@ def search(
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    rows = _search_folder(CatalogItems(open_index(folder)), all_queries, options)
+    rows = _search_folder(CatalogItems(open_index(folder), is_lazy=True), all_queries, options)
     unmatched = [query.label for query in all_queries if not rows[query]]
     if unmatched and any(rows.values()):
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
@@ -166,31 +168,33 @@ def _search_folder(items: CatalogItems, queries: Sequence[Query], options: _Opti
     check_outputs(items)
     index = items.index
     rows: dict[Query, list[SegmentRow]] = {}
-    searched: list[CatalogFeatures] = []
     spoken = [query for query in queries if isinstance(query, SpokenQuery)]
     embedded = [query for query in queries if not isinstance(query, SpokenQuery)]
     with closing(IndexCache(index.root)) as cache:
-        cache.keep_only({saved.version for saved in items.features})
         if spoken:
             transcripts = select_transcripts(items)
-            searched += transcripts
-            rows.update(_search_transcripts(index.root, transcripts, spoken, cache, options))
+            rows.update(_search_transcripts(index, transcripts, spoken, cache, options))
         if embedded:
             selected = select_embeddings(items, embedded, options.feature)
-            searched += selected
             rows.update(_search_embeddings(index, selected, embedded, cache, options))
     paths = {row.path for hits in rows.values() for row in hits}
     index.warn_about_missing()
-    index.warn_about_changed([index.get_video(saved.output) for saved in searched if saved.video.location in paths])
+    found = (saved for saved in items.features if saved.is_chosen and saved.video.location in paths)
+    index.warn_about_changed([index.get_video(saved.output) for saved in found])
     return rows
 
 
 def _search_transcripts(
-    root: Location, outputs: Sequence[CatalogFeatures], queries: Sequence[Query], cache: IndexCache, options: _Options
+    index: OutputIndex,
+    outputs: Sequence[CatalogFeatures],
+    queries: Sequence[Query],
+    cache: IndexCache,
+    options: _Options,
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
     patterns = [compile_phrase(query.label) for query in queries]
+    new = _list_uncached(index, outputs, cache, FOLDING_VERSION)
     add = partial(load_folded_text, cache=cache)
-    readable = _index_readable(root, outputs, cache.list_keys(FOLDING_VERSION), add, options.progress)
+    readable = _index_readable(index.root, outputs, new, add, options.progress)
     for query, pattern in zip(queries, patterns, strict=True):
         found = find_phrase_in_all(readable, pattern, cache)
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
@@ -200,19 +204,21 @@ def _search_transcripts(
 
 def _search_embeddings(
     index: OutputIndex,
-    outputs: Sequence[CatalogFeatures],
+    space: SpaceItems,
     queries: Sequence[Query],
     cache: IndexCache,
     options: _Options,
 ) -> Iterator[tuple[Query, list[SegmentRow]]]:
-    vectors = compute_query_vectors(index, outputs, queries)  # first, to report a faulty query before indexing
+    vectors = compute_query_vectors(index, space.first, queries)  # first, to report a faulty query before indexing
     has_text = any(isinstance(query, TextQuery) for query in queries)
-    to_probability = load_probability_function(outputs[0]) if has_text else None
+    to_probability = load_probability_function(space.first) if has_text else None
     if options.min_probability and to_probability is None:
         raise SettingsError("min_probability needs a calibrated model such as SigLIP; use --min-score")
-    add = partial(add_to_index, cache=cache)
-    readable = _index_readable(index.root, outputs, cache.list_keys(CLASSES_CHUNK), add, options.progress)
-    indexed = [IndexedOutput(saved, cache) for saved in readable]
+    outputs = [ListedOutput(space.items, position, cache) for position in space.positions]
+    new = _list_uncached(index, outputs, cache, CLASSES_CHUNK)
+    with closing(ChunkWriter(cache)) as writer:
+        add = partial(ListedOutput.write_chunks, writer=writer)
+        indexed = _index_readable(index.root, outputs, new, add, options.progress)
     for first in range(0, len(queries), QUERIES_PER_SCAN):
         batch = slice(first, first + QUERIES_PER_SCAN)
         for query, ranked in zip(queries[batch], rank_hits(indexed, vectors[batch], merge=options.merge), strict=True):
@@ -224,16 +230,26 @@ def _search_embeddings(
                 yield query, [_to_row(query, rank, hit, options) for rank, hit in enumerate(hits, 1)]
 
 
+def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: IndexCache, chunk: int) -> list[Searched]:
+    """Return the outputs that lack a chunk. Evicts deleted and rewritten outputs, if the cache must have some."""
+    cached = cache.list_keys(chunk)
+    new = [saved for saved in outputs if saved.version not in cached]
+    listed = index.listing.outputs
+    if len(cached) + len(new) > len(listed):
+        cache.keep_only(set(map(get_index_key, listed)))
+    return new
+
+
 def _index_readable(
     root: Location,
-    outputs: Sequence[CatalogFeatures],
-    cached_versions: Container[str],
-    add: Callable[[CatalogFeatures], object],
+    outputs: Sequence[Searched],
+    new: Sequence[Searched],
+    add: Callable[[Searched], object],
     progress: bool,
-) -> list[CatalogFeatures]:
+) -> list[Searched]:
     """Add new outputs to the cache. Warns about those that cannot be read, and raises OutputError if none can."""
 
-    def try_to_add(saved: CatalogFeatures) -> OutputError | None:
+    def try_to_add(saved: Searched) -> OutputError | None:
         try:
             add(saved)
         except OutputError as error:
@@ -242,7 +258,6 @@ def _index_readable(
             return OutputError(f"{display_location(saved.output.files[0])}: {error}")
         return None
 
-    new = [saved for saved in outputs if saved.version not in cached_versions]
     results = open_storage(root).map(try_to_add, with_progress_bar(new, "Indexing", progress)) if new else ()
     errors = {saved: error for saved, error in zip(new, results, strict=True) if error is not None}
     if len(errors) == len(outputs):

@@ -142,10 +142,10 @@ class SimilarityColumns:
         from ..search.query_parsing import TextQuery
 
         queries = [TextQuery(text) for text in texts]
-        outputs = select_embeddings(CatalogItems(run.index), queries, feature)
-        self.label = outputs[0].model
+        example = select_embeddings(CatalogItems(run.index, is_lazy=True), queries, feature).first
+        self.label = example.model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
-        self._embed = partial(compute_query_vectors, run.index, outputs, queries)
+        self._embed = partial(compute_query_vectors, run.index, example, queries)
         self._vectors: npt.NDArray[np.float32] | None = None  # embedded on first use, after the condition is checked
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:

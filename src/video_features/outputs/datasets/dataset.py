@@ -10,10 +10,10 @@ import struct
 import threading
 import uuid
 import weakref
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cached_property, partial
 from posixpath import basename
 from tarfile import TarError
 from tokenize import TokenError
@@ -28,7 +28,10 @@ from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
 from ..provenance import OutputMetadata
 from ..readers.array_files import REPLACED_MESSAGE
+from ..readers.catalog import Catalog, ShardHeader, make_key, open_catalog
+from ..readers.catalog_entry import CatalogEntry
 from ..readers.output_folder import OutputFolder
+from . import shard_index
 from .shard_index import NewerIndexError, ShardEntry, ShardIndex
 
 log = logging.getLogger(__name__)
@@ -53,17 +56,44 @@ CORRUPTION_ERRORS = (
 )
 
 
-@dataclass(frozen=True)
 class ShardVideo:
-    """A video in a shard or in an unpacked file. `start` is its first row in that file."""
+    """A video in a shard or in an unpacked file. The shard's entry is restored from the catalog's when it is needed."""
 
-    file: str
-    entry: ShardEntry
-    start: int
+    def __init__(self, file: str, listed: CatalogEntry) -> None:
+        self.file = file
+        self.listed = listed
+
+    @classmethod
+    def from_entry(cls, file: str, entry: ShardEntry, start: int = 0, key: int = 0) -> ShardVideo:
+        extra = [start, entry.fps, entry.predictions, entry.checksum, entry.texts_checksum]
+        return cls(file, CatalogEntry.from_metadata(key, entry.name, entry.metadata, entry.id, extra))
+
+    @cached_property
+    def entry(self) -> ShardEntry:
+        _, *fields = self.listed.extra
+        return ShardEntry(self.listed.name, self.listed.id, self.listed.to_metadata(), *fields)
+
+    @property
+    def start(self) -> int:
+        """The video's first row in its file."""
+        return int(self.listed.extra[0])
+
+    @property
+    def has_predictions(self) -> bool:
+        return self.listed.extra[2] is not None
 
     @property
     def is_packed(self) -> bool:
         return SHARD_NAME_PATTERN.fullmatch(basename(self.file)) is not None
+
+
+@dataclass(frozen=True)
+class ListedShard:
+    """A `ShardIndex` in compact form."""
+
+    entries: list[CatalogEntry]
+    replaces: Sequence[str]
+    is_outdated: bool
 
 
 class ShardedDataset:
@@ -95,7 +125,7 @@ class ShardedDataset:
         path = self.get_unpacked_path(name, feature)
         if not self._cache_listings or path in self._get_cached_listing():
             try:
-                return ShardVideo(path, read_shard_index(self.storage, path, UNPACKED_FORMAT).entries[0], 0)
+                return ShardVideo.from_entry(path, read_shard_index(self.storage, path, UNPACKED_FORMAT).entries[0])
             except FileNotFoundError:  # it may have been packed
                 if self._cache_listings:
                     self.refresh()
@@ -117,16 +147,16 @@ class ShardedDataset:
         self._cached_listing = None
         self.shards.refresh()
 
-    def iter_videos(self, folder: OutputFolder | None = None) -> Iterator[ShardVideo]:
-        """Yield the latest version of every video. Pass `folder` to use its cache."""
+    def iter_videos(self) -> Iterator[ShardVideo]:
+        """Yield the latest version of every video."""
         unpacked_names = set[str]()
         files = sorted(self.list_unpacked())
         for file, entry in zip(files, self.read_entries(files), strict=True):
             if entry is not None:
                 unpacked_names.add(entry.name)
-                yield ShardVideo(file, entry, 0)
-        self.shards.refresh(folder)
-        yield from (video for video in self.shards.list_videos() if video.entry.name not in unpacked_names)
+                yield ShardVideo.from_entry(file, entry)
+        self.shards.refresh()
+        yield from (video for video in self.shards.iter_videos() if video.listed.name not in unpacked_names)
 
     def list_unpacked(self) -> dict[str, FileStat]:
         stats = self.storage.stat_files(self.unpacked_folder)
@@ -173,7 +203,7 @@ class ShardedDataset:
         with self.shards.verify_lock:
             if video.file not in self._problems:
                 problems = {}
-                in_shard = [other for other in self.shards.list_videos() if other.file == video.file]
+                in_shard = [other for other in self.shards.iter_videos() if other.file == video.file]
                 for other in in_shard or [video]:
                     try:
                         self._verify(other)
@@ -205,8 +235,8 @@ class ShardFiles:
         self._folder = folder
         self._format = format
         self._folder_version: int | None = -1  # when `find` last refreshed; no storage reports -1
-        self._indexes: dict[str, ShardIndex] = {}  # sorted by shard number
-        self._videos: dict[str, ShardVideo] = {}
+        self._indexes: dict[str, ListedShard] = {}  # sorted by shard number
+        self._videos: dict[str, tuple[str, CatalogEntry]] = {}  # by name, with their shard
         self._readers: dict[str, ShardReader] = {}  # by file, the most recently used last
         # Shards stay open between reads, and the public readers have no `close`. `__del__` would not do: in a reference
         # cycle or at exit, the files may be finalized first, with a ResourceWarning.
@@ -230,10 +260,15 @@ class ShardFiles:
             if version != self._folder_version:
                 self.refresh()
                 self._folder_version = version
-            return self._videos.get(name)
+            found = self._videos.get(name)
+        return None if found is None else ShardVideo(*found)
 
-    def refresh(self, folder: OutputFolder | None = None) -> None:
-        """Read the indexes of new shards, and forget shards that are gone. Pass `folder` to use its cache.
+    @cached_property
+    def _catalog(self) -> Catalog:
+        return open_catalog(self._storage.root)
+
+    def refresh(self) -> None:
+        """Read the indexes of new shards, and forget shards that are gone.
 
         Damaged shards are skipped with a warning. Raises OutputError if the folder or a shard is inaccessible.
         """
@@ -244,33 +279,49 @@ class ShardFiles:
                 numbers[self._prefix + name] = number
         self.damaged = {file: error for file, error in self.damaged.items() if file in numbers}
         files = sorted(numbers, key=lambda file: (numbers[file], file))
-        read_cached = (folder or OutputFolder(self._storage, self._folder)).read_cached
-        indexes = self._storage.map(lambda file: read_cached(basename(file), partial(self._load_index, file)), files)
+        if files == list(self._indexes):
+            return
+        folder = OutputFolder(self._storage, self._folder, self._catalog)
+        indexes = self._storage.map(partial(self._load_index, folder), files)
         self._indexes = {file: index for file, index in zip(files, indexes, strict=True) if index is not None}
         self._videos = {
-            entry.name: ShardVideo(file, entry, start)
-            for file, index in self.get_current().items()
-            for start, entry in index.iter_with_offsets()
+            entry.name: (file, entry) for file, index in self.get_current().items() for entry in index.entries
         }
+        self._catalog.save()
 
     def _parse_number(self, name: str) -> int | None:
         """Return the number in a shard's file name, or None if the file is not a shard of this format."""
         match = SHARD_NAME_PATTERN.fullmatch(name)
         return int(match[1]) if match is not None and name.endswith(self._format.suffix) else None
 
-    def _load_index(self, file: str) -> ShardIndex | None:
+    def _load_index(self, folder: OutputFolder, file: str) -> ListedShard | None:
         if file in self._indexes or file in self.damaged:
             return self._indexes.get(file)
+        key = folder.get_catalog_key(basename(file))
+        if key:  # a newer release may share the catalog, and read shards that this one cannot
+            key = make_key(f"{key} {shard_index.SHARD_INDEX_VERSION}")
+        header = self._catalog.shards.get(key)
+        if header is not None and (entries := self._catalog.get_entries(range(key, key + header.num_videos))):
+            return ListedShard(entries, header.replaces, header.is_outdated)
         try:
-            return read_shard_index(self._storage, file, self._format)
+            index = read_shard_index(self._storage, file, self._format)
         except FileNotFoundError:  # just replaced
             return None
         except DamagedError as error:
             log.warning("%s; a run of the same videos extracts them again, and renames the file", error.problem)
             self.damaged[file] = error
             return None
+        entries = [
+            ShardVideo.from_entry(file, entry, start, key + position).listed
+            for position, (start, entry) in enumerate(index.iter_with_offsets())
+        ]
+        if key:
+            for entry in entries:
+                self._catalog.entries.add(entry)
+            self._catalog.shards.add(ShardHeader(key, len(entries), list(index.replaces), index.is_outdated))
+        return ListedShard(entries, index.replaces, index.is_outdated)
 
-    def get_current(self) -> dict[str, ShardIndex]:
+    def get_current(self) -> dict[str, ListedShard]:
         """Return the index of each shard that no other shard replaces."""
         replaced = set(self.list_replaced())
         return {file: index for file, index in self._indexes.items() if file not in replaced}
@@ -286,9 +337,9 @@ class ShardFiles:
         latest = max((number for number in numbers if number is not None), default=-1)
         return f"{self._prefix}{feature}-{latest + 1:05d}-{uuid.uuid4().hex[:8]}{self._format.suffix}"
 
-    def list_videos(self) -> list[ShardVideo]:
-        """Return the latest version of every video."""
-        return list(self._videos.values())
+    def iter_videos(self) -> Iterator[ShardVideo]:
+        """Yield the latest version of every video."""
+        return (ShardVideo(file, entry) for file, entry in self._videos.values())
 
     def read(self, video: ShardVideo, *, verify: bool = False) -> Features:
         """Read a video; `verify` compares its checksum. Raises FileNotFoundError, DamagedError or OutputError."""

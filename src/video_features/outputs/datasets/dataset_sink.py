@@ -21,7 +21,8 @@ from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
 from ..readers.array_files import translate_read_errors
-from ..readers.base import SavedOutput
+from ..readers.base import CatalogedFeatures, SavedOutput
+from ..readers.catalog_entry import CatalogEntry
 from ..readers.dataset_outputs import DatasetOutput
 from .dataset import ShardedDataset, ShardVideo
 from .shard_index import ShardEntry, ShardIndex
@@ -69,10 +70,9 @@ class DatasetSink:
             raise SettingsError("preview needs a format with files per video: use on_extraction=numpy (--format numpy)")
         shards = self.get_dataset(provenance).shards
         shards.refresh()
-        videos = shards.list_videos()
-        if not videos:
+        first = next(shards.iter_videos(), None)
+        if first is None:
             return
-        first = videos[0]
         folder = display_location(self.storage.location(self.get_folder(provenance)))
         dtype = provenance.settings.get("dtype") or "float32"
         if dtype != first.entry.dtype:
@@ -138,7 +138,7 @@ class DatasetSink:
         predictions = None if features.predictions is None else dump_predictions(features.predictions)
         checksums = checksum_features(features, predictions), checksum_texts(features.texts)
         entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, *checksums)
-        video = ShardVideo(self.record(name, metadata.provenance), entry, 0)
+        video = ShardVideo.from_entry(self.record(name, metadata.provenance), entry)
         with self.storage.atomic_write(video.file) as path:
             UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [entry.to_video_arrays(features)])
         self.get_dataset(metadata.provenance).add_unpacked(video.file)
@@ -152,6 +152,18 @@ class DatasetSink:
         if self._verify:
             output.dataset.verify(output.video)
         return True
+
+    def find_intact(self, name: str, provenance: Provenance) -> tuple[CatalogEntry, SinkResult] | None:
+        """Return an output without predictions, or None. Its metadata is not restored from the catalog yet."""
+        dataset = self.get_dataset(provenance)
+        try:
+            video = dataset.find(name, provenance.feature)
+        except (OutputError, OSError):  # `find` reports it
+            return None
+        if video is None or video.has_predictions:
+            return None
+        features = CatalogedFeatures(partial(dataset.load, video), video.listed)
+        return video.listed, SinkResult(features, (self.storage.location(self.get_folder(provenance)),))
 
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         """Write the video again, because other tools read its path from the rows. Packing drops the old version."""

@@ -104,7 +104,7 @@ class Packer:
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
         """Yield the unpacked videos, then remove the files of those that an interrupted call already packed."""
         stats = self._dataset.list_unpacked()
-        packed_ids = {video.entry.id for video in self._shards.list_videos()}
+        packed_ids = {video.listed.id for video in self._shards.iter_videos()}
         files = sorted(stats)
         already_packed = set()
         for file, entry in zip(files, self._dataset.read_entries(files), strict=True):
@@ -114,7 +114,7 @@ class Packer:
             if entry.id in packed_ids:
                 already_packed.add(file)
             else:
-                yield _UnpackedVideo(ShardVideo(file, entry, 0), stats[file])
+                yield _UnpackedVideo(ShardVideo.from_entry(file, entry), stats[file])
         self._remove_unpacked({file: stat for file, stat in stats.items() if file in already_packed})
 
     def _remove_unpacked(self, stats: dict[str, FileStat]) -> None:
@@ -198,8 +198,8 @@ class Packer:
         """Return `{shard: videos to keep}` for the shards with superseded or `dropped` videos, and `outdated` ones."""
         indexes = self._shards.get_current()
         latest: dict[str, list[ShardVideo]] = {file: [] for file in indexes}
-        for video in self._shards.list_videos():
-            if video.entry.name not in dropped:
+        for video in self._shards.iter_videos():
+            if video.listed.name not in dropped:
                 latest[video.file].append(video)
         return {
             file: kept for file, kept in latest.items() if file in outdated or len(kept) < len(indexes[file].entries)

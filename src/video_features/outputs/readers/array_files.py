@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import io
 import json
-import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from functools import lru_cache, partial
+from functools import partial
 from pathlib import Path
 from posixpath import basename
 from typing import IO, Any
@@ -17,6 +16,7 @@ import numpy as np
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception, is_access_error
 from ...results import SCALE_SUFFIX, TEXTS_KEY, DeferredArray, Features, LazyArrays
+from ...results.lazy_arrays import parse_npy, read_npy_header
 from ...results.predictions import load_predictions
 from ...storage import Storage
 from ...storage.locations import display_location
@@ -29,7 +29,6 @@ from ..provenance import OutputMetadata
 
 REPLACED_MESSAGE = "another run has replaced these features; load them again"
 NPY_HEADER_BYTES = 1 << 13  # far more than any `.npy` header needs
-_NPY_HEADER_LOCK = threading.Lock()  # see `load_npy`
 
 
 def load_array_files(
@@ -41,11 +40,12 @@ def load_array_files(
     mapped_keys: Collection[str],
     *,
     verify: bool = False,
+    is_unchanged: Callable[[], bool] = lambda: False,
 ) -> Features:
     """Load the files that the metadata lists.
 
     The `.npy` values with `mapped_keys` are memory-mapped, as are all `.npy` values from object storage. With `verify`,
-    every file that has a checksum is read in full and compared.
+    every file that has a checksum is read in full and compared. `is_unchanged` can spare reading the sidecar again.
 
     Raises:
         DamagedError: A file is missing or damaged.
@@ -67,7 +67,7 @@ def load_array_files(
             return array
         return read_array(storage, name, format, checksum)
 
-    with _unreplaced(storage, paths, metadata), translate_read_errors(storage, paths.sidecar):
+    with _unreplaced(storage, paths, metadata, is_unchanged), translate_read_errors(storage, paths.sidecar):
         arrays = dict(zip(metadata.arrays, storage.map(load, metadata.arrays), strict=True))
         features = _assemble_features(arrays, metadata)
         if extras.preview and (storage.size(paths.preview) or 0) != metadata.preview_bytes:
@@ -84,14 +84,17 @@ def load_array_files(
 
 
 @contextmanager
-def _unreplaced(storage: Storage, paths: OutputPaths, metadata: OutputMetadata) -> Iterator[None]:
+def _unreplaced(
+    storage: Storage, paths: OutputPaths, metadata: OutputMetadata, is_unchanged: Callable[[], bool]
+) -> Iterator[None]:
     """Raise OutputError unless the files that the block has read belong to `metadata`."""
     try:
         yield
     except DamagedError:
         check_not_replaced(storage, paths, metadata)  # the arrays of another video have other shapes and checksums
         raise
-    check_not_replaced(storage, paths, metadata)
+    if not is_unchanged():
+        check_not_replaced(storage, paths, metadata)
 
 
 def check_not_replaced(storage: Storage, paths: OutputPaths, metadata: OutputMetadata) -> None:
@@ -139,16 +142,15 @@ def translate_read_errors(storage: Storage, name: str) -> Iterator[None]:
 
 def open_stored_file(storage: Storage, name: str) -> IO[bytes]:
     """Open a file. A remote one is fetched up front, so that a network error is never mistaken for damage."""
-    path = storage.local_path(name)
-    return io.BytesIO(storage.read(name)) if path is None else path.open("rb")
+    return storage.open(name) if isinstance(storage.root, Path) else io.BytesIO(storage.read(name))
 
 
 def read_array(storage: Storage, name: str, format: Format, checksum: str | None = None) -> Array:
     """Read an array into memory. A missing or damaged file can raise any exception."""
-    with open_stored_file(storage, name) as file:
+    with io.BytesIO(storage.read(name)) if format.is_npy else open_stored_file(storage, name) as file:
         _compare_checksum(storage, file, name, checksum)
         try:
-            return format.load(file)
+            return parse_npy(file.read()).copy(order="K") if format.is_npy else format.load(file)
         except Exception as error:
             raise ValueError(f"{basename(name)}: {format_exception(error)}") from error
 
@@ -160,7 +162,7 @@ def _compare_checksum(storage: Storage, file: IO[bytes], name: str, expected: st
         if actual != expected:
             location = display_location(storage.location(name))
             raise DamagedError.at(location, f"expected checksum {expected}, found {actual}")
-    file.seek(0)
+        file.seek(0)
 
 
 def get_lazy_array(
@@ -179,19 +181,3 @@ def get_lazy_array(
         return path
     shape = shape or read_npy_header(io.BytesIO(storage.read(name, NPY_HEADER_BYTES)))[0]
     return DeferredArray(shape, TemporaryDownload(str(storage.location(name)), size, check=check))
-
-
-def read_npy_header(file: IO[bytes]) -> tuple[tuple[int, ...], np.dtype[Any]]:
-    """Return the shape and dtype of a `.npy` file, and seek to its data. Raises ValueError for an invalid header."""
-    is_version_1 = np.lib.format.read_magic(file) == (1, 0)
-    length = file.read(2 if is_version_1 else 4)  # the header's length is a uint16, or from version 2 on a uint32
-    header = length + file.read(int.from_bytes(length, "little"))
-    with _NPY_HEADER_LOCK:
-        return _parse_npy_header(header, is_version_1)
-
-
-@lru_cache(maxsize=4096)  # parsing is slower than reading, and many videos have identical headers
-def _parse_npy_header(header: bytes, is_version_1: bool) -> tuple[tuple[int, ...], np.dtype[Any]]:
-    parse = np.lib.format.read_array_header_1_0 if is_version_1 else np.lib.format.read_array_header_2_0
-    shape, _, dtype = parse(io.BytesIO(header))
-    return tuple(shape), dtype

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from math import prod
 from pathlib import PurePath
@@ -12,11 +13,12 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...errors import DamagedError
-from ...results import Features
+from ...results import Features, LazyFeatures
 from ...results.selectors import matches_selector
 from ...results.vectors import Vectors, has_vector_shapes, to_vectors
 from ...storage.locations import Location, display_location
-from ..provenance import OutputMetadata, SourceMetadata
+from ..provenance import OutputMetadata
+from .catalog_entry import CatalogEntry
 
 PREDICTIONS, PREVIEW = "predictions", "preview"  # see `SavedOutput.contents`
 VECTOR_BLOCK_SIZE = 1 << 20  # array elements that are read at once
@@ -69,8 +71,18 @@ class SavedOutput(ABC):
         """The real path of the folder at which `SourceMetadata.relative_path` starts. None in object storage."""
         return None
 
-    def with_source(self, source: SourceMetadata) -> SavedOutput:
-        """Return the output with other metadata of its video. No file is changed."""
+    @cached_property
+    def entry(self) -> CatalogEntry:
+        """The part of the metadata that is cheap to get for every output of a large folder."""
+        metadata = self.stored_metadata
+        return CatalogEntry(0, self.name) if metadata is None else CatalogEntry.from_metadata(0, self.name, metadata)
+
+    def with_paths(self, path: str, former_paths: list[str]) -> SavedOutput:
+        """Return the output with another path of its video. No file is changed."""
+        return self
+
+    def copy(self) -> SavedOutput:
+        """Return the output as another object, to read its metadata without keeping that in memory with this one."""
         return self
 
     @abstractmethod
@@ -141,3 +153,56 @@ class SavedOutput(ABC):
             if not np.isfinite(block).all():
                 raise DamagedError.at(features.source, "its output has NaN or infinity")
             yield block
+
+
+@dataclass(eq=False)
+class CatalogedOutput(SavedOutput):
+    """An output whose metadata is restored from its catalog entry when it is needed."""
+
+    entry: CatalogEntry = field()  # without a default, which the property of the base class would be
+
+    @property
+    def name(self) -> str:
+        return self.entry.name
+
+    @property
+    def feature(self) -> str:
+        return self.entry.kind.provenance.feature
+
+    @property
+    def model_name(self) -> str:
+        return self.entry.kind.provenance.model_name
+
+    @property
+    def num_steps(self) -> int:
+        return self.entry.num_steps
+
+    @cached_property
+    def stored_metadata(self) -> OutputMetadata:
+        return self.entry.to_metadata()
+
+    def with_paths(self, path: str, former_paths: list[str]) -> SavedOutput:
+        return replace(self, entry=self.entry._replace(path=path, former_paths=former_paths))
+
+    def copy(self) -> SavedOutput:
+        return replace(self)
+
+
+class CatalogedFeatures(LazyFeatures):
+    """Features without predictions, whose metadata too is restored on first access."""
+
+    def __init__(self, load: Callable[[], Features], entry: CatalogEntry) -> None:
+        vars(self).update(load=load, entry=entry, known_predictions=None, reads_predictions=False)
+
+    @cached_property
+    def record(self) -> dict[str, Any]:
+        return self._entry.to_metadata().as_json()
+
+    @property
+    def shapes(self) -> dict[str, tuple[int, ...]]:
+        return {key: (self._entry.num_steps, *shape) for key, shape in self._entry.kind.step_shapes.items()}
+
+    @property
+    def _entry(self) -> CatalogEntry:
+        entry: CatalogEntry = vars(self)["entry"]
+        return entry

@@ -1,120 +1,118 @@
-"""Lists an output folder without reading the sidecar files that have not changed since the last listing.
+"""The catalog of an output folder: what its unchanged files were found to hold, so that they are not opened again.
 
-The catalog is only a cache, in the user's cache folder. An entry is used only while its sidecar has the same size and
-modification time, so deleting the catalog changes no answer.
+It is only a cache, in the user's cache folder. Each row is tied to the size, inode and times of its files, as in git's
+index, so deleting or damaging the catalog changes no answer.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Collection
-from contextlib import closing, suppress
-from itertools import islice
+import hashlib
+import os
+import time
+import weakref
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple
 
-from ...media.timeline.segments import make_segment
-from ...storage.index_cache import LISTING_KEY, IndexCache, has_index_cache
-from ...storage.locations import Location
-from ..provenance import OutputMetadata, Provenance, SourceMetadata
-from .base import SavedOutput
-from .discovery import iter_outputs
-from .output_folder import ListingCache
+from ...storage.atomic_write import short_hash
+from ...storage.disk_cache import cache_folder
+from ...storage.locations import Location, absolute_path, display_location
+from ...storage.table_cache import TableCache
+from .catalog_entry import CatalogEntry
 
-T = TypeVar("T")
-MIN_LOCAL_SIDECARS = 200  # fewer are read faster than the catalog is opened
-ENTRIES_PER_CHUNK = 10_000
-SHARED_FIELDS = ("provenance", "runtime", "arrays", "gathered")  # of `OutputMetadata`; equal for most videos of a run
+CATALOG_FORMAT = 1
+MIN_LOCAL_OUTPUTS = 200  # fewer are read about as fast as a catalog
+# A file can change twice within a tick of its file system's clock. That is 16 ms at most, or two seconds on FAT.
+FINE_TICK_NS, COARSE_TICK_NS = 20_000_000, 2_000_000_000
 
 
-def list_outputs(
-    root: Location,
-    *,
-    subfolders: Collection[str] | None = None,
-    with_unfinished: bool = False,
-    limit: int | None = None,
-    listing: ListingCache | None = None,
-) -> list[SavedOutput]:
-    """Return the first `limit` outputs of `iter_outputs`, by default all.
+class ShardHeader(NamedTuple):
+    """A shard whose videos are the entries with the keys from `key` on. See `ShardIndex` for the other fields."""
 
-    Args:
-        listing: Pass the same one, initially `{}`, to repeated calls, to keep the catalog in memory between them.
-    """
-    listing = {} if listing is None else listing
-    if not listing and has_index_cache(root):
-        listing.update(_read_catalog(root))
-    before = dict(listing)  # a scan replaces the entries of each folder that it visits
-    outputs = list(islice(iter_outputs(root, listing, subfolders=subfolders, with_unfinished=with_unfinished), limit))
-    if subfolders is None and limit is None:
-        deleted_folders = [folder for folder, files in listing.items() if files is before.get(folder)]
-        for folder in deleted_folders:
-            del listing[folder]
-    is_worthwhile = not isinstance(root, Path) or len(outputs) >= MIN_LOCAL_SIDECARS
-    if is_worthwhile and _list_versions(listing) != _list_versions(before):
-        _write_catalog(root, listing)
-    return outputs
+    key: int
+    num_videos: int
+    replaces: list[str]
+    is_outdated: bool
 
 
-def _list_versions(listing: ListingCache) -> list[str]:
-    entries = (entry for files in listing.values() for entry in files.values())
-    return [version for version, content in entries if isinstance(content, OutputMetadata)]
+class IntactFiles(NamedTuple):
+    """The arrays of the entry `key` have passed their check. `state` is from `hash_file_states`."""
+
+    key: int
+    state: int
 
 
-def _write_catalog(root: Location, listing: ListingCache) -> None:
-    entries = [
-        (folder, name, version, content)
-        for folder, files in listing.items()
-        for name, (version, content) in files.items()
-        if isinstance(content, OutputMetadata)  # a shard has its own index
-    ]
-    chunks = [entries[start : start + ENTRIES_PER_CHUNK] for start in range(0, len(entries), ENTRIES_PER_CHUNK)]
-    with closing(IndexCache(root)) as cache:
-        for number, chunk in enumerate(chunks):
-            cache.put(LISTING_KEY, number, _encode(chunk))
-        cache.put(LISTING_KEY, len(chunks), b"")  # marks the end: a longer catalog may have left more chunks
+class FolderListing(NamedTuple):
+    """The finished outputs that a folder had at some `version`, all in the format with this `suffix`."""
+
+    key: int
+    version: int
+    entry_keys: list[int]
+    suffix: str
+    subfolders: list[str]
 
 
-def _encode(entries: list[tuple[str, str, str, OutputMetadata]]) -> bytes:
-    """Serialize sidecars as JSON. The `SHARED_FIELDS` are written once for each combination of their values."""
-    combinations: list[dict[str, Any]] = []
-    rows = []
-    for folder, name, version, metadata in entries:
-        shared = {field: getattr(metadata, field) for field in SHARED_FIELDS}
-        if shared not in combinations:
-            combinations.append(shared)
-        own = {field: value for field, value in vars(metadata).items() if field not in shared and value is not None}
-        rows.append([folder, name, version, combinations.index(shared), {**own, "source": metadata.source.as_json()}])
-    combinations = [{**shared, "provenance": shared["provenance"].as_json()} for shared in combinations]
-    return json.dumps([combinations, rows], separators=(",", ":")).encode()
+class Catalog:
+    """The tables of one output folder, each read on first use. Get it from `open_catalog`."""
+
+    def __init__(self, root: Location, folder: Path) -> None:
+        self._root = root
+        self.entries = TableCache(folder, "entries", CatalogEntry)
+        self.shards = TableCache(folder, "shards", ShardHeader)
+        self.intact = TableCache(folder, "intact", IntactFiles)
+        self.folders = TableCache(folder, "folders", FolderListing)
+
+    def __reduce__(self) -> Any:
+        return open_catalog, (self._root,)
+
+    def get_entries(self, keys: Sequence[int]) -> list[CatalogEntry] | None:
+        """Return None unless all of them are known."""
+        entries = list(filter(None, map(self.entries.get, keys)))
+        return entries if len(entries) == len(keys) else None
+
+    def forget_others(self, entries: Sequence[CatalogEntry]) -> None:
+        """Evict the outputs that were deleted or rewritten, once they are the majority."""
+        if len(self.entries) > 2 * len(entries):
+            keys = {entry.key for entry in entries}
+            for table in (self.entries, self.shards, self.intact):
+                table.read_new_files()
+                table.keep_only(keys)
+
+    def save(self) -> None:
+        if not isinstance(self._root, Path) or len(self.entries) >= MIN_LOCAL_OUTPUTS:
+            for table in (self.entries, self.shards, self.intact, self.folders):
+                table.save()
 
 
-def _read_catalog(root: Location) -> ListingCache:
-    listing: ListingCache = {}
-    # If the catalog is damaged, the remaining sidecars are read from their files.
-    with closing(IndexCache(root)) as cache, suppress(ValueError, LookupError, TypeError, AttributeError):
-        number = 0
-        while chunk := cache.get(LISTING_KEY, number):
-            _decode(chunk, listing)
-            number += 1
-    return listing
+_open_catalogs = weakref.WeakValueDictionary[Path, Catalog]()
 
 
-def _decode(chunk: bytes, listing: ListingCache) -> None:
-    """Add the sidecars that `_encode` has serialized to `listing`."""
-    combinations, rows = json.loads(chunk)
-    for shared in combinations:
-        shared["provenance"] = Provenance.from_json(shared["provenance"])
-    for folder, name, version, combination, fields in rows:
-        fields.update(combinations[combination])
-        source = fields["source"]
-        if "segment" in source:
-            source["segment"] = make_segment(**source["segment"])
-        fields["source"] = _restore(SourceMetadata, source)
-        listing.setdefault(folder, {})[name] = version, _restore(OutputMetadata, fields)
+def open_catalog(root: Location) -> Catalog:
+    """Return the catalog of a folder. All its users in this process share one, for as long as any keeps it."""
+    root = absolute_path(root) if isinstance(root, Path) else root
+    folder = cache_folder() / "catalogs" / short_hash(f"{CATALOG_FORMAT} {display_location(root)}")
+    return _open_catalogs.setdefault(folder, Catalog(root, folder))
 
 
-def _restore(cls: type[T], fields: dict[str, Any]) -> T:
-    """Create a dataclass from fields that were validated before, as `pickle` does. `__init__` is ten times slower."""
-    instance = object.__new__(cls)
-    object.__setattr__(instance, "__dict__", fields)
-    return instance
+def make_key(text: str) -> int:
+    """Return a hash of 62 bits."""
+    return int.from_bytes(hashlib.blake2b(text.encode(errors="surrogatepass"), digest_size=8).digest(), "big") >> 2
+
+
+def hash_file_states(paths: Sequence[str]) -> int | None:
+    """Return a number that changes when one of the files is modified, created or removed, or None if it might not."""
+    states: list[tuple[int, ...]] = []
+    latest_ns = 0
+    for path in paths:
+        try:
+            status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
+        except FileNotFoundError:
+            states.append(())
+            continue
+        except OSError:  # opening the file reports the cause
+            return None
+        states.append((status.st_size, status.st_ino, status.st_mtime_ns, status.st_ctime_ns))
+        if status.st_ctime_ns > latest_ns:
+            latest_ns = status.st_ctime_ns
+    tick_ns = FINE_TICK_NS if latest_ns % 1_000_000_000 else COARSE_TICK_NS
+    return hash(tuple(states)) if time.time_ns() - latest_ns > tick_ns else None  # hashes of integers are not salted

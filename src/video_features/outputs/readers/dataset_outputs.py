@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 from ...errors import OutputError, is_access_error
@@ -13,43 +14,34 @@ from ...storage import open_storage
 from ...storage.locations import Location, display_location, join_location
 from ..datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER, ShardedDataset, ShardVideo, read_shard_index
 from ..formats import DATASET_FORMAT_SUFFIXES, UNPACKED_FORMAT, DatasetFormat, find_dataset_format
-from ..provenance import OutputMetadata, SourceMetadata
-from .base import SavedOutput
+from .base import CatalogedOutput
 from .output_folder import OutputFolder
 
 UNPACKED_FOLDER_PATTERN = re.compile(rf"(.*)/({UNPACKED_FOLDER}/({'|'.join(DATASET_FORMAT_SUFFIXES)})(?:/.*)?)")
 
 
-@dataclass(frozen=True, eq=False)
-class DatasetOutput(SavedOutput):
+@dataclass(eq=False)
+class DatasetOutput(CatalogedOutput):
     """One video in a sharded dataset."""
 
     dataset: ShardedDataset
-    video: ShardVideo
+    file: str
 
-    @property
-    def name(self) -> str:
-        return self.video.entry.name
-
-    @property
-    def feature(self) -> str:
-        return self.stored_metadata.provenance.feature
+    @cached_property
+    def video(self) -> ShardVideo:
+        return ShardVideo(self.file, self.entry)
 
     @property
     def files(self) -> list[Location]:
-        return [self.dataset.location(self.video)]
+        return [self.dataset.storage.location(self.file)]
 
     @property
     def version(self) -> str:
-        return self.video.entry.id  # unchanged by packing
-
-    @property
-    def stored_metadata(self) -> OutputMetadata:
-        return self.video.entry.metadata
+        return self.entry.id  # unchanged by packing
 
     @property
     def has_predictions(self) -> bool:
-        return self.video.entry.predictions is not None
+        return self.video.has_predictions
 
     @property
     def suffix(self) -> str:
@@ -58,10 +50,6 @@ class DatasetOutput(SavedOutput):
     @property
     def local_folder(self) -> str | None:
         return self.dataset.local_folder
-
-    def with_source(self, source: SourceMetadata) -> DatasetOutput:
-        entry = replace(self.video.entry, metadata=replace(self.stored_metadata, source=source))
-        return replace(self, video=replace(self.video, entry=entry))
 
     def load(self, *, verify: bool = False) -> Features:
         return self.dataset.load(self.video, verify=verify)
@@ -77,7 +65,7 @@ def iter_dataset_outputs(folder: OutputFolder, seen_ids: Collection[str]) -> Ite
         format = find_dataset_format(name)
         if format is not None:
             dataset = ShardedDataset(folder.storage, folder.name, format)
-            yield from (DatasetOutput(dataset, video) for video in dataset.iter_videos(folder))
+            yield from (DatasetOutput(video.listed, dataset, video.file) for video in dataset.iter_videos())
     for name in folder.sorted_files:
         if name.endswith(UNPACKED_FORMAT.suffix) and not SHARD_NAME_PATTERN.fullmatch(name):
             try:
@@ -99,7 +87,8 @@ def list_shard_outputs(folder: Location, name: str) -> list[DatasetOutput]:
         index = read_shard_index(dataset.storage, file, format)
     except FileNotFoundError as error:
         raise OutputError(f"{display_location(join_location(folder, name))}: no such file") from error
-    return [DatasetOutput(dataset, ShardVideo(file, entry, start)) for start, entry in index.iter_with_offsets()]
+    videos = (ShardVideo.from_entry(file, entry, start) for start, entry in index.iter_with_offsets())
+    return [DatasetOutput(video.listed, dataset, file) for video in videos]
 
 
 def _find_enclosing_dataset(folder: Location, format: DatasetFormat) -> tuple[ShardedDataset, str]:

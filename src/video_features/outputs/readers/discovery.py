@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import posixpath
+from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from functools import lru_cache
-from itertools import takewhile
+from itertools import islice, takewhile
 from pathlib import Path
 
 from ...errors import DamagedError, OutputError
@@ -21,12 +21,14 @@ from ...storage.locations import (
 from ..datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER
 from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, find_dataset_format, list_array_formats
 from .base import SavedOutput
+from .catalog import Catalog, FolderListing, hash_file_states, make_key, open_catalog
+from .catalog_entry import CatalogEntry
 from .dataset_outputs import iter_dataset_outputs, list_shard_outputs
-from .output_folder import ListingCache, OutputFolder
+from .output_folder import OutputFolder
 from .reference_outputs import iter_reference_outputs
 from .sidecar_outputs import (
     SidecarOutput,
-    find_array_files,
+    find_array_format,
     iter_sidecars,
     list_formats_by_preference,
     list_possible_files,
@@ -36,37 +38,68 @@ from .sidecar_outputs import (
 DATASET_SUFFIXES = tuple(DATASET_FORMAT_SUFFIXES.values())
 RERUN_HINT = "rerun the command that wrote them"
 
+# A program that loads one video by name will load more, so the indexes of shards stay in memory between calls.
+_recent_catalogs = deque[Catalog](maxlen=4)
 
-def iter_outputs(
-    location: Location,
-    cache: ListingCache | None = None,
+
+def list_outputs(
+    root: Location,
     *,
     subfolders: Collection[str] | None = None,
     with_unfinished: bool = False,
-) -> Iterator[SavedOutput]:
-    """Lazily yield the finished outputs in a folder and its subfolders. Raises OutputError if it is not a folder.
+    trusts_folders: bool = False,
+    limit: int | None = None,
+) -> list[SavedOutput]:
+    """Return the finished outputs in a folder and its subfolders, and bring its catalog up to date.
 
     Args:
-        cache: Pass the same one, initially `{}`, to repeated calls for one folder, so that only changed files are read.
         subfolders: Look only into these subfolders.
-        with_unfinished: Also yield the outputs that have lost some of their arrays.
+        with_unfinished: Also return the outputs that have lost some of their arrays.
+        trusts_folders: Do not list a folder whose own modification time is unchanged. That misses the files that were
+            edited in place, and the reference tool's outputs, so it suits only leads that are checked before their use.
+        limit: Stop after this many outputs.
+
+    Raises:
+        OutputError: `root` is not a folder.
     """
-    if not is_folder(location):
-        raise OutputError(f"{display_location(location)}: expected a folder, found a file")
-    root = OutputFolder(open_storage(location), cache=cache, with_unfinished=with_unfinished)
+    _check_is_folder(root)
+    catalog = open_catalog(root)
+    catalog.entries.read_new_files()
+    folder = OutputFolder(open_storage(root), "", catalog, None, with_unfinished, trusts_folders)
     if subfolders is None:
-        return _walk_outputs(root)
-    return _walk_subfolders(folder for folder in root.list_subfolders() if folder.name in subfolders)
+        found = _walk_outputs(folder)
+    else:
+        found = _walk_subfolders(subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders)
+    outputs = list(islice(found, limit))
+    if len(outputs) != limit:
+        catalog.forget_others([output.entry for output in outputs])
+    catalog.save()
+    return outputs
 
 
-def iter_named_outputs(location: Location, names: Sequence[str]) -> Iterator[list[SavedOutput]]:
+def iter_outputs(location: Location) -> Iterator[SavedOutput]:
+    """Like `list_outputs`, for callers that may stop early. Sidecars are read from their files."""
+    _check_is_folder(location)
+    return _walk_outputs(OutputFolder(open_storage(location)))
+
+
+def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:
     """Yield lists with the outputs that may have one of `names`: first a quick guess, then all of them.
 
-    Neither reads the sidecars of other videos.
+    Neither reads the sidecars of other videos. The guess starts in the subfolder that is named like `feature`.
     """
-    folder = OutputFolder(open_storage(location), cache=_get_listing_cache(location))
-    yield list(_walk_outputs(folder, videos=names, try_default_path=True))
+    _recent_catalogs.append(open_catalog(location))
+    folder = OutputFolder(open_storage(location))
+    guessed: list[SavedOutput] = []
+    if feature is not None and feature.isidentifier():
+        guessed += _walk_subfolders([folder.get_subfolder(feature)], videos=names, try_default_path=True)
+    yield guessed or list(_walk_outputs(folder, videos=names, try_default_path=True))
     yield list(_walk_outputs(folder, videos=names))
+
+
+def _check_is_folder(location: Location) -> None:
+    if not is_folder(location):
+        raise OutputError(f"{display_location(location)}: expected a folder, found a file")
 
 
 def is_output_file_in(folder: Location, path: str) -> bool:
@@ -80,12 +113,6 @@ def list_outputs_of_file(location: Location) -> Sequence[SavedOutput]:
     if find_dataset_format(name) is not None and not _is_array_file(name):
         return list_shard_outputs(parent, name)
     return [_find_output_of_file(OutputFolder(open_storage(parent)), name)]
-
-
-@lru_cache(maxsize=4)
-def _get_listing_cache(location: Location) -> ListingCache:
-    """A program that loads one video by name will load more, so the shard indexes are kept between calls."""
-    return {}
 
 
 def _walk_outputs(
@@ -103,19 +130,52 @@ def _walk_outputs(
             if at_default_path := _find_at_default_path(folder, video):
                 yield from at_default_path
                 return
-    if any(name.endswith(DATASET_SUFFIXES) for name in folder.files):
+    # Taken before the folder is listed, so that it is outdated if a file appears meanwhile.
+    version = None if folder.catalog is None or folder.local_path is None else hash_file_states([folder.local_path])
+    if folder.trusts_folders and (recalled := _recall_listing(folder, version)):
+        yield from recalled[0]
+        yield from _walk_subfolders(recalled[1], seen_ids)
+        return
+    has_datasets = any(name.endswith(DATASET_SUFFIXES) for name in folder.files)
+    if has_datasets:
         outputs = list(iter_dataset_outputs(folder, seen_ids))
         seen_ids = {*seen_ids, *(output.version for output in outputs)}
         stems = tuple(map(posixpath.basename, videos))
-        yield from (output for output in outputs if not videos or posixpath.basename(output.name).startswith(stems))
+        yield from (output for output in outputs if not videos or output.entry.stem.startswith(stems))
     if videos:
         # Include the files of `v` when looking for `v_end`, see `get_colliding_names`.
         prefixes = tuple(f"{posixpath.basename(video).removesuffix('_end')}_" for video in videos)
         names = tuple(name for name in folder.files if name.startswith(prefixes))
         yield from _iter_array_outputs(OutputFolder(folder.storage, folder.name, only_files=names))
     else:
-        yield from _iter_array_outputs(folder)
+        yield from _iter_array_outputs(folder, None if has_datasets else version)
     yield from _walk_subfolders(folder.list_subfolders(), seen_ids, videos, try_default_path=try_default_path)
+
+
+def _recall_listing(folder: OutputFolder, version: int | None) -> tuple[list[SavedOutput], list[OutputFolder]] | None:
+    """Return the outputs and the subfolders of a folder, if the catalog has them for this version."""
+    assert folder.catalog is not None
+    listing = folder.catalog.folders.get(make_key(folder.name))
+    if listing is None or listing.version != version:
+        return None
+    entries = folder.catalog.get_entries(listing.entry_keys)
+    format = list_formats_by_preference(listing.suffix)[0]
+    if entries is None:
+        return None
+    return [SidecarOutput(entry, folder, format) for entry in entries], list(
+        map(folder.get_subfolder, listing.subfolders)
+    )
+
+
+def _remember_listing(folder: OutputFolder, version: int, outputs: Sequence[SidecarOutput]) -> None:
+    assert folder.catalog is not None
+    suffix, *other_suffixes = {output.format.suffix for output in outputs} or {""}
+    subfolders = [posixpath.basename(subfolder.name) for subfolder in folder.list_subfolders()]
+    listing = FolderListing(
+        make_key(folder.name), version, [output.entry.key for output in outputs], suffix, subfolders
+    )
+    if not other_suffixes and listing != folder.catalog.folders.get(listing.key):
+        folder.catalog.folders.add(listing)
 
 
 def _walk_subfolders(
@@ -126,42 +186,70 @@ def _walk_subfolders(
     try_default_path: bool = False,
 ) -> Iterator[SavedOutput]:
     for folder in folders:
-        with folder.skipping_forbidden():
+        try:
             yield from _walk_outputs(folder, seen_ids, videos, try_default_path=try_default_path)
+        except OutputError as error:
+            folder.raise_unless_forbidden(error)
 
 
-def _iter_array_outputs(folder: OutputFolder) -> Iterator[SavedOutput]:
-    """Yield the outputs in a folder that have one file per array, with or without a sidecar."""
+def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Iterator[SavedOutput]:
+    """Yield the outputs in a folder that have one file per array, with or without a sidecar.
+
+    Args:
+        version: Of the folder. With it, the catalog remembers the listing.
+    """
     formats = list_formats_by_preference()
-    sidecars = []
-    others = set(folder.files)  # the files that belong to no sidecar
-    for name, stem, metadata in iter_sidecars(folder):
-        sidecars.append((stem, metadata))
-        others.discard(name)
-        found = find_array_files(folder, stem, metadata, formats)
-        if found is not None:
-            format, files = found
-            others.difference_update(files)
-            yield SidecarOutput(folder, name, stem, metadata, format)
-        elif folder.with_unfinished:
-            yield SidecarOutput(folder, name, stem, metadata, formats[0])
-    if any(name.endswith(format.suffix) for name in others for format in formats):
-        for stem, metadata in sidecars:  # copies in other formats, and unfinished outputs
-            others -= list_possible_files(stem, metadata)
+    sidecars = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
+    entries, finished = [], []
+    for entry in iter_sidecars(folder, sidecars):
+        entries.append(entry)
+        format = find_array_format(folder, entry, formats)
+        output = SidecarOutput(entry, folder, format or formats[0])
+        if format is not None:
+            finished.append(output)
+        if format is not None or folder.with_unfinished:
+            yield output
+    if version is not None and len(entries) == len(sidecars):  # one that is unreadable may not stay so
+        _remember_listing(folder, version, finished)
+    suffixes = tuple(format.suffix for format in formats)
+    arrays = [name for name in folder.files if name.endswith(suffixes)]
+    if len(arrays) != sum(len(output.entry.kind.arrays) for output in finished):
+        others = set(arrays)
+        for entry in entries:  # also copies in other formats, and unfinished outputs
+            others -= list_possible_files(entry)
         yield from iter_reference_outputs(folder, sorted(others))
 
 
 def _find_at_default_path(folder: OutputFolder, video: str) -> list[SavedOutput]:
     """Return a video's outputs if the folder is `FEATURE/` or `FEATURE/MODEL/` and has the video's sidecar."""
-    if folder.storage.list_folder(folder.path(UNPACKED_FOLDER)):  # a dataset in the same folder may have the video, too
-        return []
     subfolder, stem = posixpath.split(video)
     parent = OutputFolder(folder.storage, folder.path(subfolder).rstrip("/"))
-    candidates = [f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]]
-    for name in parent.restrict_to(candidates).sorted_files:
-        sidecar = read_sidecar(parent, name)
-        if sidecar is not None:
-            return list(_iter_array_outputs(parent.restrict_to([name, *list_possible_files(*sidecar)])))
+    for name in (f"{stem}_{feature}{SIDECAR_SUFFIX}" for feature in folder.parts[-2:]):
+        entry = read_sidecar(parent, name)
+        if entry is None:
+            continue
+        if _may_have_dataset(folder):  # which may have the video, too
+            return []
+        files = _list_declared_files(parent, entry) or parent.restrict_to(list_possible_files(entry)).files
+        view = OutputFolder(folder.storage, parent.name, only_files=(name, *files))
+        format = find_array_format(view, entry, list_formats_by_preference())
+        return [] if format is None else [SidecarOutput(entry, view, format)]
+    return []
+
+
+def _may_have_dataset(folder: OutputFolder) -> bool:
+    unpacked = folder.path(UNPACKED_FOLDER)
+    if folder.local_path is None:  # for a missing folder, s3fs's `ls` would list the parent
+        return bool(folder.storage.stat_files(unpacked))
+    return bool(folder.storage.list_folder(unpacked))
+
+
+def _list_declared_files(folder: OutputFolder, entry: CatalogEntry) -> list[str]:
+    """In object storage, return the arrays that a sidecar lists, if the first exists. That spares many requests."""
+    names = list(entry.to_metadata().bytes or ())
+    has_only_arrays = len(names) == len(entry.kind.arrays) > 0
+    if folder.local_path is None and has_only_arrays and folder.storage.size(folder.path(names[0])) is not None:
+        return names
     return []
 
 
@@ -180,13 +268,13 @@ def _find_output_of_file(folder: OutputFolder, name: str) -> SavedOutput:
     is_sidecar = name.endswith(SIDECAR_SUFFIX)
     candidates = [name] if is_sidecar else _rank_candidate_sidecars(name, folder.sorted_files)
     for candidate in candidates:
-        sidecar = read_sidecar(folder, candidate)
-        if sidecar is None or name not in {candidate, *list_possible_files(*sidecar)}:
+        entry = read_sidecar(folder, candidate)
+        if entry is None or name not in {candidate, *list_possible_files(entry)}:
             continue
-        found = find_array_files(folder, *sidecar, list_formats_by_preference(Path(name).suffix))
-        if found is None:
+        format = find_array_format(folder, entry, list_formats_by_preference(Path(name).suffix))
+        if format is None:
             raise OutputError(f"{location}: the outputs are unfinished, some files are missing; {RERUN_HINT}")
-        return SidecarOutput(folder, candidate, *sidecar, found[0])
+        return SidecarOutput(entry, folder, format)
     if is_sidecar:
         raise DamagedError.at(location, "not a metadata file of saved features, or damaged")
     for output in iter_reference_outputs(folder, folder.sorted_files, include=name):

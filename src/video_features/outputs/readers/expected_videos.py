@@ -4,24 +4,24 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from ...media.video_spec import Video
-from ...storage.locations import is_remote, local_address, relative_parent, to_local_path
+from ...storage.locations import URL_PREFIX, LocalAddresses, is_remote, local_address, relative_parent, to_local_path
 from ..provenance import Provenance, segment_as_json
 from ..run_log import LoggedOutcome, RunLog, RunMetadata
 from .base import SavedOutput
+from .catalog_entry import get_segment_key
 from .saved_videos import SavedVideo
 
 if TYPE_CHECKING:
     from .index import OutputIndex
 
 
-@dataclass(frozen=True)
-class ExpectedVideo:
+class ExpectedVideo(NamedTuple):
     """A video of a run.
 
     Attributes:
@@ -29,6 +29,7 @@ class ExpectedVideo:
         saved_video: The video in the output folder, which may have moved since.
         outputs: Its outputs of the run's model, in any format and with any settings.
         is_listed: False if only its outputs suggest that the run was given the video.
+        is_settled: Whether `iter_videos` was told that its output is finished. `saved_video` is then None.
     """
 
     video: Video
@@ -36,6 +37,7 @@ class ExpectedVideo:
     saved_video: SavedVideo | None
     outputs: list[SavedOutput]
     is_listed: bool = True
+    is_settled: bool = False
 
 
 @dataclass
@@ -49,42 +51,61 @@ class RunGroup:
     def get_latest_outcome(self, video: Video) -> LoggedOutcome | None:
         return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video, reread=False)
 
-    def iter_videos(self, index: OutputIndex) -> Iterator[ExpectedVideo]:
-        """Yield each video once, however often it has moved. A streamed list gives those with an outcome."""
-        label = self.provenance.model_label
+    def iter_videos(
+        self, index: OutputIndex, is_finished: Callable[[SavedOutput], bool] | None = None
+    ) -> Iterator[ExpectedVideo]:
+        """Yield each video once, however often it has moved. A streamed list gives those with an outcome.
+
+        Args:
+            is_finished: Is asked about the outputs that have a video's path. With True, the video is not located.
+        """
         seen = set[Hashable]()
+        seen_outputs = set[tuple[int, str | None]]()  # their keys, with the video's ID
         for run in self.runs:
             videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
+            addresses = LocalAddresses(run.folders)
             for video in videos:
-                key = video.key()
-                if key in seen:
+                if video in seen:
                     continue
-                seen.add(key)
-                saved_video = index.get_by_path(video.path, video.segment, video.id)
-                if saved_video is None and run.folders and not is_remote(video.path):
-                    address = local_address(to_local_path(video.path), run.folders)
-                    saved_video = index.get_by_path(address, video.segment, video.id)
-                if saved_video is None:
-                    if not self._is_obsolete(video, run, index):
-                        yield ExpectedVideo(video, run, None, [])
-                elif (saved_video, video.id) not in seen:
-                    seen.add((saved_video, video.id))
-                    outputs = [output for output in saved_video.all_outputs if output.model_label == label]
-                    if video.id is not None:
-                        outputs = [output for output in outputs if output.name.rpartition("/")[2] == video.id]
-                    if outputs or saved_video.path == video.path or not self._is_obsolete(video, run, index):
-                        yield ExpectedVideo(video, run, saved_video, outputs)
+                seen.add(video)
+                finished = None if is_finished is None else _find_at_path(video, index, addresses, is_finished)
+                expected = ExpectedVideo(video, run, None, [finished], is_settled=True) if finished else None
+                expected = expected or self._locate(video, run, index, seen)
+                if expected is None:
+                    continue
+                keys = [(output.entry.key, video.id) for output in expected.outputs if output.entry.key]
+                if seen_outputs.isdisjoint(keys):
+                    seen_outputs.update(keys)
+                    yield expected
 
-    def iter_unlogged_videos(self, index: OutputIndex, logged: Iterable[ExpectedVideo]) -> Iterator[ExpectedVideo]:
-        """Yield the other videos with outputs of this model, if a list was streamed.
+    def _locate(self, video: Video, run: RunMetadata, index: OutputIndex, seen: set[Hashable]) -> ExpectedVideo | None:
+        """Return None for a video that no longer counts, or that is among those `seen`, to which it is added."""
+        saved_video = index.get_by_path(video.path, video.segment, video.id)
+        if saved_video is None and run.folders and not is_remote(video.path):
+            address = local_address(to_local_path(video.path), run.folders)
+            saved_video = index.get_by_path(address, video.segment, video.id)
+        if saved_video is None:
+            return None if self._is_obsolete(video, run, index) else ExpectedVideo(video, run, None, [])
+        if (saved_video, video.id) in seen:
+            return None
+        seen.add((saved_video, video.id))
+        outputs = [output for output in saved_video.all_outputs if output.model_label == self.provenance.model_label]
+        if video.id is not None:
+            outputs = [output for output in outputs if output.entry.stem == video.id]
+        if not outputs and saved_video.path != video.path and self._is_obsolete(video, run, index):
+            return None
+        return ExpectedVideo(video, run, saved_video, outputs)
+
+    def iter_unlogged_videos(self, index: OutputIndex, seen: set[str]) -> Iterator[ExpectedVideo]:
+        """If a list was streamed, yield the videos that have outputs of this model, but none of the names `seen`.
 
         Ray's workers write outputs before the driver logs them, so an interrupted run leaves some without an outcome.
         """
         run = next((run for run in self.runs if run.videos is None), None)
         if run is None:
             return
-        seen = {output.name for expected in logged for output in expected.outputs}
-        for saved_video in index.videos:
+        unseen = [position for position, output in enumerate(index.listing.outputs) if output.name not in seen]
+        for saved_video in index.listing.list_videos(unseen):
             outputs = [
                 output for output in saved_video.all_outputs if output.model_label == self.provenance.model_label
             ]
@@ -117,6 +138,23 @@ class RunGroup:
             return True
         later_runs = takewhile(lambda other: other is not run, self.runs)
         return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
+
+
+def _find_at_path(
+    video: Video, index: OutputIndex, addresses: LocalAddresses, is_finished: Callable[[SavedOutput], bool]
+) -> SavedOutput | None:
+    """Return a finished output that has recorded a video's path, time range and ID."""
+    lookup = index.listing.lookup
+    positions = lookup.find_recorded_path(video.path)
+    if not positions and not URL_PREFIX.match(video.path):
+        positions = lookup.find_recorded_path(addresses.get(video.path))
+    segment_key = get_segment_key(video.segment) if video.is_part else ""
+    for position in positions:
+        output = index.listing.outputs[position]
+        entry = output.entry
+        if entry.key and entry.segment_key == segment_key and video.id in (None, entry.stem) and is_finished(output):
+            return output
+    return None
 
 
 def _has_scanned(run: RunMetadata, video: Video) -> bool:

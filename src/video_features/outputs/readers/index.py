@@ -17,21 +17,21 @@ from ...media.timeline.segments import Segment
 from ...results import Features
 from ...results.selectors import suggest_selector
 from ...settings.parsing import check_not_empty
-from ...storage import open_storage
 from ...storage.locations import Location, display_location, parse_location, split_location
-from ..legacy_fingerprints import LegacyFingerprints
 from ..provenance import segment_as_json
 from ..run_log import RunLog
 from .base import SavedOutput
-from .catalog import list_outputs
+from .discovery import list_outputs
 from .expected_videos import list_run_groups
 from .feature_set import FeatureSet
-from .saved_videos import FileState, SavedVideo, choose_outputs, get_file_state, group_by_video
-from .video_names import Match, VideoNames
+from .output_listing import OutputListing
+from .saved_videos import FileState, SavedVideo, get_file_state, get_fingerprint
+from .video_names import Match, VideoNames, list_lookup_names
 
 log = logging.getLogger(__name__)
 
 CHANGED_WARNING = "%s: changed since extraction; run `extract --overwrite` on it"
+MAX_SINGLE_LOOKUPS = 100  # more names are matched against all videos at once
 
 
 def open_index(path: str | PathLike[str]) -> OutputIndex:
@@ -57,7 +57,7 @@ def open_index(path: str | PathLike[str]) -> OutputIndex:
 
 
 class OutputIndex:
-    """The content of an output folder at the time of `open_index`.
+    """The content of an output folder at the time of `open_index`. Its videos are located when they are first needed.
 
     Attributes:
         root: The folder or URL.
@@ -65,9 +65,29 @@ class OutputIndex:
 
     def __init__(self, root: Location, outputs: Sequence[SavedOutput]) -> None:
         self.root = root
-        self._videos, self._positions = group_by_video(outputs, LegacyFingerprints(open_storage(root)))
-        self._other_settings = choose_outputs(self._videos)
-        self._names = VideoNames(self._videos)
+        self.listing = OutputListing(root, outputs)
+        self._warned_labels = set[str]()
+
+    @property
+    def _videos(self) -> list[SavedVideo]:
+        return self.listing.all_videos
+
+    @cached_property
+    def _names(self) -> VideoNames:
+        return VideoNames(self._videos)
+
+    def _get_names_near(self, name: str) -> VideoNames:
+        """Return the names of the videos that `name` may mean, and of few others."""
+        if not self.listing.is_complete:
+            lookup = self.listing.lookup
+            positions = lookup.find_names(list_lookup_names(name))
+            file = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
+            if file is not None and not lookup.find_recorded_path(file.identity.address):  # a link may lead to it
+                positions += lookup.find_size_and_time(file.size_bytes, file.modified_ns)
+            videos = self.listing.list_videos(positions)
+            if not self.listing.is_complete:
+                return VideoNames(videos)
+        return self._names
 
     def __repr__(self) -> str:
         return f"OutputIndex({self.name!r}, {pluralize(len(self._videos), 'video')}, features={self.features})"
@@ -118,7 +138,8 @@ class OutputIndex:
         name = fspath(video)
         videos = self.match_paths([name])[name]
         if not videos:
-            example = f", but videos such as {self._videos[0].path}" if self._videos else ""
+            examples = self.listing.list_videos([0] if self.listing.outputs else [])
+            example = f", but videos such as {examples[0].path}" if examples else ""
             raise OutputError(f"{self.name}: has no features of {display_location(name)}{example}")
         first, *others = prefer_entire_videos(videos)
         if others:
@@ -127,10 +148,16 @@ class OutputIndex:
 
     def match(self, name: str) -> Match:
         """Return all videos that a path or an ID may mean."""
-        return self._names.match(name)
+        match = self._get_names_near(name).match(name)
+        return self._names.match(name) if match.is_foreign else match  # the folders of other videos may rule it out
 
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
         """Like `match`, for the names of one table."""
+        names = list(names)
+        if len(names) <= MAX_SINGLE_LOOKUPS and not self.listing.is_complete:
+            matches = {name: self.match(name) for name in names}
+            if not any(match.is_foreign for match in matches.values()):
+                return matches
         return self._names.match_all(names)
 
     def match_paths(self, paths: Iterable[str]) -> dict[str, list[SavedVideo]]:
@@ -231,7 +258,8 @@ class OutputIndex:
 
     def get_by_path(self, path: str, segment: Segment | None, id: str | None = None) -> SavedVideo | None:
         """Return the video that a run was given under an absolute path or a URL, or None. No name is guessed."""
-        videos = [video for video in self._names.match_recorded(path) if _is_same_range(video.segment, segment)]
+        at_path = self._get_names_near(path).match_recorded(path)
+        videos = [video for video in at_path if _is_same_range(video.segment, segment)]
         if len(videos) > 1 and id is not None:
             with_id = [video for video in videos if any(output.name.endswith(id) for output in video.all_outputs)]
             videos = with_id or videos
@@ -257,12 +285,12 @@ class OutputIndex:
 
     def get_video(self, output: SavedOutput) -> SavedVideo:
         """Return the video that an output of this index belongs to."""
-        return self._video_by_output[output]
+        return self.listing.get_video(output)
 
     def warn_about_missing(self, videos: Collection[SavedVideo] | None = None) -> None:
         """Log one warning if some of the videos, by default of all, are gone."""
-        videos = self._videos if videos is None else videos
-        paths = {video.path for video in videos if video.is_missing}
+        candidates = self.listing.iter_displaced_videos() if videos is None else videos
+        paths = {video.path for video in candidates if video.is_missing}
         if paths:
             advice = "`extract` finds moved videos, and `extract --prune` removes the outputs of deleted ones"
             log.warning("%s: not found; %s", _describe_paths(paths), advice)
@@ -270,7 +298,7 @@ class OutputIndex:
     def warn_about_changed(self, videos: Collection[SavedVideo] | None = None) -> None:
         """Log one warning if some videos have changed. Given ones are read in full if they were touched."""
         if videos is None:
-            paths = {video.path for video in self._videos if video.looks_changed}
+            paths = {video.path for video in self.listing.iter_displaced_videos() if video.looks_changed}
         else:
             paths = {video.path for video in videos if video.is_changed}
         if paths:
@@ -278,15 +306,12 @@ class OutputIndex:
 
     def warn_about_other_settings(self, labels: Iterable[str]) -> None:
         """Log one warning for each of these models of which some videos have outputs with different settings."""
-        for label in sorted(self._other_settings.keys() & labels):
-            outputs = self._other_settings.pop(label)
+        for label in sorted((self.listing.other_settings.keys() & labels) - self._warned_labels):
+            self._warned_labels.add(label)
+            outputs = self.listing.other_settings[label]
             chosen, other = (display_location(split_location(output.files[0])[0]) for output in outputs)
             message = "%s has %s of the same videos with different settings: using those in %s, not in %s"
             log.warning(message, self.name, label, chosen, other)
-
-    @cached_property
-    def _video_by_output(self) -> dict[SavedOutput, SavedVideo]:
-        return {output: video for video in self._videos for output in (*video.all_outputs, *video.former_outputs)}
 
     @cached_property
     def _feature_sets(self) -> dict[str, FeatureSet]:
@@ -296,7 +321,7 @@ class OutputIndex:
         return {label: FeatureSet(self.root, outputs, self) for label, outputs in by_label.items()}
 
     def _in_file_order(self, outputs: Iterable[SavedOutput]) -> list[SavedOutput]:
-        return sorted(outputs, key=self._positions.__getitem__)
+        return sorted(outputs, key=self.listing.get_position)
 
 
 def warn_if_changed(output: SavedOutput) -> None:

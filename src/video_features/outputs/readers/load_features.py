@@ -20,8 +20,14 @@ from ...settings import unknown_name_message
 from ...settings.validation import find_close_names
 from ...storage.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
 from .base import SavedOutput
-from .catalog import list_outputs
-from .discovery import is_folder, is_output_file_in, iter_named_outputs, iter_outputs, list_outputs_of_file
+from .discovery import (
+    is_folder,
+    is_output_file_in,
+    iter_named_outputs,
+    iter_outputs,
+    list_outputs,
+    list_outputs_of_file,
+)
 from .index import OutputIndex, open_index, prefer_entire_videos, warn_if_changed
 from .saved_videos import SavedVideo, drop_copies
 from .video_names import list_likely_output_names
@@ -91,7 +97,7 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
     if video is None:
         matching = (output for output in iter_outputs(location) if output.matches(feature))
         return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
-    for outputs in iter_named_outputs(location, list_likely_output_names(video)):
+    for outputs in iter_named_outputs(location, list_likely_output_names(video), feature):
         match = OutputIndex(location, [output for output in outputs if output.matches(feature)]).match(video)
         # Other outputs may fit better than an inexact match, or than one whose path another file has taken.
         if match.is_exact and not any(saved_video.looks_changed for saved_video in match.videos):
@@ -222,13 +228,14 @@ def iter_features(
 def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Iterator[Features]:
     first_outputs: dict[tuple[str, str], SavedOutput | None] = {}  # by model; None after its one warning
     first_match: SavedOutput | None = None
-    other_features = set[str]()
     index = open_index(folder)
     index.warn_about_changed()
-    for output in index.outputs:
-        if not output.matches(feature):
-            other_features.add(suggest_selector(output.feature, output.model_name))
-            continue
+    listed = index.listing.outputs
+    wanted = [position for position, output in enumerate(listed) if output.matches(feature)]
+    if listed and not wanted:
+        available = ", ".join(sorted({suggest_selector(output.feature, output.model_name) for output in listed}))
+        raise OutputError(f"{display_location(folder)}: no outputs of {feature!r}, only of {available}")
+    for output in index.listing.iter_current_outputs(wanted):
         metadata = output.metadata_json
         model = output.feature, output.model_name
         first_match = first_match or output
@@ -236,16 +243,16 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
             message = "%s: %r matches several models, whose embeddings are not comparable; choose one, such as %s"
             log.warning(message, display_location(folder), feature, _list_selectors(first_match, output))
         first = first_outputs.setdefault(model, output)
-        differing = [] if first is None else _diff_keys(first.metadata_json["settings"], metadata["settings"])
+        if first is None or (first.entry.kind_text and first.entry.kind_text == output.entry.kind_text):
+            differing = []
+        else:
+            differing = _diff_keys(first.metadata_json["settings"], metadata["settings"])
         if first is not None and differing:
             first_outputs[model] = None
             paths = " and ".join(display_location(item.files[0]) for item in (first, output))
             message = "%s have %s features with different settings (%s); use a separate output_path for each run"
             log.warning(message, paths, output.feature, ", ".join(differing))
         yield LazyFeatures(partial(_load_as, output, to), metadata, reads_predictions=True).with_name(output.name)
-    if other_features and not first_outputs:
-        available = ", ".join(sorted(other_features))
-        raise OutputError(f"{display_location(folder)}: no outputs of {feature!r}, only of {available}")
 
 
 def _diff_keys(first: dict[str, Any], second: dict[str, Any]) -> list[str]:

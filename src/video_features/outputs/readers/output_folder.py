@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, KeysView
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple
 
 from ...errors import OutputError, iter_causes
 from ...storage import FileStat, Storage
 from ...storage.locations import Location, absolute_path
+from .catalog import Catalog, make_key
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
-CachedFile = tuple[str, Any]  # the version of a file, and its parsed content
-ListingCache = dict[str, dict[str, CachedFile]]  # the files that previous scans parsed, by folder and name
+
+class _Children(NamedTuple):
+    files: KeysView[str]
+    folders: list[str]
 
 
 @dataclass(frozen=True)
@@ -28,21 +29,23 @@ class OutputFolder:
 
     Attributes:
         name: The path relative to the root of `storage`, or "" for the root itself.
-        cache: Shared between scans, so that a rescan parses only the files that have changed.
+        catalog: With it, only the files that have changed are parsed.
         only_files: File names to use instead of listing the folder.
         with_unfinished: Also find the sidecars that lack some of their arrays.
+        trusts_folders: Take a folder's outputs from the catalog if no file in it was created, renamed or removed.
     """
 
     storage: Storage
     name: str = ""
-    cache: ListingCache | None = field(default=None, compare=False, repr=False)
+    catalog: Catalog | None = field(default=None, compare=False, repr=False)
     only_files: tuple[str, ...] | None = None
     with_unfinished: bool = False
+    trusts_folders: bool = False
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again
 
-    @property
+    @cached_property
     def location(self) -> Location:
         return self.storage.location(self.name)
 
@@ -53,19 +56,20 @@ class OutputFolder:
         return absolute_path(location).parts if isinstance(location, Path) else tuple(location.split("/"))
 
     @cached_property
-    def _entries(self) -> dict[str, bool]:
-        """`{name: is a folder}`"""
-        return self.storage.list_folder(self.name) if self.only_files is None else dict.fromkeys(self.only_files, False)
+    def _children(self) -> _Children:
+        if self.only_files is not None:
+            return _Children(dict.fromkeys(self.only_files).keys(), [])
+        children = self.storage.list_folder(self.name)
+        folders = [name for name, is_folder in children.items() if is_folder]
+        for name in folders:
+            del children[name]
+        return _Children(children.keys(), folders)
 
-    @contextmanager
-    def skipping_forbidden(self) -> Iterator[None]:
+    def raise_unless_forbidden(self, error: OutputError) -> None:
         """Turn a denied permission into a warning, one per folder: outputs may lie beside other users' files."""
-        try:
-            yield
-        except OutputError as error:
-            if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
-                raise
-            _warn_once(self.local_path, str(error))
+        if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
+            raise error
+        _warn_once(self.local_path, str(error))
 
     def restrict_to(self, names: Iterable[str]) -> OutputFolder:
         """Return a view with those of the named files that exist. Checks each file instead of listing the folder."""
@@ -93,32 +97,17 @@ class OutputFolder:
             status = os.stat(f"{self.local_path}/{name}")  # noqa: PTH116  # a Path takes longer than the system call
         except OSError:  # the caller then reads the file, which reports the cause
             return None
-        return f"{status.st_size} {status.st_ino} {status.st_mtime_ns}"
+        return f"{status.st_size} {status.st_ino} {status.st_mtime_ns} {status.st_ctime_ns}"
+
+    def get_catalog_key(self, name: str) -> int:
+        """Return the key of a file as it is now, or 0 if it is missing or there is no catalog."""
+        version = None if self.catalog is None else self.get_file_version(name)
+        return 0 if version is None else make_key(f"{self.name}/{name} {version}")
 
     @cached_property
-    def unchanged_contents(self) -> dict[str, CachedFile]:
-        """The cached files that have not changed since they were parsed, by name."""
-        if self.cache is None:
-            return {}
-        cached = list(self.cache.get(self.name, {}).items())  # a copy: other threads may add to it
-        unchanged = {name: item for name, item in cached if self.get_file_version(name) == item[0]}
-        self.cache[self.name] = unchanged
-        return unchanged
-
-    def read_cached(self, name: str, read: Callable[[], T]) -> T:
-        """Return the result of `read`, from the cache if the file is unchanged."""
-        if name in self.unchanged_contents:
-            return self.unchanged_contents[name][1]
-        version = None if self.cache is None else self.get_file_version(name)
-        content = read()
-        if version is not None:
-            self.unchanged_contents[name] = version, content
-        return content
-
-    @cached_property
-    def files(self) -> frozenset[str]:
+    def files(self) -> KeysView[str]:
         """The file names. Raises OutputError if the folder cannot be listed."""
-        return frozenset(name for name, is_folder in self._entries.items() if not is_folder)
+        return self._children.files
 
     @cached_property
     def sorted_files(self) -> list[str]:
@@ -126,8 +115,10 @@ class OutputFolder:
 
     def list_subfolders(self) -> list[OutputFolder]:
         """Return the subfolders that are not hidden, sorted by name."""
-        names = sorted(name for name, is_folder in self._entries.items() if is_folder and not name.startswith("."))
-        return [replace(self, name=self.path(name), only_files=None) for name in names]
+        return [self.get_subfolder(name) for name in sorted(self._children.folders) if not name.startswith(".")]
+
+    def get_subfolder(self, name: str) -> OutputFolder:
+        return replace(self, name=self.path(name), only_files=None)
 
     def path(self, name: str) -> str:
         """Return the path of an entry, relative to the root of the storage."""
@@ -135,12 +126,7 @@ class OutputFolder:
 
     def get_version(self, names: Iterable[str]) -> str:
         """Return a string that changes when one of the files is created or modified."""
-        version = self.name
-        unchanged = self.unchanged_contents
-        for name in names:
-            file_version = unchanged[name][0] if name in unchanged else self.get_file_version(name)
-            version += f" {name} {file_version}"
-        return version
+        return " ".join([self.name, *(f"{name} {self.get_file_version(name)}" for name in names)])
 
 
 _warned_folders = set[str]()

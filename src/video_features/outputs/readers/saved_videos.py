@@ -13,9 +13,9 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import cache, cached_property
 from pathlib import Path
@@ -27,7 +27,7 @@ from ...media.timeline.segments import Segment
 from ...storage.locations import is_http_url, is_remote
 from ...weights.digests import get_file_digests
 from ..legacy_fingerprints import LegacyFingerprints
-from ..provenance import SourceMetadata
+from ..provenance import Provenance, SourceMetadata
 from .base import SavedOutput
 
 log = logging.getLogger(__name__)
@@ -190,17 +190,16 @@ def get_relative_location(output: SavedOutput) -> str | None:
     return None if relative is None or folder is None else os.path.normpath(f"{folder}/{relative}")
 
 
-def group_by_video(
-    outputs: Sequence[SavedOutput], fingerprints: LegacyFingerprints
-) -> tuple[list[SavedVideo], dict[SavedOutput, int]]:
+def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFingerprints) -> list[SavedVideo]:
     """Return the videos of some outputs. `SavedVideo.outputs` is not filled in yet.
 
-    The outputs of a moved video are replaced by ones with its current path. So this also returns the position that each
-    output of the videos had in `outputs`.
+    Args:
+        positions: The outputs, with their positions in the listing. Those of a moved video are replaced by ones with
+            its current path, which are added here.
     """
     sources: dict[Hashable, SavedSource] = {}
     without_metadata: dict[str, SavedVideo] = {}
-    for output in outputs:
+    for output in positions:
         if output.stored_metadata is None:
             video = without_metadata.setdefault(output.name, SavedVideo(output.name, None, is_missing=False))
             video.all_outputs.append(output)
@@ -215,11 +214,10 @@ def group_by_video(
         sources[key].outputs.append(output)
     _SourceLocator(sources.values(), fingerprints).locate_all()
     videos = _merge_sources(list(sources.values()))
-    positions = {output: position for position, output in enumerate(outputs)}
     for video in videos:
         for source in video.sources:
             _add_outputs(video, source, positions)
-    return [*videos, *without_metadata.values()], positions
+    return [*videos, *without_metadata.values()]
 
 
 def _is_named_by_id(metadata: SourceMetadata) -> bool:
@@ -372,9 +370,8 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
     for listed in source.outputs:
         output = listed
         if source.metadata.path != video.path and source.metadata.is_local:
-            metadata = listed.metadata.source
-            former_paths = [path for path in metadata.known_paths if path != video.path]
-            output = listed.with_source(replace(metadata, path=video.path, former_paths=former_paths))
+            former_paths = [path for path in listed.metadata.source.known_paths if path != video.path]
+            output = listed.with_paths(video.path, former_paths)
             positions[output] = positions[listed]
         if replacing and _get_file_kind(output) in replacing:
             video.former_outputs.append(output)
@@ -407,7 +404,11 @@ def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
 
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
     """Equal for outputs of one feature with the same settings and weights."""
-    return output.feature, str(sorted(output.metadata.provenance.get_compared_settings().items()))
+    return describe_settings(output.metadata.provenance)
+
+
+def describe_settings(provenance: Provenance) -> tuple[str, str]:
+    return provenance.feature, str(sorted(provenance.get_compared_settings().items()))
 
 
 def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
@@ -438,13 +439,13 @@ def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
 
 
 def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedSource]]:
-    """Yield the groups of sources with the same content that are connected by their former paths."""
+    """Yield the groups of sources with the same content that are connected by a path that they had."""
     moved = [source for source in sources if source.metadata.former_paths]
     if not moved:
         return
     by_path = defaultdict[str, list[SavedSource]](list)
     for source in sources:
-        for path in {source.metadata.path, source.path}:
+        for path in {*source.metadata.known_paths, source.path}:
             by_path[path].append(source)
     links = defaultdict[SavedSource, list[SavedSource]](list)
     for source in moved:
@@ -467,26 +468,22 @@ def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedS
             yield group
 
 
-def choose_outputs(videos: Sequence[SavedVideo]) -> dict[str, tuple[SavedOutput, SavedOutput]]:
-    """Fill in `SavedVideo.outputs`. Of several outputs of one model, those with the most common settings are chosen.
+def choose_outputs(
+    videos: Sequence[SavedVideo], get_rank: Callable[[Provenance], int]
+) -> dict[str, tuple[SavedOutput, SavedOutput]]:
+    """Fill in `SavedVideo.outputs`. Of several outputs of one model, that whose settings rank first is chosen.
 
     Returns:
         By label, an example of a chosen output and of one that was left out because it has other settings.
     """
-    contested: list[tuple[SavedVideo, SavedOutput]] = []
+    examples = {}
     for video in videos:
         for output in video.all_outputs:
-            if video.outputs.setdefault(output.model_label, output) is not output and video.sources:
-                contested.append((video, output))
-    if not contested:
-        return {}
-    kinds = {output: _get_output_kind(output) for video in videos if video.sources for output in video.all_outputs}
-    ranks = {kind: rank for rank, (kind, _) in enumerate(Counter(kinds.values()).most_common())}
-    examples = {}
-    for video, output in contested:
-        label = output.model_label
-        chosen, other = sorted([video.outputs[label], output], key=lambda candidate: ranks[kinds[candidate]])
-        video.outputs[label] = chosen
-        if kinds[chosen] != kinds[other]:
-            examples[label] = chosen, other
+            label = output.model_label
+            if video.outputs.setdefault(label, output) is output or not video.sources:
+                continue
+            chosen, other = sorted([video.outputs[label], output], key=lambda item: get_rank(item.metadata.provenance))
+            video.outputs[label] = chosen
+            if _get_output_kind(chosen) != _get_output_kind(other):
+                examples[label] = chosen, other
     return examples

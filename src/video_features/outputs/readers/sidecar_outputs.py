@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache, partial
 from posixpath import basename
 
@@ -13,61 +13,49 @@ from ...results import Features
 from ...storage.locations import Location, join_location
 from ..file_names import ExtraFiles, OutputPaths, get_model_folder
 from ..formats import SIDECAR_SUFFIX, Format, list_array_formats
-from ..provenance import OutputMetadata, Provenance, SourceMetadata
+from ..provenance import OutputMetadata, Provenance
 from .array_files import load_array_files
-from .base import PREDICTIONS, PREVIEW, SavedOutput
+from .base import PREDICTIONS, PREVIEW, CatalogedOutput
+from .catalog import hash_file_states
+from .catalog_entry import STEM, CatalogEntry, OutputKind
 from .output_folder import OutputFolder
 
 
 @dataclass(eq=False)
-class SidecarOutput(SavedOutput):
+class SidecarOutput(CatalogedOutput):
     """Array files with a sidecar."""
 
     folder: OutputFolder
-    sidecar_name: str
-    stem: str
-    sidecar: OutputMetadata
     format: Format
 
-    def __post_init__(self) -> None:
-        provenance = self.sidecar.provenance
-        prefix = _get_name_prefix(self.folder.name, self.folder.parts, provenance.feature, provenance.model_name)
-        self._name = prefix + self.stem
+    @property
+    def sidecar_name(self) -> str:
+        return f"{self.entry.stem}_{self.feature}{SIDECAR_SUFFIX}"
 
     @property
-    def name(self) -> str:
-        return self._name
-
-    @property
-    def feature(self) -> str:
-        return self.sidecar.provenance.feature
-
-    @property
-    def model_label(self) -> str:
-        return self.sidecar.provenance.model_label
+    def paths(self) -> OutputPaths:
+        return OutputPaths(self.folder.name, self.entry.stem, self.feature)
 
     @property
     def files(self) -> list[Location]:
-        others = sorted(list_possible_files(self.stem, self.sidecar) & self.folder.files)
+        others = sorted(name for name in list_possible_files(self.entry) if name in self.folder.files)
         return [join_location(self.folder.location, name) for name in (self.sidecar_name, *others)]
 
     @property
     def version(self) -> str:
-        values = [f"{self.stem}_{key}{self.format.suffix}" for key in self.sidecar.shapes]
-        return self.folder.get_version([self.sidecar_name, *values])
-
-    @property
-    def stored_metadata(self) -> OutputMetadata:
-        return self.sidecar
+        names = [f"{self.entry.stem}_{key}{self.format.suffix}" for key in self.entry.kind.step_shapes]
+        if not self.entry.key:
+            names.append(self.sidecar_name)
+        return f"{self.entry.key} {self.folder.get_version(names)}"
 
     @property
     def has_predictions(self) -> bool:
-        return basename(OutputPaths(self.folder.name, self.stem, self.feature).predictions) in self.folder.files
+        return basename(self.paths.predictions) in self.folder.files
 
     @property
     def contents(self) -> set[str]:
-        paths = OutputPaths("", self.stem, self.feature)
-        key = next(iter(self.sidecar.shapes))
+        paths = OutputPaths("", self.entry.stem, self.feature)
+        key = next(iter(self.entry.kind.step_shapes))
         files = {format.suffix: paths.array(key, format) for format in list_array_formats()}
         files |= {PREDICTIONS: paths.predictions, PREVIEW: paths.preview}
         return {content for content, file in files.items() if file in self.folder.files}
@@ -80,15 +68,42 @@ class SidecarOutput(SavedOutput):
     def local_folder(self) -> str | None:
         return self.folder.local_path
 
-    def with_source(self, source: SourceMetadata) -> SidecarOutput:
-        return replace(self, sidecar=replace(self.sidecar, source=source))
-
     def load(self, *, verify: bool = False) -> Features:
-        paths = OutputPaths(self.folder.name, self.stem, self.feature)
+        metadata = self.stored_metadata
         extras = ExtraFiles(predictions=self.has_predictions)
         return load_array_files(
-            self.folder.storage, paths, self.sidecar, self.format, extras, self.sidecar.shapes, verify=verify
+            self.folder.storage,
+            self.paths,
+            metadata,
+            self.format,
+            extras,
+            metadata.shapes,
+            verify=verify,
+            is_unchanged=self._has_same_sidecar,
         )
+
+    def hash_array_states(self) -> int | None:
+        """Return `hash_file_states` of the files besides the sidecar, or None in object storage."""
+        if self.folder.local_path is None:
+            return None
+        prefix = f"{self.folder.local_path}/{self.entry.stem}"
+        return hash_file_states([prefix + ending for ending in _list_endings(self.entry.kind, self.format.suffix)])
+
+    def _has_same_sidecar(self) -> bool:
+        """Return True if one `stat` shows that the entry is still that of the sidecar."""
+        if not self.entry.key or self.folder.local_path is None:  # versions in object storage are from the listing
+            return False
+        return self.folder.get_catalog_key(self.sidecar_name) == self.entry.key
+
+
+@lru_cache(maxsize=1024)
+def _list_endings(kind: OutputKind, suffix: str) -> list[str]:
+    """Return the names of an output's arrays and extra files, without the stem. Legacy metadata lists no extras."""
+    paths = OutputPaths("", "", kind.provenance.feature)
+    extras = [paths.predictions, paths.preview]
+    if kind.sized_files is not None:
+        extras = [ending for ending in extras if STEM + ending in kind.sized_files]
+    return [*(f"_{key}{suffix}" for key in kind.arrays), *extras]
 
 
 @lru_cache(maxsize=1024)
@@ -104,52 +119,64 @@ def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_na
     return ""
 
 
-def iter_sidecars(folder: OutputFolder) -> Iterator[tuple[str, str, OutputMetadata]]:
-    """Yield the file name, the video's stem and the metadata of each readable sidecar in a folder, sorted by name."""
-    names = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
-    for name, sidecar in zip(names, folder.storage.map(partial(_read_if_permitted, folder), names), strict=True):
-        if sidecar is not None:
-            yield name, *sidecar
+def iter_sidecars(folder: OutputFolder, names: Sequence[str]) -> Iterator[CatalogEntry]:
+    """Yield the entries of those files that are readable sidecars."""
+    return filter(None, folder.storage.map(partial(_read_if_permitted, folder), names))
 
 
-def _read_if_permitted(folder: OutputFolder, name: str) -> tuple[str, OutputMetadata] | None:
-    with folder.skipping_forbidden():
-        return read_sidecar(folder, name)
-    return None
-
-
-def read_sidecar(folder: OutputFolder, name: str) -> tuple[str, OutputMetadata] | None:
-    """Return the video's stem and the metadata, or None if the file is damaged or not a sidecar."""
+def _read_if_permitted(folder: OutputFolder, name: str) -> CatalogEntry | None:
     try:
-        metadata = folder.read_cached(name, lambda: _parse_sidecar(folder.storage.read(folder.path(name))))
+        return read_sidecar(folder, name)
+    except OutputError as error:
+        folder.raise_unless_forbidden(error)
+        return None
+
+
+def read_sidecar(folder: OutputFolder, name: str, key: int = 0) -> CatalogEntry | None:
+    """Return the content of a file, or None if it is missing, damaged or not a sidecar. Pass its `key`, if known."""
+    key = key or folder.get_catalog_key(name)
+    if folder.catalog is None or not key:
+        return _parse_sidecar(folder, name, 0)
+    entry = folder.catalog.entries.get(key)
+    if entry is None:
+        entry = _parse_sidecar(folder, name, key)
+        if entry is not None:
+            folder.catalog.entries.add(entry)
+    return entry
+
+
+def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | None:
+    try:
+        metadata = OutputMetadata.from_json(json.loads(folder.storage.read(folder.path(name))))
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return None  # being replaced, or some other JSON file
     except OSError as error:
         location = join_location(folder.location, name)
         raise OutputError(f"{location}: cannot be read ({format_exception(error)})") from error
-    suffix = f"_{metadata.provenance.feature}{SIDECAR_SUFFIX}"
-    return (name.removesuffix(suffix), metadata) if name.endswith(suffix) and metadata.shapes else None
+    provenance = metadata.provenance
+    suffix = f"_{provenance.feature}{SIDECAR_SUFFIX}"
+    if not name.endswith(suffix) or not metadata.shapes:
+        return None
+    prefix = _get_name_prefix(folder.name, folder.parts, provenance.feature, provenance.model_name)
+    return CatalogEntry.from_metadata(key, prefix + name.removesuffix(suffix), metadata)
 
 
-def _parse_sidecar(content: bytes) -> OutputMetadata:
-    return OutputMetadata.from_json(json.loads(content))
-
-
-def list_possible_files(stem: str, metadata: OutputMetadata) -> set[str]:
+def list_possible_files(entry: CatalogEntry) -> set[str]:
     """Return the names of all files that may accompany a sidecar."""
-    return OutputPaths("", stem, metadata.provenance.feature).list_all_formats(metadata.arrays)
+    return OutputPaths("", entry.stem, entry.kind.provenance.feature).list_all_formats(entry.kind.arrays)
 
 
 def list_formats_by_preference(preferred_suffix: str = "") -> list[Format]:
     return sorted(list_array_formats(), key=lambda format: (format.suffix != preferred_suffix, not format.is_npy))
 
 
-def find_array_files(
-    folder: OutputFolder, stem: str, metadata: OutputMetadata, formats: Sequence[Format]
-) -> tuple[Format, list[str]] | None:
-    """Return the first format in which all arrays of a sidecar exist, and their file names."""
-    for format in formats:
-        names = [f"{stem}_{key}{format.suffix}" for key in metadata.arrays]
-        if names and folder.files.issuperset(names):
-            return format, names
+def find_array_format(folder: OutputFolder, entry: CatalogEntry, formats: Sequence[Format]) -> Format | None:
+    """Return the first format in which all arrays of a sidecar exist."""
+    stem, keys, files = entry.stem, entry.kind.arrays, folder.files
+    for format in formats if keys else ():
+        for key in keys:
+            if f"{stem}_{key}{format.suffix}" not in files:
+                break
+        else:
+            return format
     return None

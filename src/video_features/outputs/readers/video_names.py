@@ -22,7 +22,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache, cached_property
+from functools import cached_property
 from pathlib import PurePath
 from unicodedata import normalize
 from urllib.parse import unquote
@@ -74,7 +74,7 @@ class VideoNames:
 
     def __init__(self, videos: Sequence[SavedVideo]) -> None:
         self._videos = videos
-        self._get_endings = cache(self._build_endings)
+        self._endings: dict[tuple[int, bool], VideosByName] = {}
 
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
         """Match the names of one table, which may rule each other out."""
@@ -190,14 +190,16 @@ class VideoNames:
     def _by_former_output_name(self) -> VideosByName:
         return _group_by_name([(name, video) for video in self._videos for name in video.former_names])
 
-    def _build_endings(self, length: int, is_former: bool) -> VideosByName:
+    def _get_endings(self, length: int, is_former: bool) -> VideosByName:
         """Return the videos by the last `length` parts of their paths, with and without the suffix."""
-        endings = []
-        for video in self._videos:
-            for path in video.former_paths if is_former else [video.path]:
-                ending = "/".join(path.replace("\\", "/").rsplit("/", length)[-length:])
-                endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
-        return _group_by_name(endings)
+        if (length, is_former) not in self._endings:
+            endings = []
+            for video in self._videos:
+                for path in video.former_paths if is_former else [video.path]:
+                    ending = "/".join(path.replace("\\", "/").rsplit("/", length)[-length:])
+                    endings += [(ending, video), (posixpath.splitext(ending)[0], video)]
+            self._endings[length, is_former] = _group_by_name(endings)
+        return self._endings[length, is_former]
 
 
 def describe_file(path: str, *other_names: str) -> SavedVideo:
@@ -210,6 +212,14 @@ def list_stems(name: str) -> set[str]:
     """Return the last part of a path with and without its suffix. Names that may match have one of them in common."""
     last = "".join(_split_name(name)[-1:])
     return {last, posixpath.splitext(last)[0]}
+
+
+def list_lookup_names(name: str) -> list[str]:
+    """Return the forms of a name of which each video that it may mean, unless through a link, has the last part."""
+    time_range = TIME_RANGE_PATTERN.fullmatch(name)
+    names = [name] if time_range is None else [name, time_range[1]]
+    last_parts = [part for item in names for part in _split_name(item)[-1:]]
+    return [*names, *last_parts, *map(unquote, last_parts), *_list_absolute_forms(names[-1])]
 
 
 def _split_name(name: str) -> list[str]:

@@ -15,12 +15,12 @@ from ...media.fingerprint import Content
 from ...media.timeline.segments import Segment
 from ...models import registry
 from ...outputs.file_names import DIGEST_DIGITS
-from ...outputs.provenance import SourceMetadata, segment_as_json
+from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.catalog import list_outputs
-from ...outputs.readers.discovery import is_folder
+from ...outputs.readers.catalog_entry import CatalogEntry, get_segment_key
+from ...outputs.readers.discovery import is_folder, list_outputs
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import FileState, SavedSource
+from ...outputs.readers.saved_videos import FileState, SavedSource, SavedVideo
 from ...settings import RunSettings
 
 log = logging.getLogger(__name__)
@@ -28,15 +28,16 @@ log = logging.getLogger(__name__)
 # A streamed list may have more videos than fit in memory. Copies of the others are extracted again.
 MAX_STREAMED_OUTPUTS = 500_000
 MAX_COPIES = 3  # outputs of one content that are tried, in case some are damaged
+SampleKey = tuple[int | None, str | None, str]  # the size, the sample digest and the time range
 
 
-def open_run_index(run: RunSettings, features: Iterable[str], *, with_unfinished: bool = False) -> OutputIndex:
+def open_run_index(run: RunSettings, features: Iterable[str], **options: bool) -> OutputIndex:
     assert run.output_path is not None
-    return OutputIndex(run.output_path, list_run_outputs(run, features, with_unfinished=with_unfinished))
+    return OutputIndex(run.output_path, list_run_outputs(run, features, **options))
 
 
-def list_run_outputs(run: RunSettings, features: Iterable[str], *, with_unfinished: bool = False) -> list[SavedOutput]:
-    """List the outputs in a run's output folder, but not the unrelated folders beside them."""
+def list_run_outputs(run: RunSettings, features: Iterable[str], **options: bool) -> list[SavedOutput]:
+    """List the outputs in a run's output folder, but not the unrelated folders beside them. See `list_outputs`."""
     assert run.output_path is not None
     try:
         is_folder(run.output_path)
@@ -46,12 +47,12 @@ def list_run_outputs(run: RunSettings, features: Iterable[str], *, with_unfinish
         return []  # nothing has been written yet
     limit = MAX_STREAMED_OUTPUTS if run.streams_list and not (run.recursive or run.prune) else None
     subfolders = {*registry.names(), *features}
-    return list_outputs(run.output_path, subfolders=subfolders, with_unfinished=with_unfinished, limit=limit)
+    return list_outputs(run.output_path, subfolders=subfolders, limit=limit, **options)
 
 
 def count_missing(index: OutputIndex, features: Collection[str]) -> int:
     """Return how many files with outputs of these features are gone."""
-    missing = (video for video in index.videos if video.is_missing)
+    missing = (video for video in index.listing.iter_displaced_videos() if video.is_missing)
     return len({video.path for video in missing if any(output.feature in features for output in video.all_outputs)})
 
 
@@ -70,7 +71,7 @@ class KnownVideos:
         self._index = index
         # By sample key, so that a video is read in full only if a sample of it is known.
         self._names = defaultdict[Hashable, dict[str | None, list[str]]](dict)  # with the model; then by SHA-256
-        self._has_listed_names = False
+        self._listed_samples = set[Hashable]()  # whose outputs in the listing are among `_names`
         self._get_gone_sources = lru_cache(maxsize=MAX_STREAMED_OUTPUTS)(self._find_gone_sources)
         self._moved = set[SavedSource]()  # found at a new path during this run
 
@@ -82,7 +83,7 @@ class KnownVideos:
 
     def _open_index(self) -> OutputIndex:
         try:
-            return open_run_index(self._run, self._features)
+            return open_run_index(self._run, self._features, trusts_folders=not self._run.recursive)
         except VideoFeaturesError as error:
             if self._run.recursive:  # its names depend on those in the folder
                 raise
@@ -93,7 +94,30 @@ class KnownVideos:
     def list_sources_at(self, task: Task) -> list[SavedSource]:
         """Return the files that had a task's path when its time range was extracted."""
         assert task.identity is not None
-        return self._sources_by_path.get((task.identity.address, task.video.segment), [])
+        path, segment = task.identity.address, task.video.segment
+        return self._get_nearby_sources(path).by_path.get((path, segment), [])
+
+    def list_unchanged_names(self, task: Task) -> list[str]:
+        """Return the names of the outputs that have a task's path, size, time and time range. This takes no I/O."""
+        assert task.identity is not None
+        listing = self.index.listing
+        entries = (
+            listing.outputs[position].entry for position in listing.lookup.find_recorded_path(task.identity.address)
+        )
+        return [entry.name for entry in entries if describes_task(entry, task)]
+
+    def list_holders(self, name: str) -> list[tuple[str, SavedSource]]:
+        """Return the files that have outputs under a name in any letter case, each with its spelling."""
+        return self._get_nearby_sources(name).by_name.get(name.casefold(), [])
+
+    def _get_nearby_sources(self, name: str) -> _SourceTables:
+        listing = self.index.listing
+        videos = [] if listing.is_complete else listing.list_videos(listing.lookup.find_names([name]))
+        return self._all_sources if listing.is_complete else _SourceTables(videos)
+
+    @cached_property
+    def _all_sources(self) -> _SourceTables:
+        return _SourceTables(self.index.videos)
 
     def find_qualified_name(self, task: Task, *, only_if_changed: bool) -> str | None:
         """Return a name such as `2024/a` or `a.MOV` under which a task's path has outputs, unless it has `a`."""
@@ -112,6 +136,8 @@ class KnownVideos:
     def find_origin(self, task: Task) -> SavedSource | None:
         """Return the file that a video was before it was moved or renamed, if its SHA-256 proves that."""
         fingerprint = task.fingerprint
+        if not self.index.listing.lookup.find_sample(fingerprint.sample_digest):
+            return None
         for source in self.list_sources_at(task):
             is_recorded_here = source.metadata.path == fingerprint.identity.address
             if is_recorded_here and source.metadata.modified_ns == fingerprint.modified_ns and not source.is_gone:
@@ -133,18 +159,18 @@ class KnownVideos:
         if origin is not None:
             self._moved.add(origin)
         if updated_name is not None and self._index is not None:  # or it will be listed as it is now
-            self._moved.update(source for _, source in self.sources_by_name.get(updated_name.casefold(), ()))
+            self._moved.update(source for _, source in self.list_holders(updated_name))
 
     def list_names(self, task: Task, model_label: str) -> list[str]:
         """Return the names under which a model has outputs for the same SHA-256 and time range."""
-        if not self._has_listed_names:
-            self._has_listed_names = True
-            for sources in self._sources_by_sample.values():
-                for source in sources:
-                    for output in source.outputs:
-                        if output.feature in self._features:
-                            self.add(output.name, output.model_label, source.metadata)
-        by_sha256 = self._names.get((_get_task_key(task), model_label))
+        key = _get_task_key(task)
+        if key not in self._listed_samples:
+            for source in self._list_sources_with_sample(key):
+                self._listed_samples.add(key)
+                for output in source.outputs:
+                    if output.feature in self._features:
+                        self.add(output.name, output.model_label, source.metadata)
+        by_sha256 = self._names.get((key, model_label))
         return list(by_sha256.get(task.fingerprint.sha256, ())) if by_sha256 else []
 
     def add(self, name: str, model_label: str, source: SourceMetadata) -> None:
@@ -154,48 +180,60 @@ class KnownVideos:
             if name not in names:
                 names[:] = [name, *names[: MAX_COPIES - 1]]
 
-    def _find_gone_sources(self, sample_key: Hashable) -> dict[Hashable, list[SavedSource]]:
+    def add_unless_listed(self, entry: CatalogEntry) -> None:
+        """Remember an output that another process may have finished since the folder was listed."""
+        if self._index is not None and entry.key not in self._listed_keys:
+            self.add(entry.name, entry.kind.provenance.model_label, entry.to_metadata().source)
+
+    @cached_property
+    def _listed_keys(self) -> set[int]:
+        return {output.entry.key for output in self.index.listing.outputs} - {0}
+
+    def _find_gone_sources(self, sample_key: SampleKey) -> dict[Hashable, list[SavedSource]]:
         """Return the files with a sample that have left their paths, by SHA-256 with their time, and with None."""
         gone = defaultdict[Hashable, list[SavedSource]](list)
-        for source in self._sources_by_sample.get(sample_key, ()):
+        for source in self._list_sources_with_sample(sample_key):
             if source.is_gone and not source.is_former:
                 gone[source.metadata.sha256, source.metadata.modified_ns].append(source)
                 gone[source.metadata.sha256, None].append(source)
         return gone
 
-    @cached_property
-    def _sources_by_sample(self) -> dict[Hashable, list[SavedSource]]:
-        """The files whose SHA-256 is known. Of the names of one video, the latest comes last."""
-        by_sample = defaultdict[Hashable, list[SavedSource]](list)
-        sources = [source for video in self.index.videos for source in video.sources if source.metadata.sha256]
+    def _list_sources_with_sample(self, key: SampleKey) -> list[SavedSource]:
+        """Return the files whose SHA-256 is known. Of the names of one video, the latest comes last."""
+        listing = self.index.listing
+        videos = sorted(listing.list_videos(listing.lookup.find_sample(key[1])), key=lambda video: video.path)
+        sources = [source for video in videos for source in video.sources if source.metadata.sha256]
+        sources = [source for source in sources if _get_sample_key(source.metadata, source.metadata.segment) == key]
         sources.sort(key=lambda source: -len(source.metadata.known_paths))
-        for source in reversed(sources):
-            by_sample[_get_sample_key(source.metadata, source.metadata.segment)].append(source)
-        return by_sample
+        return sources[::-1]
 
-    @cached_property
-    def _sources_by_path(self) -> dict[tuple[str, Segment | None], list[SavedSource]]:
-        by_path = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
-        for video in self.index.videos:
-            for source in video.sources:
-                by_path[source.path, source.metadata.segment].append(source)
-        return by_path
 
-    @cached_property
-    def sources_by_name(self) -> dict[str, list[tuple[str, SavedSource]]]:
-        """`{output name, case-folded: [(output name, source), …]}`"""
-        by_name = defaultdict[str, list[tuple[str, SavedSource]]](list)
-        for video in self.index.videos:
+class _SourceTables:
+    """The files of some videos, by path and time range, and by case-folded output name."""
+
+    def __init__(self, videos: Iterable[SavedVideo]) -> None:
+        self.by_path = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
+        self.by_name = defaultdict[str, list[tuple[str, SavedSource]]](list)
+        for video in videos:
             for source in video.sources:
+                self.by_path[source.path, source.metadata.segment].append(source)
                 for name in {output.name for output in source.outputs}:
-                    by_name[name.casefold()].append((name, source))
-        return by_name
+                    self.by_name[name.casefold()].append((name, source))
 
 
-def _get_task_key(task: Task) -> Hashable:
+def describes_task(entry: CatalogEntry, task: Task) -> bool:
+    """Return whether an output was extracted from a task's file as it is now, and from its time range."""
+    identity = task.identity
+    if identity is None or identity.modified_ns is None:
+        return False
+    is_same_file = entry.path == identity.address and entry.modified_ns == identity.modified_ns
+    is_same_range = entry.segment_key == (get_segment_key(task.video.segment) if task.video.is_part else "")
+    return is_same_file and entry.size_bytes == identity.size_bytes and is_same_range
+
+
+def _get_task_key(task: Task) -> SampleKey:
     return _get_sample_key(task.fingerprint, task.video.segment)
 
 
-def _get_sample_key(content: Content, segment: Segment | None) -> Hashable:
-    """Time ranges are compared as they are stored, as floats."""
-    return content.size_bytes, content.sample_digest, str(segment_as_json(segment))
+def _get_sample_key(content: Content, segment: Segment | None) -> SampleKey:
+    return content.size_bytes, content.sample_digest, get_segment_key(segment)

@@ -254,8 +254,11 @@ CORRECTIONS = (
 
 def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
     """Return True if an output is worth checking. Remote videos and other tools' outputs (no `weights`) never are."""
-    is_legacy = metadata.get("source", {}).get("reader") != DECODER_VERSION or has_legacy_ranges(metadata)
-    return "weights" in metadata and is_legacy and not is_remote(task.video.path)
+    return "weights" in metadata and has_legacy_reading(metadata) and not is_remote(task.video.path)
+
+
+def has_legacy_reading(metadata: Mapping[str, Any]) -> bool:
+    return metadata.get("source", {}).get("reader") != DECODER_VERSION or has_legacy_ranges(metadata)
 
 
 def _find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str | None:

@@ -42,13 +42,8 @@ class OutputNames:
         candidates = self._list_candidate_names(task)
         if not candidates:
             return task
-        at_path = self._known.list_sources_at(task)
-        current = [source for source in at_path if not source.is_former]
-        if current:
-            source = current[0]
-            if len(current) > 1:  # prefer a file that still exists
-                source = min(current, key=lambda source: source.is_gone)
-            names = [output.name for output in source.outputs]
+        names = self._known.list_unchanged_names(task) or self._list_names_at_path(task)
+        if names:
             name = next((name for name in candidates if name in names), names[0])
         else:
             free_names = (name for name in candidates if self._is_free(name, task))
@@ -57,12 +52,19 @@ class OutputNames:
         later = candidates[candidates.index(name) + 1 :] if name in candidates else candidates
         return replace(task, name=name, spare_names=tuple(later))
 
+    def _list_names_at_path(self, task: Task) -> list[str]:
+        """Return the output names of the file that is or was at a task's path, preferably of one that still exists."""
+        current = [source for source in self._known.list_sources_at(task) if not source.is_former]
+        if len(current) > 1:
+            current.sort(key=lambda source: source.is_gone)
+        return [output.name for output in current[0].outputs] if current else []
+
     def _find_legacy_link_name(self, task: Task, candidates: Sequence[str]) -> str | None:
         """Return the name of a link's legacy outputs, which have the path of its target."""
         assert task.identity is not None
         target = canonical_location(task.identity.address)
         for name in candidates:
-            holders = self._known.sources_by_name.get(name.casefold(), ())
+            holders = self._known.list_holders(name)
             has_outputs = any(held == name and source.metadata.path == target for held, source in holders)
             if has_outputs and target != task.identity.address and name.casefold() not in self._assigned_names:
                 return name
@@ -90,11 +92,11 @@ class OutputNames:
         folded = name.casefold()
         if not self._assigned_names.isdisjoint([folded, *get_colliding_names(folded)]):
             return False
-        holders = self._known.sources_by_name.get(folded)
-        if holders is None:
-            return self._known.sources_by_name.keys().isdisjoint(get_colliding_names(folded))
+        holders = self._known.list_holders(name)
+        if not holders:
+            return not any(map(self._known.list_holders, get_colliding_names(folded)))
         return all(
-            held == name and self._may_leave_name(source) and is_same_content(source.metadata, task.fingerprint)
+            held == name and self._may_leave_name(source) and _may_have_content(task, source)
             for held, source in holders
         )
 
@@ -105,3 +107,8 @@ class OutputNames:
     @cached_property
     def _real_folders(self) -> list[Path]:
         return [folder.resolve() for folder in self._folders if isinstance(folder, Path)]
+
+
+def _may_have_content(task: Task, source: SavedSource) -> bool:
+    """A file that cannot be read now, or has just changed, keeps the name. The update decision looks at it again."""
+    return is_same_content(source.metadata, task.fingerprint) or task.fingerprint.error is not None

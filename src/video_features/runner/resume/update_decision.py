@@ -21,7 +21,7 @@ again, and carries them out. These invariants hold:
 2. Unknown is not absent: a denied permission, an I/O error or an empty mount point never means missing or damaged.
 3. Replacing or removing needs proof at that moment, not from a listing at the start of the run.
 4. When in doubt, keep the output and compute again.
-5. An unchanged video is decided by its own outputs. Only other videos need the listing of the folder.
+5. An unchanged video costs a `stat` of its files, see `UnchangedOutputs`. Only others need the listing of the folder.
 """
 
 from __future__ import annotations
@@ -57,6 +57,7 @@ from .conflicts import SourceMatch, compare_sources, describe_settings_conflict,
 from .known_videos import KnownVideos
 from .legacy_defects import find_legacy_defect
 from .prune_scope import PruneScope
+from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
@@ -161,6 +162,7 @@ class UpdateDecider:
         self.known = known
         self.provenance = provenance or {extractor.name: extractor.provenance() for extractor in extractors}
         self.fingerprints = LegacyFingerprints(sink.storage)
+        self.unchanged = UnchangedOutputs(extractors, sink, run, known, self.provenance)
 
     def decide(self, task: Task) -> Decision:
         return self._reuse_other_outputs(self.avoid_taken_name(self.look_up(task)))
@@ -358,7 +360,7 @@ def _decide_on_finished(
         return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
     if match is SourceMatch.TOUCHED:
         return Action(Verb.UPDATE, "same content, new modification time", finished, match=match)
-    return Action(Verb.SKIP, "already extracted", finished, match=match)
+    return Action(Verb.SKIP, ALREADY_EXTRACTED, finished, match=match)
 
 
 def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Action:
