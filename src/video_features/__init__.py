@@ -12,6 +12,7 @@ Importing this package does not import PyTorch, nor does running a model that wa
 from __future__ import annotations
 
 import sys
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from ._compat.aliases import LegacyModuleFinder
@@ -107,16 +108,21 @@ __all__ = [
 
 __version__ = "0.3.0"
 
+# A program that only reads features, such as a training job, need not import all that `api` does.
+_READER_MODULES = {
+    "iter_features": ".outputs.readers.load_features",
+    "load_features": ".outputs.readers.load_features",
+    "open_index": ".outputs.readers.index",
+}
+
 sys.meta_path.insert(0, LegacyModuleFinder())
 
 
 def __getattr__(name: str) -> Any:
-    """Import `api` on first use of one of its names."""
+    """Import a public name on its first use."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from . import api
-
-    return getattr(api, name)
+    return getattr(import_module(_READER_MODULES.get(name, ".api"), __name__), name)
 
 
 def __dir__() -> list[str]:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
+from .._utils.hints import fit_hints
 from .._utils.signals import raise_on_interrupt
 from ..errors import (
     MediaError,
@@ -260,10 +261,13 @@ class Job:
         return None
 
     def suggest_fast(self) -> None:
-        """Log a hint if `fast` would speed up this run."""
+        """Log a hint if `fast` would speed up this run, and the running command has that option."""
+        hint = "%s runs faster here with fast (--fast), with practically the same results"
+        if fit_hints(hint) != hint:
+            return
         for extractor in self._decider.extractors:
             if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self._devices)):
-                log.info("%s runs faster here with fast (--fast), with practically the same results", extractor.name)
+                log.info(hint, extractor.name)
                 return
 
     def convert_in_background(self, extracted: Mapping[str, Outcome]) -> None:
