@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import sys
 import time
@@ -17,6 +16,7 @@ import click
 from .._utils.hints import fit_hints
 from .._utils.logs import is_verbose
 from .._utils.signals import EXIT_INTERRUPTED
+from .._utils.strict_json import dump_json
 from ..errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable, failure_category, pluralize
 from ..inputs.similar_files import FileSuggester
 from ..results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
@@ -67,7 +67,7 @@ def run_and_report(
                     continue
                 if as_json:
                     for item in pending:
-                        click.echo(json.dumps({"event": "outcome", **item.as_json()}), err=True)
+                        click.echo(dump_json({"event": "outcome", **item.as_json()}), err=True)
                 elif not quiet or not all(map(_is_plain_skip, pending)):
                     with progress_bar_hidden():
                         printer.add(pending)
@@ -333,12 +333,12 @@ def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
 
 
 def _print_summary(text: str, summary: RunSummary, as_json: bool, event: str) -> None:
-    click.echo(json.dumps({"event": event, **summary.as_json()}) if as_json else text, err=True)
+    click.echo(dump_json({"event": event, **summary.as_json()}) if as_json else text, err=True)
 
 
 def _print_profile(seconds: Mapping[str, float], as_json: bool) -> None:
     if as_json:
-        click.echo(json.dumps({"event": "profile", "seconds": seconds}), err=True)
+        click.echo(dump_json({"event": "profile", "seconds": seconds}), err=True)
         return
     if not seconds:
         click.echo("no videos were processed, so there is no profile", err=True)

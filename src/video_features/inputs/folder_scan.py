@@ -6,11 +6,11 @@ import logging
 import os
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from functools import cache
 from itertools import islice
 from pathlib import Path
 
+from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, escape_unprintable, pluralize
 from ..media.image_folders import (
     AUDIO_SUFFIXES,
@@ -126,7 +126,7 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
     files: list[Path] = []
     folders: list[Path] = []
     skipped = SkippedEntries()
-    with suppress(OSError), os.scandir(folder) as entries:
+    with log_and_ignore(OSError, log, "Cannot list %s", folder), os.scandir(folder) as entries:
         for entry in entries:
             path = folder / entry.name
             skipped.note_names(folder, [entry.name])
@@ -196,7 +196,8 @@ def _is_video_file(path: Path) -> bool:
 
 def _is_multiframe_image(path: Path) -> bool:
     """Return True for an animation or a multi-page TIFF."""
-    with suppress(Exception):  # Pillow raises errors of any type; a damaged file is reported when it is read
+    # Pillow raises errors of any type; a damaged file is reported when it is read.
+    with log_and_ignore(Exception, log, "Taking %s as one image", path):
         if path.suffix.lower() in TIFF_SUFFIXES and path.is_file():
             with path.open("rb") as file:
                 return is_multipage_tiff(file)
@@ -209,7 +210,7 @@ def _is_multiframe_image(path: Path) -> bool:
 
 
 def _contains_frames(folder: Path) -> bool:
-    with suppress(OSError), os.scandir(folder) as entries:
+    with log_and_ignore(OSError, log, "Cannot list %s", folder), os.scandir(folder) as entries:
         for entry in entries:
             if Path(entry.name).suffix.lower() in IMAGE_SUFFIXES and not is_system_file(entry.name):
                 return not _is_multiframe_image(folder / entry.name)
@@ -238,7 +239,7 @@ def _is_ignored_folder(folder: Path, output_path: Location | None) -> bool:
 
 def _first_subfolders(folder: Path) -> list[Path]:
     """Return the subfolders among the first entries of a folder, which may have millions."""
-    with suppress(OSError), os.scandir(folder) as entries:
+    with log_and_ignore(OSError, log, "Cannot list %s", folder), os.scandir(folder) as entries:
         return sorted(folder / entry.name for entry in islice(entries, MAX_SCANNED_ENTRIES) if entry.is_dir())
     return []
 
@@ -269,7 +270,7 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
     """Warn if subfolders also contain files with these suffixes. Checks only a sample, as there may be millions."""
     root = absolute_path(folder)
     outputs = absolute_path(output_path) if isinstance(output_path, Path) else None
-    with suppress(OSError):  # another user's subfolder may be unreadable
+    with log_and_ignore(OSError, log, "Cannot search %s", root):  # another user's subfolder may be unreadable
         for path in islice(walk_subfolders(root, outputs), MAX_SCANNED_ENTRIES):
             name, suffix = path.relative_to(root), path.suffix.lower()
             if suffix in suffixes and path.is_file() and not find_path_rule(name) and not _is_output(path):

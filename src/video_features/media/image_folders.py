@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
+from .._utils.logs import log_and_ignore
 from ..errors import MediaError, pluralize
 from ..storage.locations import describe_stat_error, is_system_file
+
+log = logging.getLogger(__name__)
 
 # Formats that Pillow reads; HEIC needs an extra.
 IMAGE_SUFFIXES = (
@@ -44,7 +47,7 @@ def walk_subfolders(folder: Path, exclude: Path | None = None) -> Iterator[Path]
     folders = deque([folder])
     while folders:
         current = folders.popleft()
-        with suppress(OSError), os.scandir(current) as entries:
+        with log_and_ignore(OSError, log, "Skipping %s", current), os.scandir(current) as entries:
             for entry in entries:
                 if entry.is_dir(follow_symlinks=False) and current / entry.name != exclude:
                     folders.append(current / entry.name)

@@ -7,10 +7,10 @@ import sqlite3
 import threading
 import time
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
+from .._utils.logs import log_and_ignore
 from .atomic_write import short_hash
 from .disk_cache import cache_folder
 from .locations import Location, absolute_path, display_location
@@ -44,7 +44,7 @@ class IndexCache:
 
     def get(self, key: str, number: int) -> bytes | None:
         for db in self._databases:
-            with self._lock, suppress(sqlite3.Error):
+            with self._lock, log_and_ignore(sqlite3.Error, log, "Cannot read the index cache"):
                 for (content,) in db.execute("SELECT content FROM pieces WHERE key = ? AND number = ?", (key, number)):
                     return content
         return None
@@ -58,14 +58,14 @@ class IndexCache:
             wanted = ",".join(f"({position},?,?)" for position in range(len(batch)))
             query = f"SELECT column1, content FROM (VALUES {wanted}) CROSS JOIN pieces"
             query += " ON key = column2 AND number = column3"
-            with self._lock, suppress(sqlite3.Error):
+            with self._lock, log_and_ignore(sqlite3.Error, log, "Cannot read the index cache"):
                 found = dict(self._databases[0].execute(query, list(chain.from_iterable(batch))))
             contents += map(found.get, range(len(batch)))
         return contents
 
     def list_keys(self, number: int) -> set[str]:
         """Return the keys that have a chunk with this number."""
-        with self._lock, suppress(sqlite3.Error):
+        with self._lock, log_and_ignore(sqlite3.Error, log, "Cannot list the index cache"):
             return {key for (key,) in self._databases[0].execute("SELECT key FROM pieces WHERE number = ?", (number,))}
         return set()
 
@@ -85,7 +85,7 @@ class IndexCache:
 
     def keep_only(self, keys: Collection[str]) -> None:
         """Evict the outputs that were deleted or rewritten."""
-        with self._lock, suppress(sqlite3.Error):
+        with self._lock, log_and_ignore(sqlite3.Error, log, "Cannot clean the index cache"):
             stored = self._databases[0].execute("SELECT DISTINCT key FROM pieces")
             stale = [row for row in stored if row[0] not in keys]
             with self._databases[0] as db:
@@ -108,7 +108,7 @@ def _open_cache_file(path: Path) -> sqlite3.Connection:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(0o600)  # other users of a shared cache may have no access to the features
     for other in path.parent.glob("*.sqlite"):
-        with suppress(OSError):  # another user's, or just removed
+        with log_and_ignore(OSError, log, "Not evicting %s", other):  # another user's, or just removed
             if time.time() - other.stat().st_mtime > MAX_IDLE_SECONDS:
                 other.unlink()
     try:

@@ -5,6 +5,7 @@ Failed and pending videos are included.
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections import Counter, defaultdict
@@ -13,6 +14,7 @@ from contextlib import suppress
 from functools import cached_property
 from os import PathLike
 
+from .._utils.logs import log_and_ignore
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogItems, CatalogVideo, format_title
 from ..analysis.search.search_index import SearchIndex
 from ..errors import OutputError, SettingsError, VideoFeaturesError
@@ -25,6 +27,8 @@ from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
 from ..storage.index_cache import IndexCache
 from ..storage.locations import Location, display_location, get_address, parse_location
+
+log = logging.getLogger(__name__)
 
 MIN_RESCAN_SECONDS = 1.0
 RESCAN_BACKOFF = 10  # wait at least this many times as long as the last scan took
@@ -174,7 +178,8 @@ class FolderWatcher:
         started = time.monotonic()
         previous = self.catalog
         try:
-            with suppress(VideoFeaturesError):  # the folder is unreachable: keep the previous catalog
+            # The folder is unreachable: keep the previous catalog.
+            with log_and_ignore(VideoFeaturesError, log, "Keeping the previous catalog"):
                 catalog = Catalog(previous.root, previous)
                 with self._lock:
                     self.catalog = catalog

@@ -171,8 +171,8 @@ def _load_video_texts(
     texts = source if isinstance(source, Mapping) else read_texts(fspath(source))
     matched: dict[SavedOutput, str] = {}
     for side in sets:
-        if side.feature_set is not None and side.feature_set.index is not None:
-            matched |= match_texts(side.feature_set.index, texts)
+        if side.index is not None:
+            matched |= match_texts(side.index, texts)
     missing = [video.name for video in sets[-1].videos if video not in matched]
     if missing:
         raise SettingsError(

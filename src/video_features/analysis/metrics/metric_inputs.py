@@ -16,7 +16,7 @@ from ...errors import OutputError, format_exception
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
-from ...outputs.readers.index import open_index
+from ...outputs.readers.index import OutputIndex, open_index
 from ...storage import open_storage
 from ...storage.locations import Location, display_location, parse_location, split_location
 from .base import Metric, PerVideoMetric
@@ -35,6 +35,7 @@ class ComparedSet:
     metadata: SetMetadata
     groups: VideoGroups = ()
     feature_set: FeatureSet | None = None  # None for a summary
+    index: OutputIndex | None = None  # likewise
 
     @property
     def videos(self) -> Sequence[SavedOutput]:
@@ -101,8 +102,8 @@ def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None
     summary_models = ({summary.metadata.made_by[0].model_label} for summary in summaries.values())
     common = set.intersection(*map(set, folders.values()), *summary_models)
 
-    def select(models: dict[str, FeatureSet]) -> ComparedSet:
-        feature_set = get_single_feature_set(models, among=common)
-        return ComparedSet(SetMetadata.from_feature_set(feature_set, key), feature_set=feature_set)
+    def select(path: str | PathLike[str]) -> ComparedSet:
+        feature_set = get_single_feature_set(folders[path], among=common)
+        return ComparedSet(SetMetadata.from_feature_set(feature_set, key), feature_set=feature_set, index=indexes[path])
 
-    return [summaries.get(path) or select(folders[path]) for path in paths]
+    return [summaries.get(path) or select(path) for path in paths]

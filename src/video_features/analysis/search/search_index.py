@@ -6,21 +6,24 @@ saved features ──► 8-bit embeddings   ──► leading principal componen
 
 from __future__ import annotations
 
+import logging
 import sys
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.logs import log_and_ignore
 from ...errors import VideoFeaturesError
 from ...results.lanes import Palette
 from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly
 from ...storage.index_cache import IndexCache
 from .catalog_items import CatalogFeatures, CatalogVideo
 from .indexed_output import IndexedOutput
+
+log = logging.getLogger(__name__)
 
 PCA_SAMPLES = 1024
 PCA_COMPONENTS = 48
@@ -150,7 +153,8 @@ class SearchIndex:
     def _index_until_current(self) -> None:
         while True:
             wanted = self._wanted
-            with suppress(VideoFeaturesError):  # deleted in the meantime, which the next rescan will detect
+            # Deleted in the meantime, which the next rescan will detect.
+            with log_and_ignore(VideoFeaturesError, log, "Indexing ended early"):
                 self._index(wanted)
             with self._changed:
                 self.changes += 1
@@ -164,7 +168,8 @@ class SearchIndex:
             if not self._wanted:  # closed
                 return
             if item not in self._entries:
-                with suppress(VideoFeaturesError, ValueError):  # damaged or without timestamps; its lanes report that
+                # Damaged or without timestamps; its lanes report that.
+                with log_and_ignore((VideoFeaturesError, ValueError), log, "Not indexing an output"):
                     self._entries[item] = IndexEntry(item, self._cache)
                 self.progress = done / len(wanted)
         self._entries = {item: self._entries[item] for item in wanted if item in self._entries}

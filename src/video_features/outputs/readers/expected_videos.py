@@ -7,18 +7,27 @@ import os
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple, Protocol
 
+from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
 from ...storage.locations import URL_PREFIX, LocalAddresses, is_remote, local_address, relative_parent, to_local_path
 from ..provenance import Provenance, segment_as_json
 from ..run_log import LoggedOutcome, RunLog, RunMetadata
 from .base import SavedOutput
 from .catalog_entry import get_segment_key
+from .output_listing import OutputListing
 from .saved_videos import SavedVideo
 
-if TYPE_CHECKING:
-    from .index import OutputIndex
+
+class VideoIndex(Protocol):
+    """The part of `OutputIndex` in which a run's videos are looked up."""
+
+    listing: OutputListing
+
+    def get_by_path(self, path: str, segment: Segment | None, id: str | None = None) -> SavedVideo | None: ...
+    def has_videos_below(self, folder: Path) -> bool: ...
 
 
 class ExpectedVideo(NamedTuple):
@@ -52,7 +61,7 @@ class RunGroup:
         return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video, reread=False)
 
     def iter_videos(
-        self, index: OutputIndex, is_finished: Callable[[SavedOutput], bool] | None = None
+        self, index: VideoIndex, is_finished: Callable[[SavedOutput], bool] | None = None
     ) -> Iterator[ExpectedVideo]:
         """Yield each video once, however often it has moved. A streamed list gives those with an outcome.
 
@@ -78,7 +87,7 @@ class RunGroup:
                     seen_outputs.update(keys)
                     yield expected
 
-    def _locate(self, video: Video, run: RunMetadata, index: OutputIndex, seen: set[Hashable]) -> ExpectedVideo | None:
+    def _locate(self, video: Video, run: RunMetadata, index: VideoIndex, seen: set[Hashable]) -> ExpectedVideo | None:
         """Return None for a video that no longer counts, or that is among those `seen`, to which it is added."""
         saved_video = index.get_by_path(video.path, video.segment, video.id)
         if saved_video is None and run.folders and not is_remote(video.path):
@@ -96,7 +105,7 @@ class RunGroup:
             return None
         return ExpectedVideo(video, run, saved_video, outputs)
 
-    def iter_unlogged_videos(self, index: OutputIndex, seen: set[str]) -> Iterator[ExpectedVideo]:
+    def iter_unlogged_videos(self, index: VideoIndex, seen: set[str]) -> Iterator[ExpectedVideo]:
         """If a list was streamed, yield the videos that have outputs of this model, but none of the names `seen`.
 
         Ray's workers write outputs before the driver logs them, so an interrupted run leaves some without an outcome.
@@ -124,7 +133,7 @@ class RunGroup:
                 return True
         return True
 
-    def _is_obsolete(self, video: Video, run: RunMetadata, index: OutputIndex) -> bool:
+    def _is_obsolete(self, video: Video, run: RunMetadata, index: VideoIndex) -> bool:
         """Return whether an input without outputs no longer counts: it was deleted or mistyped, or is a folder."""
         if is_remote(video.path):
             return False
@@ -141,7 +150,7 @@ class RunGroup:
 
 
 def _find_at_path(
-    video: Video, index: OutputIndex, addresses: LocalAddresses, is_finished: Callable[[SavedOutput], bool]
+    video: Video, index: VideoIndex, addresses: LocalAddresses, is_finished: Callable[[SavedOutput], bool]
 ) -> SavedOutput | None:
     """Return a finished output that has recorded a video's path, time range and ID."""
     lookup = index.listing.lookup

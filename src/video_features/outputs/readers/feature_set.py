@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from ...errors import OutputError, SettingsError
 from ...results.vectors import get_vector_dim
@@ -15,9 +14,6 @@ from ...storage.locations import Location, display_location
 from ..provenance import Provenance
 from .base import SavedOutput
 
-if TYPE_CHECKING:
-    from .index import OutputIndex
-
 
 @dataclass(frozen=True)
 class FeatureSet:
@@ -25,7 +21,7 @@ class FeatureSet:
 
     root: Location
     videos: Sequence[SavedOutput]
-    index: OutputIndex | None = field(default=None, repr=False, compare=False)
+    count_unfinished: Callable[[str], int] | None = field(default=None, repr=False, compare=False)
 
     @property
     def provenance(self) -> Provenance:
@@ -55,7 +51,7 @@ class FeatureSet:
 
     def count_missing(self) -> int:
         """Return how many videos of the logged runs have no output, because they failed or are still pending."""
-        return 0 if self.index is None else self.index.count_unfinished(self.provenance.model_label)
+        return 0 if self.count_unfinished is None else self.count_unfinished(self.provenance.model_label)
 
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
 from ...storage.locations import Location
 from ...storage.write_guard import LazyInputs, PathLike, to_absolute_location
 from .index import open_index
+
+log = logging.getLogger(__name__)
 
 TEXT_TABLE_SUFFIXES = (".csv", ".json", ".edl", ".otio", ".srt", ".vtt")
 SNIFFED_BYTES = 1024  # videos and checkpoints have a zero byte among the first of these
@@ -30,7 +33,7 @@ def _may_be_folder_input(root: Location, location: Location) -> bool:
         return True
     if not location.is_file() or location.is_symlink() or location.name.endswith(".index.json"):  # of a checkpoint
         return True
-    with suppress(OSError), location.open("rb") as file:
+    with log_and_ignore(OSError, log, "%s may be an input", location), location.open("rb") as file:
         parents = (*location.resolve().parents, *location.absolute().parents)
         is_inside = isinstance(root, Path) and any(map(root.samefile, parents))
         return is_inside or location.stat().st_nlink > 1 or b"\0" in file.read(SNIFFED_BYTES)
@@ -38,7 +41,8 @@ def _may_be_folder_input(root: Location, location: Location) -> bool:
 
 
 def _list_folder_inputs(root: Location) -> Iterator[Location]:
-    with suppress(OutputError):  # not a folder; the command reports that when it reads it
+    # Not a folder; the command reports that when it reads it.
+    with log_and_ignore(OutputError, log, "No inputs in %s", root):
         for video in open_index(root).videos:
             if video.sources:
                 yield video.path

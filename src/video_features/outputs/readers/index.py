@@ -318,7 +318,7 @@ class OutputIndex:
         by_label: dict[str, list[SavedOutput]] = {}
         for output in self._in_file_order(output for video in self._videos for output in video.outputs.values()):
             by_label.setdefault(output.model_label, []).append(output)
-        return {label: FeatureSet(self.root, outputs, self) for label, outputs in by_label.items()}
+        return {label: FeatureSet(self.root, outputs, self.count_unfinished) for label, outputs in by_label.items()}
 
     def _in_file_order(self, outputs: Iterable[SavedOutput]) -> list[SavedOutput]:
         return sorted(outputs, key=self.listing.get_position)

@@ -9,10 +9,10 @@ There are three kinds of defect:
 
 from __future__ import annotations
 
+import logging
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import cache, lru_cache, partial
@@ -20,6 +20,7 @@ from typing import Any
 
 import numpy as np
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, failure_reason
 from ...extraction import Extractor, ImageTransform, normalize_embeddings
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
@@ -50,6 +51,8 @@ from ...settings.feature_settings import get_segmentation_settings
 from ...settings.visual_settings import get_min_change
 from ...storage.locations import is_remote
 from .video_probe import VideoProbe
+
+log = logging.getLogger(__name__)
 
 # How far rounding moves the norm of a unit vector, by the setting `dtype`
 NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
@@ -89,7 +92,8 @@ def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
         if defect:
             return f"an older release read this file incorrectly ({defect})"
     for correction in list_missing_corrections(probe.extractor, metadata):
-        with suppress(Exception):  # a check that fails is no evidence of a defect
+        # A check that fails is no evidence of a defect.
+        with log_and_ignore(Exception, log, "Cannot check whether %s", correction.defect):
             if correction.changes(probe, features):
                 return f"outdated: an older release computed these features incorrectly ({correction.defect})"
     return None
@@ -352,7 +356,7 @@ def _find_changed_range(source: MediaSource, extractor: Extractor, metadata: Map
     get_times: Callable[[ReadOptions], FrameTimes] = source.read_frame_times
     if not source.identity.is_stills:
         get_times = partial(_read_presentation_times, source.identity)
-    with suppress(MediaError):  # the file may be damaged outside the ranges
+    with log_and_ignore(MediaError, log, "Cannot compare the ranges"):  # the file may be damaged outside the ranges
         for segment in segments:
             current = extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid)
             legacy = extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid)
