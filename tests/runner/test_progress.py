@@ -201,3 +201,20 @@ def test_percentage_is_100_only_at_the_end(clock: Clock, capsys: pytest.CaptureF
     clock.now += 60
     observer.ended(done(B, 10.0))
     assert "100%, 2/2 videos" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("is_concurrent", "remaining"), [(True, "01:00"), (False, "04:00")])
+def test_remaining_time_includes_the_pace_of_other_jobs(
+    is_concurrent: bool, remaining: str, clock: Clock, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """In 40 s, this job extracts one of ten videos. Three more are by other jobs, or were done before it started."""
+    observer = ProgressObserver(10)
+    observer.progress("1: cpu", A, 0.0, 10.0)
+    for _ in range(3):
+        if is_concurrent:
+            observer.done_elsewhere()
+        observer.ended(skipped(B))
+    observer.idle("1: cpu")
+    clock.now += 40
+    observer.ended(done(A, 10.0))
+    assert f"40%, 4/10 videos [00:40<{remaining}," in capsys.readouterr().err
