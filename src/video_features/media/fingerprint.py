@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from itertools import groupby
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -150,12 +151,13 @@ class Fingerprint:
 def _hash_samples(files: list[Path]) -> str | None:
     """Hash a block each from the start, the middle and the end of the files. Returns None for an HLS playlist."""
     digest = hashlib.sha256()
-    for share in (0, 0.5, 1):
-        with files[round(share * (len(files) - 1))].open("rb", buffering=0) as file:
+    for path, shares in groupby((0, 0.5, 1), key=lambda share: files[round(share * (len(files) - 1))]):
+        with path.open("rb", buffering=0) as file:
             size = file.seek(0, 2)
-            file.seek(round(share * max(0, size - SAMPLE_BYTES)))
-            block = file.read(SAMPLE_BYTES)
-        if share == 0 and PLAYLIST_TAG in block:
-            return None
-        digest.update(block)
+            for share in shares:
+                file.seek(round(share * max(0, size - SAMPLE_BYTES)))
+                block = file.read(SAMPLE_BYTES)
+                if share == 0 and PLAYLIST_TAG in block:
+                    return None
+                digest.update(block)
     return digest.hexdigest()[:SAMPLE_DIGITS]

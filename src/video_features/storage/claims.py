@@ -184,7 +184,9 @@ class ClaimManager:
 
     def _reap_if_expired(self, name: str) -> bool:
         """Return whether a lease's process has died, and if so remove the lease."""
-        lease = self._other_leases.setdefault(name, self._open_lease(name))
+        if name not in self._other_leases:
+            self._other_leases[name] = self._open_lease(name)
+        lease = self._other_leases[name]
         if Path(lease.lock_file).exists():
             try:
                 lease.acquire(blocking=False)
