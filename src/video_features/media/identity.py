@@ -64,7 +64,7 @@ class Identity:
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. None if unknown.
         is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
-        inode: Tells two files of equal size and time apart, but only on one machine and for a short time.
+        inode: Distinguishes two files of equal size and time, but only on one machine and for a short time.
     """
 
     name: str

@@ -298,7 +298,7 @@ class RunMetadata:
         started_at: When the run last started. Set only when read from the run log.
         folders: The folders among the inputs. They had no other videos than `videos`.
         names: The name that selected each of `features`. Empty in legacy files.
-        list_digest: Tells the runs of different streamed list files apart. It is not read back.
+        list_digest: Distinguishes the runs of different streamed list files. It is not read back.
         num_streamed: The length of a streamed list, if the run has reached its end. Set only when read.
     """
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from posixpath import basename
 
-from ...errors import OutputError, format_exception, is_access_error
+from ...errors import VERDICT_ERRNOS, OutputError, format_exception
 from ...results import Features
 from ...storage.locations import Location, join_location
 from ..file_names import ExtraFiles, OutputPaths, get_model_folder
@@ -151,7 +151,7 @@ def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | 
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return None  # being replaced, or some other JSON file
     except OSError as error:
-        if not is_access_error(error):  # a name that was guessed may be too long
+        if error.errno in VERDICT_ERRNOS:  # a name that was guessed may be too long
             return None
         location = join_location(folder.location, name)
         raise OutputError(f"{location}: cannot be read ({format_exception(error)})") from error

@@ -1,4 +1,4 @@
-"""Tells a sick worker from a bad video, by giving the video to another worker.
+"""Distinguishes a sick worker from a bad video, by giving the video to another worker.
 
     a.mp4 fails on worker 1, in a way that the worker may have caused
     ├─ worker 2 gets through it    a strike against worker 1; three strikes in a row retire it
