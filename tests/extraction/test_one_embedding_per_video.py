@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
@@ -69,6 +70,17 @@ def test_per_video_is_the_mean(feature: str, video: Any, settings: Any, level: f
     features = run(feature, video, per="video", **settings)
     assert features.embeddings[:, 0] == pytest.approx([level])
     assert (*features.start_seconds, *features.end_seconds) == pytest.approx(times)
+
+
+@pytest.mark.parametrize("settings", [{"extraction_fps": 0.5}, {"extraction_total": 1}])
+@pytest.mark.parametrize(("start", "end", "expected"), [(0, 4, (0, 4)), (4, 8, (4, 8)), (8, 99, (8, 12))])
+def test_per_video_covers_a_sparsely_sampled_range(
+    settings: Any, start: int, end: int, expected: Any, tmp_path: Path
+) -> None:
+    frames = list(FRAMES.repeat(2, axis=1).repeat(2, axis=2))
+    path = write_video(tmp_path / "a.avi", frames, fps=Fraction(10), codec="rawvideo", pix_fmt="bgr24")
+    features = run("colour", Video(path, start, end), per="video", source_fps=None, **settings)
+    assert (*features.start_seconds, *features.end_seconds) == pytest.approx(expected)
 
 
 def test_per_video_weights_uneven_steps_by_their_duration() -> None:

@@ -86,9 +86,11 @@ class FeaturePipeline:
             else MultiSegmentProcessor(streams, segmentation, inference)
         )
         self._poolers: dict[str, SegmentPooler] = {}  # for per=video; segments have their own
+        self._declared_end = Fraction(0)  # of the pooled range
         _, per = get_segmentation_settings(settings)
         if per and segmentation is None:
-            middle = (sampler.segment.start + self._limit_to_range(sampler.track.end_seconds)) / 2
+            self._declared_end = self._limit_to_range(sampler.track.end_seconds)
+            middle = (sampler.segment.start + self._declared_end) / 2
             for stream in streams:
                 self._poolers[stream.key] = SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
         self._first_frame_size: tuple[int, int] | None = None
@@ -224,8 +226,11 @@ class FeaturePipeline:
         self._spans[key].append(embedding.span)
 
     def _store_pooled(self) -> None:
+        end = self._limit_to_range(self._last_end)
+        if self.is_done:  # the frames after the last sampled one were not decoded
+            end = max(end, self._declared_end)
         for key, pooler in self._poolers.items():
-            pooled = pooler.result(self.sampler.segment.start, self._limit_to_range(self._last_end))
+            pooled = pooler.result(self.sampler.segment.start, end)
             if pooled is not None:
                 self._store(key, pooled)
 
