@@ -9,10 +9,11 @@ import socket
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone
+from functools import cache
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -172,10 +173,12 @@ class RunLog:
                 f"{display_location(self._storage.root)}: no run of video-features has written here; give the "
                 "output folder of `extract` (-o, by default `output`)"
             )
+        create_video = cache(Video)  # each rerun on a growing folder lists the same videos again
 
         def read(name: str) -> RunMetadata | None:
             try:
-                run = RunMetadata.parse(self._storage.read(name), self._storage.root, stats[name].modified)
+                text = self._storage.read(name)
+                run = RunMetadata.parse(text, self._storage.root, stats[name].modified, create_video)
                 if run is None or _get_end_file(name) not in files:
                     return run
                 count = self._storage.read(_get_end_file(name))
@@ -342,14 +345,17 @@ class RunMetadata:
         }
 
     @classmethod
-    def parse(cls, text: bytes, root: Location, started_at: datetime) -> RunMetadata | None:
+    def parse(
+        cls, text: bytes, root: Location, started_at: datetime, create_video: Callable[..., Video] = Video
+    ) -> RunMetadata | None:
         """Parse a run file below `root`. Returns None if it is damaged, for example by a power failure."""
         try:
             data = json.loads(text)
             values = {**data["settings"], "output_path": root, "recursive": data.get("recursive", False)}
             settings = parse_settings(RunSettings, values, owner="the run")
             check_format(settings.on_extraction)
-            videos = None if data["videos"] is None else [Video(*_parse_video_key(key)) for key in data["videos"]]
+            keys = data["videos"]
+            videos = None if keys is None else [create_video(*_parse_video_key(key)) for key in keys]
             folders = [parse_location(folder) for folder in data.get("folders", ())]
             names = list(map(str, data.get("extractor_names", ())))
             return cls(list(map(Provenance.from_json, data["made_by"])), settings, videos, started_at, folders, names)
