@@ -414,8 +414,5 @@ def _describe_changes(counts: Mapping[str, int]) -> str:
     if counts["pruned"]:
         changes.append("pruned")
     text = ", ".join(f"{counts[change]} {change}" for change in changes)
-    note = (
-        "; `extract --prune` on their folder removes the outputs of missing videos, "
-        "unless their place cannot be read or an identical file has no outputs yet"
-    )
+    note = "; `extract --prune` on their folder removes the outputs of those that were deleted"
     return f"videos: {text}{note if counts['missing'] else ''}"
