@@ -25,7 +25,8 @@ def count_calls(folder: Path, num_jobs: int, environment: dict[str, str]) -> int
     extract = [*harness.VIDEO_FEATURES, "extract", "colour", data / "videos", "-o", data / str(num_jobs), "--quiet"]
     traces = [folder / f"{job}.trace" for job in range(num_jobs)]
     jobs = [subprocess.Popen([*STRACE, "-o", trace, *extract, "--device", "cpu"], env=environment) for trace in traces]
-    if any([job.wait() for job in jobs]):
+    statuses = [job.wait() for job in jobs]
+    if any(statuses):
         raise SystemExit("a job has failed")
     lines = (line for trace in traces for line in trace.read_text().splitlines())
     return sum(f'"{data}/' in line and "execve(" not in line for line in lines)
