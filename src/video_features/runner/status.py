@@ -166,9 +166,9 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     # The index settles most videos. The others are checked one by one, as a rerun would check them.
     is_finished = None if verify or run.source_fps is not None else _build_finished_check(sink, provenance)
     videos: list[ExpectedVideo] = []
-    output_names = set[str]()
+    output_names: list[str] = []
     for expected in group.iter_videos(index, is_finished):
-        output_names.update(output.name for output in expected.outputs)
+        output_names += (output.name for output in expected.outputs)
         if expected.is_settled:
             report.videos += 1
             report.done += 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -69,7 +70,7 @@ class RunGroup:
             is_finished: Is asked about the outputs that have a video's path. With True, the video is not located.
         """
         seen = set[Hashable]()
-        seen_outputs = set[tuple[int, str | None]]()  # their keys, with the video's ID
+        seen_outputs = defaultdict[str | None, set[int]](set)  # their keys, by the video's ID
         for run in self.runs:
             videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
             addresses = LocalAddresses(run.folders)
@@ -82,9 +83,9 @@ class RunGroup:
                 expected = expected or self._locate(video, run, index, seen)
                 if expected is None:
                     continue
-                keys = [(output.entry.key, video.id) for output in expected.outputs if output.entry.key]
-                if seen_outputs.isdisjoint(keys):
-                    seen_outputs.update(keys)
+                keys = [output.entry.key for output in expected.outputs if output.entry.key]
+                if seen_outputs[video.id].isdisjoint(keys):
+                    seen_outputs[video.id].update(keys)
                     yield expected
 
     def _locate(self, video: Video, run: RunMetadata, index: VideoIndex, seen: set[Hashable]) -> ExpectedVideo | None:
@@ -105,14 +106,15 @@ class RunGroup:
             return None
         return ExpectedVideo(video, run, saved_video, outputs)
 
-    def iter_unlogged_videos(self, index: VideoIndex, seen: set[str]) -> Iterator[ExpectedVideo]:
-        """If a list was streamed, yield the videos that have outputs of this model, but none of the names `seen`.
+    def iter_unlogged_videos(self, index: VideoIndex, names: Iterable[str]) -> Iterator[ExpectedVideo]:
+        """If a list was streamed, yield the videos that have outputs of this model, under none of these names.
 
         Ray's workers write outputs before the driver logs them, so an interrupted run leaves some without an outcome.
         """
         run = next((run for run in self.runs if run.videos is None), None)
         if run is None:
             return
+        seen = set(names)
         unseen = [position for position, output in enumerate(index.listing.outputs) if output.name not in seen]
         for saved_video in index.listing.list_videos(unseen):
             outputs = [
