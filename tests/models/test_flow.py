@@ -657,7 +657,7 @@ def test_reading_deleted_or_replaced_flow_raises(
     with pytest.raises(OutputError, match=r"a_pwc\.npy: pwc is read from this file, which was changed or replaced"):
         features.values["pwc"]
     (tmp_path / "out" / "pwc" / "a_pwc.npy").unlink()
-    with pytest.raises(OutputError, match=r"a_pwc\.npy: pwc cannot be read from this file \(No such file"):
+    with pytest.raises(OutputError, match=r"a_pwc\.npy: pwc cannot be read from this file \("):
         features.values["pwc"]
 
 

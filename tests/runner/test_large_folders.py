@@ -111,8 +111,8 @@ def test_rerun_and_status_open_no_output(folder, opened, restored):
 def test_rerun_takes_one_stat_per_output_file(folder, monkeypatch):
     calls = record_path_calls(monkeypatch, folder.out / "colour")
     folder.run()
-    files = [path for path in calls if "v07" in path]
-    assert sorted(files) == sorted(map(str, (folder.out / "colour").glob("v07*"))) and len(files) == 5
+    files = [Path(path) for path in calls if "v07" in path]
+    assert sorted(files) == sorted((folder.out / "colour").glob("v07*")) and len(files) == 5
 
 
 def test_shard_touches_only_its_own_files(folder, monkeypatch):
