@@ -29,7 +29,11 @@ class LocalStorage(Storage):
     def __init__(self, root: Path) -> None:
         self.root = root
         self._root = absolute_path(root)  # stays valid if the working directory changes
-        self._prefix = os.path.join(self._root, "")  # noqa: PTH118  # building a Path takes longer than a system call
+        self._prefix = os.path.join(self._root, "")  # noqa: PTH118
+
+    def _join(self, name: str) -> str:
+        """Building a Path takes longer than a system call. Windows' long paths accept only its own separator."""
+        return self._prefix + name.replace("/", os.sep)
 
     def local_path(self, name: str) -> Path:
         return self._root / name
@@ -83,7 +87,7 @@ class LocalStorage(Storage):
 
     def _stat_if_exists(self, name: str) -> os.stat_result | None:
         try:
-            return os.stat(self._prefix + name)  # noqa: PTH116
+            return os.stat(self._join(name))  # noqa: PTH116
         except OSError as error:
             if is_access_error(error):
                 raise OutputError(f"{self.location(name)}: cannot be read ({error.strerror})") from error
@@ -94,7 +98,7 @@ class LocalStorage(Storage):
             return file.read(-1 if end is None else end)
 
     def open(self, name: str) -> IO[bytes]:
-        return open(self._prefix + name, "rb")  # noqa: PTH123
+        return open(self._join(name), "rb")  # noqa: PTH123
 
     def temporary_path(self, name: str) -> Path:
         return temporary_path(self._root / name)

@@ -94,7 +94,7 @@ class OutputFolder:
             stat = self._remote_stats.get(self.path(name))
             return None if stat is None else f"{stat.size_bytes} {stat.version}"
         try:
-            status = os.stat(f"{self.local_path}/{name}")  # noqa: PTH116  # a Path takes longer than the system call
+            status = os.stat(self.local_path + os.sep + name)  # noqa: PTH116  # a Path is slower
         except OSError:  # the caller then reads the file, which reports the cause
             return None
         return f"{status.st_size} {status.st_ino} {status.st_mtime_ns} {status.st_ctime_ns}"

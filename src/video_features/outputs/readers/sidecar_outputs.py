@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -86,7 +87,7 @@ class SidecarOutput(CatalogedOutput):
         """Return `hash_file_states` of the files besides the sidecar, or None in object storage."""
         if self.folder.local_path is None:
             return None
-        prefix = f"{self.folder.local_path}/{self.entry.stem}"
+        prefix = self.folder.local_path + os.sep + self.entry.stem
         return hash_file_states([prefix + ending for ending in _list_endings(self.entry.kind, self.format.suffix)])
 
     def _has_same_sidecar(self) -> bool:
