@@ -18,10 +18,11 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from queue import Empty, SimpleQueue
+from queue import Empty
 from typing import Any
 
 from ..._utils.logs import PACKAGE, route_hub_logs
+from ..._utils.message_queue import MessageQueue
 
 LOG_HISTORY_SIZE = 1000  # how many recent log messages are checked for repeats
 
@@ -139,7 +140,7 @@ class WorkerChannel(_Sender):
 
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
-        self._inbox: SimpleQueue[bytes] = SimpleQueue()  # an empty frame marks the end
+        self._inbox: MessageQueue[bytes] = MessageQueue()  # an empty frame marks the end
         threading.Thread(target=self._read, name="channel", daemon=True).start()
 
     def forward_logs(self) -> None:

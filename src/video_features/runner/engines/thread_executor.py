@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
-from queue import Empty, SimpleQueue
+from queue import Empty
 
+from ..._utils.message_queue import MessageQueue
 from ..._utils.signals import set_stop_condition
 from ...errors import VideoFeaturesError
 from ...inputs.videos import Task
@@ -30,8 +31,8 @@ class ThreadExecutor:
         self._tasks: list[Task] = []  # in progress
         self._reading: Task | None = None
         self._thread: threading.Thread | None = None
-        self._submitted: SimpleQueue[Task | None] = SimpleQueue()  # None wakes the thread for shutdown
-        self._messages: SimpleQueue[WorkerMessage] = SimpleQueue()
+        self._submitted: MessageQueue[Task | None] = MessageQueue()  # None wakes the thread for shutdown
+        self._messages: MessageQueue[WorkerMessage] = MessageQueue()
         self._is_stopping = False
 
     def has_room(self) -> bool:

@@ -15,10 +15,11 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from queue import Empty, SimpleQueue
+from queue import Empty
 from typing import Any
 
 from ...._utils.logs import is_verbose, log_traceback
+from ...._utils.message_queue import MessageQueue
 from ....errors import VideoFeaturesError, escape_unprintable
 from ....inputs.videos import Task
 from ...video_processor import WorkerConfig
@@ -81,7 +82,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         self._has_any_started = False
         self._num_given_up = 0  # workers that are not replaced
         self._num_slots = 0  # how many workers fit on the cluster
-        self._results: SimpleQueue[CallResult] = SimpleQueue()
+        self._results: MessageQueue[CallResult] = MessageQueue()
         self._waiting: deque[Task] = deque()  # not assigned to a worker yet
         self._seconds_per_task = BUNDLE_SECONDS  # a moving average
         self._scaled_up_at = self._warned_at = float("-inf")
@@ -209,9 +210,9 @@ class RayExecutor(WorkerPool[WorkerHandle]):
 
     def _listen(self, seconds: float) -> None:
         with suppress(Empty):
-            self._handle(self._results.get(timeout=seconds) if seconds else self._results.get_nowait())
+            self._handle(self._results.get(timeout=seconds))
             while True:
-                self._handle(self._results.get_nowait())
+                self._handle(self._results.get(timeout=0))
 
     def _handle(self, result: CallResult) -> None:
         worker = result.worker
