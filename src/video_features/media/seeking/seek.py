@@ -166,8 +166,10 @@ def _find_parameter_set_changes(track: FileTrack[Any], parser: NalParser) -> lis
     with log_and_ignore(FFMPEG_ERRORS, log, "The scan of parameter sets ended early"), track.reopen() as reopened:
         handle, stream = reopened.container.handle, reopened.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek
-        for entry in [entry for entry in stream.index_entries if entry.is_keyframe]:
-            handle.seek(entry.timestamp, stream=stream)
+        # Before PyAV 18.1.1, an entry points into FFmpeg's index, which moves in memory when packets are read.
+        keyframes = [entry.timestamp for entry in stream.index_entries if entry.is_keyframe]
+        for timestamp in keyframes:
+            handle.seek(timestamp, stream=stream)
             for packet in islice(iter_packets(handle, stream), 1):
                 if packet.pts is not None and any(sets not in header for sets in parser.parameter_sets(packet)):
                     ticks.append(packet.pts)
