@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import errno
+import gc
 import hashlib
 import json
 import os
 import shutil
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
@@ -37,6 +39,7 @@ from video_features import (
     status,
 )
 from video_features.cli.main import cli
+from video_features.errors import WriteError
 from video_features.extraction import WithHead
 from video_features.inputs.videos import Task
 from video_features.media import fingerprint
@@ -169,10 +172,10 @@ def test_no_model_runs_for_known_content(destination: dict[str, str], embedded: 
 def test_video_that_gets_its_first_stem_back_is_not_missing() -> None:
     write(v__a=1)
     run()
-    for old, new in (("a.avi", "b.avi"), ("b.avi", "a.AVI")):
+    for old, new in (("a.avi", "b.avi"), ("b.avi", "a.mov")):
         Path("v", old).rename(Path("v", new))
         run()
-    assert listed() == {"v/a.AVI": 1}
+    assert listed() == {"v/a.mov": 1}
 
 
 def test_rows_of_a_table_get_the_new_path() -> None:
@@ -773,6 +776,43 @@ def test_prune_keeps_predictions_until_the_new_name_has_them(format: str, monkey
     assert load_features("out", video="a").predictions
     run(on_extraction=format, prune=True, show_pred=True)
     assert load_features("out", video="b").predictions and not open_index("out").former_outputs
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="lists the open files in /proc")
+def test_pruning_and_loading_leave_no_shard_open(tmp_path: Path) -> None:
+    """Windows could not remove it until the next garbage collection."""
+    write(v__a=1)
+    run(on_extraction="parquet")
+    Path("v/a.avi").rename("v/b.avi")
+    gc.disable()
+    try:
+        run(on_extraction="parquet", prune=True)
+        assert to_content(load_features("out", video="b").embeddings[0]) == 1
+        open_files = [os.path.realpath(link) for link in Path("/proc/self/fd").iterdir()]
+    finally:
+        gc.enable()
+    assert not [path for path in open_files if path.startswith(str(tmp_path))]
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_prune_fails_if_an_output_cannot_be_removed(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1)
+    run(on_extraction=format)
+    write(v__b=2)
+    run(on_extraction=format)
+    Path("v/a.avi").unlink()
+    unlink = Path.unlink
+
+    def unlink_unless_open(path: Path, missing_ok: bool = False) -> None:
+        if path.suffix in (".npy", ".parquet"):
+            raise PermissionError(errno.EACCES, "the file is being used by another process", str(path))
+        unlink(path, missing_ok)
+
+    with monkeypatch.context() as patch, pytest.raises(WriteError, match="cannot be removed"):
+        patch.setattr(Path, "unlink", unlink_unless_open)
+        run(on_extraction=format, prune=True)
+    run(on_extraction=format, prune=True)
+    assert listed() == {"v/b.avi": 2}
 
 
 def test_prune_keeps_the_old_name_if_the_copy_is_damaged() -> None:

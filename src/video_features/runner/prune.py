@@ -77,6 +77,10 @@ def _has_intact_replacements(removal: Removal) -> bool:
     except OutputError as error:
         log.warning("%s; keeping the outputs of %s", error, escape_unprintable(removal.source.path))
         return False
+    finally:
+        for output in removal.replacements:
+            if isinstance(output, DatasetOutput):
+                output.dataset.shards.close()  # Windows cannot remove an open file
     return True
 
 

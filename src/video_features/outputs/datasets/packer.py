@@ -89,11 +89,20 @@ class Packer:
     def drop(self, entries: Collection[ShardEntry]) -> None:
         """Remove videos from the dataset, unless they have been written again. Raises OutputError or WriteError."""
         self._finish_previous_call()
-        ids = {entry.id for entry in entries}
-        latest = (self._dataset.find(entry.name, self._feature) for entry in entries)
-        videos = [video for video in latest if video is not None and video.entry.id in ids]
+        videos = self._find_unchanged(entries)
         self._remove_stale(dropped={video.entry.name for video in videos})
         self._storage.remove(video.file for video in videos if not video.is_packed)
+        self._dataset.refresh()
+        kept = self._find_unchanged(entries)
+        if kept:
+            location = display_location(self._dataset.location(kept[0]))
+            raise WriteError(f"{location}: cannot be removed; check its permissions, and close programs that read it")
+
+    def _find_unchanged(self, entries: Collection[ShardEntry]) -> list[ShardVideo]:
+        """Return the videos of those entries that are still the latest under their names."""
+        ids = {entry.id for entry in entries}
+        latest = (self._dataset.find(entry.name, self._feature) for entry in entries)
+        return [video for video in latest if video is not None and video.entry.id in ids]
 
     def _finish_previous_call(self) -> None:
         """It may have been interrupted before its commit, or before it removed the shards that it replaced."""

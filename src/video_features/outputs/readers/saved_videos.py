@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from pathlib import Path
 
 from ...errors import MediaError, is_access_error
@@ -232,8 +232,8 @@ class _SourceLocator:
         self._sources = list(sources)
         self._saved_paths = {source.metadata.path for source in self._sources}
         self._fingerprints = fingerprints
-        self._is_folder = cache(os.path.isdir)
-        self._list_moved_folders = cache(self._find_moved_folders)
+        # A cached method would form a reference cycle, which keeps shards open until the next garbage collection.
+        self._list_moved_folders = cache(partial(_find_moved_folders, cache(os.path.isdir)))
 
     def locate_all(self) -> None:
         for source in self._sources:
@@ -297,25 +297,26 @@ class _SourceLocator:
             names[source.metadata.path].update(output.name for output in source.outputs)
         return names
 
-    def _find_moved_folders(self, folder: str, output_folder: str | None) -> list[Path]:
-        """Return where a folder may be if it moved with outputs that have no current relative path.
 
-        For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
-        """
-        if output_folder is None or self._is_folder(folder):
-            return []
-        parts = split_path(folder)
-        candidates = []
-        for parent in Path(output_folder).parents:
-            candidates.append(parent)
-            for start in range(len(parts)):
-                if self._is_folder(f"{parent}/{parts[start]}"):  # cached for all folders of an archive
-                    moved = parent.joinpath(*parts[start:])
-                    if self._is_folder(moved):
-                        candidates.append(moved)
-        if parts:
-            candidates.sort(key=lambda moved: moved.name != parts[-1])  # folders with the same name first
-        return candidates
+def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, output_folder: str | None) -> list[Path]:
+    """Return where a folder may be if it moved with outputs that have no current relative path.
+
+    For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
+    """
+    if output_folder is None or is_folder(folder):
+        return []
+    parts = split_path(folder)
+    candidates = []
+    for parent in Path(output_folder).parents:
+        candidates.append(parent)
+        for start in range(len(parts)):
+            if is_folder(f"{parent}/{parts[start]}"):  # cached for all folders of an archive
+                moved = parent.joinpath(*parts[start:])
+                if is_folder(moved):
+                    candidates.append(moved)
+    if parts:
+        candidates.sort(key=lambda moved: moved.name != parts[-1])  # folders with the same name first
+    return candidates
 
 
 def _exists(path: str) -> bool:
