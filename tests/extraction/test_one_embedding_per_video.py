@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
 
 from plugins import colour
 from support.media_files import write_audio, write_video
 from video_features import SettingsError, Video, extract, load_features, plan, search
+from video_features.cli.main import cli
 from video_features.models import registry
 from video_features.models.base import ClipModel
 from video_features.settings import ClipSettings, setting
@@ -138,6 +141,17 @@ def test_a_shared_total_applies_only_to_the_per_frame_models() -> None:
     frames, clips = extract(FRAMES, "colour,levels", source_fps=10, extraction_total=2, runtime="torch")
     assert (len(frames.features), len(clips.features)) == (2, 3)
     assert "extraction_total" not in clips.features.record["settings"]
+
+
+def test_the_suggested_total_works_beside_a_per_frame_model(tmp_path: Path) -> None:
+    video = write_video(tmp_path / "short.mp4", np.zeros((50, 16, 16, 3), np.uint8))  # 2 s
+    command = ["extract", "colour,levels", str(video), "-o", str(tmp_path / "out")]
+    failed = CliRunner().invoke(cli, command)
+    assert failed.exit_code == 1
+    (suggestion,) = set(re.findall(r"\((--\S*total \d+)\)", failed.output))
+    assert CliRunner().invoke(cli, [*command, *suggestion.split()]).exit_code == 0
+    assert len(load_features(tmp_path / "out", feature="levels")) == 1
+    assert len(load_features(tmp_path / "out", feature="colour")) == 50
 
 
 @pytest.mark.parametrize(

@@ -208,7 +208,8 @@ class FeaturePipeline:
         if too_short:
             drops_tail = self._provenance.settings.get("tail") == "drop"
             hint = f"; tail=pad (--tail pad) {sampler.padding_hint}" if drops_tail else ""
-            warn(f"too short for {self._name}: {too_short} of {total} segments{hint}{suggest_total(streams, sampler)}")
+            hint += suggest_total(self._name, streams, sampler)
+            warn(f"too short for {self._name}: {too_short} of {total} segments{hint}")
         too_late = total - len(counts)
         if too_late:
             warn(f"after the end of the {sampler.media_type}: {too_late} of {total} segments")

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
 
 import numpy as np
 
+from .._utils.hints import shell_quote
 from ..errors import MediaError, SettingsError
 from ..media import Frame
 from ..media.timeline.segments import Segment
@@ -353,12 +354,13 @@ def count_dropped_frames(streams: Sequence[Stream], sampler: Sampler, count: int
     return max(0, count - last_start - max(size, step))  # a gap between clips is intended
 
 
-def suggest_total(streams: Sequence[Stream], sampler: Sampler) -> str:
+def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> str:
     """Return the hint that names `extraction_total` for an input that is too short, if the feature supports it."""
     if not sampler.can_spread_clip or len(sampler.tracks) > 1:  # audio needs a fixed frame rate
         return ""
     total = max(stream.required_items() for stream in streams)
-    return f"; extraction_total={total} (--extraction-total {total}), in place of a frame rate, gives one clip"
+    option = shell_quote(f"--{name}.extraction-total")  # without the name, a per-frame model of the run would get it
+    return f"; extraction_total={total} ({option} {total}), in place of a frame rate, gives one clip"
 
 
 def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, count: int, where: str = "") -> None:
@@ -374,7 +376,7 @@ def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, 
     if count >= min_count(padded=True):
         hint = f"; tail=pad (--tail pad) {sampler.padding_hint}"
     if count:
-        hint += suggest_total(streams, sampler)
+        hint += suggest_total(feature, streams, sampler)
     if not where and sampler.segment != Segment():
         where = f" {sampler.segment.describe()}"
     raise MediaError(

@@ -65,7 +65,8 @@ class SavedRun:
             if output.stored_metadata is None:
                 raise OutputError(
                     f"{display_location(output.files[0])}: has no metadata that names its video, like all outputs of "
-                    "v-iashin/video_features; extract the video again with `extract --overwrite`"
+                    "v-iashin/video_features; extract the video again with `extract --overwrite`, or move the file "
+                    "out of the folder if it is not an output"
                 )
         self.by_label = {label: feature_set.videos for label, feature_set in index.select().items()}
         if not self.by_label:
