@@ -49,6 +49,8 @@ def test_lower_layers_import_libraries_lazily() -> None:
     modules = ", ".join(f"video_features.{module}" for module in LIGHT.split(", "))
     code = f"import sys, {modules}; print(*sys.modules)"  # without click, which imports more
     packages = set(subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout.split())
+    code = "import sys, filelock; print(*sys.modules)"  # older versions import asyncio
+    packages -= set(subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout.split())
     assert {"video_features.media", "numpy"} <= packages and not packages & {*HEAVY, *RARE}
 
 

@@ -119,14 +119,14 @@ def test_what_is_asked_for_is_taken(path: str, pattern: str | None, expected: st
     assert scan(path, pattern) == [expected]
 
 
-@pytest.mark.parametrize(("pattern", "recursive"), [(None, True), (None, False), ("*ts", True)])
+@pytest.mark.parametrize(("pattern", "recursive"), [(None, True), (None, False), ("*[tT][sS]", True)])
 def test_source_code_is_no_video(pattern: str | None, recursive: bool) -> None:
     write("v/00000.MTS", bytes(4) + TRANSPORT_STREAM)
     write("v/a.ts", TRANSPORT_STREAM)
     write("v/vite.config.mts", b"export default {};\n")
     write("v/de.ts", "<TS>Größe</TS>".encode("utf-16"))
     write("v/go.mod", b"module example.org/a\n")
-    assert scan(pattern=pattern, recursive=recursive) == (["a.ts"] if pattern else ["00000.MTS", "a.ts"])
+    assert scan(pattern=pattern, recursive=recursive) == ["00000.MTS", "a.ts"]
 
 
 def test_object_storage_is_filtered_by_name() -> None:

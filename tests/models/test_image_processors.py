@@ -37,13 +37,13 @@ def random_image(size: tuple[int, int]) -> Any:
 
 def convert(processor: Any) -> Any:
     description = json.loads(json.dumps(describe_image_processor(processor)))
-    return build_processor_transform(description, lambda: pytest.fail(description))
+    return build_processor_transform(description, lambda: pytest.fail(str(description)))
 
 
 @pytest.mark.parametrize("name", PROCESSORS)
 def test_processor_is_reproduced_bit_for_bit(name: str) -> None:
-    if name == "deit" and is_older("torch", "2.7"):
-        pytest.skip("with PyTorch 2.6, this processor itself gives other values for large images")
+    if name in ("deit", "mobilevit") and is_older("torch", "2.7"):
+        pytest.skip("with PyTorch 2.6, this processor itself resizes to other values")
     class_name, options = PROCESSORS[name]
     processor = getattr(transformers, class_name)(**options)
     transform = convert(processor)

@@ -6,6 +6,8 @@ import builtins
 import errno
 import io
 import os
+import pathlib
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -84,4 +86,8 @@ def record_path_calls(patch: pytest.MonkeyPatch, folder: Path) -> list[str]:
     names = ("stat", "lstat", "open", "scandir", "listdir", "mkdir", "link", "unlink", "replace", "rename", "utime")
     for module, name in ((builtins, "open"), (io, "open"), *((os, name) for name in names)):
         patch.setattr(module, name, wrap(getattr(module, name)))
+    if sys.version_info < (3, 11):  # see CALLS
+        for name in names:
+            function = getattr(io if name == "open" else os, name)
+            patch.setattr(pathlib._NormalAccessor, name, staticmethod(function), raising=False)
     return paths
