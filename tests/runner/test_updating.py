@@ -794,10 +794,13 @@ def test_pruning_and_loading_leave_no_shard_open(tmp_path: Path) -> None:
     assert not [path for path in open_files if path.startswith(str(tmp_path))]
 
 
-@pytest.mark.parametrize("format", ["numpy", "parquet"])
-def test_prune_fails_if_an_output_cannot_be_removed(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("format", "shares_a_shard"), [("numpy", False), ("parquet", False), ("parquet", True)])
+def test_prune_fails_if_an_output_cannot_be_removed(
+    format: str, shares_a_shard: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     write(v__a=1)
-    run(on_extraction=format)
+    if not shares_a_shard:
+        run(on_extraction=format)
     write(v__b=2)
     run(on_extraction=format)
     Path("v/a.avi").unlink()
@@ -813,6 +816,7 @@ def test_prune_fails_if_an_output_cannot_be_removed(format: str, monkeypatch: py
         run(on_extraction=format, prune=True)
     run(on_extraction=format, prune=True)
     assert listed() == {"v/b.avi": 2}
+    assert len(list(Path("out").rglob("*.parquet"))) == (1 if format == "parquet" else 0)
 
 
 def test_prune_keeps_the_old_name_if_the_copy_is_damaged() -> None:

@@ -93,9 +93,9 @@ class Packer:
         self._remove_stale(dropped={video.entry.name for video in videos})
         self._storage.remove(video.file for video in videos if not video.is_packed)
         self._dataset.refresh()
-        kept = self._find_unchanged(entries)
-        if kept:
-            location = display_location(self._dataset.location(kept[0]))
+        remaining = [*self._shards.list_replaced(), *(video.file for video in self._find_unchanged(entries))]
+        if remaining:
+            location = display_location(self._storage.location(remaining[0]))
             raise WriteError(f"{location}: cannot be removed; check its permissions, and close programs that read it")
 
     def _find_unchanged(self, entries: Collection[ShardEntry]) -> list[ShardVideo]:
