@@ -146,8 +146,7 @@ def test_path_traversal_is_rejected(address: str, run: Path) -> None:
     secret = run.parent / "secret.txt"
     secret.write_text("a secret")
     host = urlsplit(address).netloc
-    ups = ["..", "%2e%2e", "..%2f..", "%252e%252e", "..%5c", "....//", "..;", "%c0%ae%c0%ae", "..%ff"]
-    ups.append(".%01." if is_older("starlette", "1.0") else ".%00.")  # which answered a null byte with 500
+    ups = ("..", "%2e%2e", "..%2f..", "%252e%252e", "..%5c", "....//", "..;", "%c0%ae%c0%ae", ".%00.", "..%ff")
     starts = ("", "static", "media", "frames", "strips", "figures", "api", "media/1", "static/style.css", "flow")
     ends = ("secret.txt", "out/../secret.txt", quote(str(secret)), quote(str(secret), safe=""), f"/{secret}")
     connection = http.client.HTTPConnection(host, timeout=60)
@@ -158,7 +157,11 @@ def test_path_traversal_is_rejected(address: str, run: Path) -> None:
         connection.endheaders()
         answer = connection.getresponse()
         content = answer.read()
-        assert answer.status in (400, 404, 405) and b"a secret" not in content, (start, up, depth, end)
+        refusals = [400, 404, 405]
+        if "%00" in up and is_older("starlette", "1.0"):  # which fails on a null byte, and drops the connection
+            refusals.append(500)
+            connection.close()
+        assert answer.status in refusals and b"a secret" not in content, (start, up, depth, end)
         count += 1
     assert count == 1000
 

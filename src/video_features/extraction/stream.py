@@ -360,7 +360,7 @@ def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> str
         return ""
     total = max(stream.required_items() for stream in streams)
     option = shell_quote(f"--{name}.extraction-total")  # without the name, a per-frame model of the run would get it
-    return f"; extraction_total={total} ({option} {total}), in place of a frame rate, gives one clip"
+    return f"; extraction_total={total} for {name} ({option} {total}), in place of a frame rate, gives one clip"
 
 
 def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, count: int, where: str = "") -> None:
