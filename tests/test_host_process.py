@@ -93,6 +93,22 @@ if __name__ == "__main__":
         with multiprocessing.get_context("fork").Pool(1) as pool:
             assert pool.apply(get_runtime_of_compiled).startswith("torch "), "the parent's compiler was used"
 """
+REPLACED_CHECKPOINT = """
+import multiprocessing, timm
+
+if __name__ == "__main__":
+    with multiprocessing.get_context("spawn").Pool(1) as pool:  # joblib keeps its workers like this
+        results = []
+        for epoch in range(2):
+            model = timm.create_model("test_efficientnet")
+            model.bn2.bias.data.fill_(epoch + 1)
+            torch.save(model.state_dict(), sys.argv[1])
+            extractor = load("torch")
+            results.append(extractor.extract(FRAMES, source_fps=1).embeddings)
+            in_worker = pool.apply(extractor.extract, [FRAMES], {"source_fps": 1}).embeddings
+            np.testing.assert_allclose(in_worker, results[-1], atol=1e-4)
+    assert np.abs(results[1] - results[0]).max() > 0.1
+"""
 GLOBAL_STATE = """
 import logging, os, random, signal, warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -161,6 +177,11 @@ def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_pat
     if choice == "auto":
         pytest.importorskip("openvino")
     run_script(tmp_path, WORKERS, weights, choice)
+
+
+@pytest.mark.slow
+def test_worker_loads_a_checkpoint_that_was_replaced(tmp_path: Path) -> None:
+    run_script(tmp_path, REPLACED_CHECKPOINT, tmp_path / "latest.pth")
 
 
 @pytest.mark.slow

@@ -139,7 +139,7 @@ def text_encoder(monkeypatch: pytest.MonkeyPatch) -> None:
         def describe_truncation(self, texts: list[str]) -> None:
             return None
 
-    monkeypatch.setattr("video_features.analysis.search.queries._text_encoder", lambda feature, settings: Embedder())
+    monkeypatch.setattr("video_features.analysis.search.queries._text_encoder", lambda key: Embedder())
     monkeypatch.setattr(
         "video_features.analysis.search.queries.supports_text_search", lambda saved: saved.output.feature == "clip"
     )

@@ -99,6 +99,7 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
 def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extractor:
     """Return a copy of the extractor with its models on the device of `run`, by default the best one available."""
     run = run or RunSettings()
+    obtain_weights([extractor], run, {})
     restore = partial(restore_extractor, extractor.feature, _pickle_settings(extractor, run))
     load = partial(_load_models, run=run)
     return load(extractor.with_loader(Loader(restore, load)))
@@ -206,13 +207,17 @@ def _resolve_existing(path: Path) -> Path:
 
 
 def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
-    """Pickle plain values: a family's settings class may be created at run time."""
+    """Pickle plain values: a family's settings class may be created at run time.
+
+    The hashes of the weights are not read back. They keep a worker from reusing the model of a replaced checkpoint.
+    """
     values = {}
     extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
     for item in extractors:
         settings = item.requested_settings or item.settings
         values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
-    return pickle.dumps((extractor.name, values, run.device, run.show_pred))
+    hashes = [extractor.get_runner(stream).local_weights.sha256 for stream in extractor.all_streams()]
+    return pickle.dumps((extractor.name, values, run.device, run.show_pred, hashes))
 
 
 def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
@@ -230,7 +235,7 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
 
 
 def _rebuild(feature: str, pickled_settings: bytes) -> Extractor:
-    extractor_name, values, device, show_pred = pickle.loads(pickled_settings)
+    extractor_name, values, device, show_pred, *_ = pickle.loads(pickled_settings)  # legacy ones lack the hashes
     features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
     extractor = build_extractors(features, predict=show_pred)[0].changed(name=extractor_name)
     restore = partial(restore_extractor, feature, pickled_settings)

@@ -319,3 +319,21 @@ def test_mistakes_are_explained(arguments: dict[str, Any], message: str) -> None
 def test_a_folder_of_videos_is_not_an_index(model: tuple[Path, Any]) -> None:
     with pytest.raises(OutputError, match="first run `video-features extract siglip"):
         search(model[0] / "videos", "rain")
+
+
+def test_checkpoint_that_is_trained_further_replaces_the_cached_model(model: tuple[Path, Any], tmp_path: Path) -> None:
+    """As in a notebook: save the model to the same folder, extract again, and search again."""
+    shutil.copytree(model[0] / "videos", "videos")
+    siglip = save_siglip(tmp_path / "tuned", bias=-1)
+    tokenizer = transformers.AutoTokenizer.from_pretrained("tuned")
+    tokens = tokenizer(["a dog jumps"], padding="max_length", max_length=20, return_tensors="pt")["input_ids"]
+    for epoch in ("first", "second"):
+        siglip.text_model.head.weight.data.neg_()
+        siglip.vision_model.post_layernorm.weight.data.neg_()
+        siglip.save_pretrained("tuned")
+        index(tmp_path, "tuned", epoch)
+        saved = torch.from_numpy(np.concatenate([features.embeddings for features in iter_features(epoch)]))
+        with torch.inference_mode():
+            best = torch.cosine_similarity(saved, siglip.text_model(tokens).pooler_output).max().item()
+        assert search(epoch, "a dog jumps", min_probability=0)[0].score == pytest.approx(best, abs=1e-5)
+        assert search(epoch, image="cyan.png")[0].score == pytest.approx(1, abs=1e-3)

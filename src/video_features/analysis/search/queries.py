@@ -12,7 +12,7 @@ import math
 import tempfile
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path, PurePath
 from typing import IO, TYPE_CHECKING, Any
@@ -64,6 +64,28 @@ MAX_QUERY_PIXELS = 50_000_000
 UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"
 # Replaces the reader's advice, which names options of `extract`.
 IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
+
+
+@dataclass(frozen=True)
+class _ModelKey:
+    """Identifies the model of an output in the caches of loaded models.
+
+    Attributes:
+        settings: As JSON, to be hashable.
+        fingerprint: Covers the weights, because a path or name in `settings` may later refer to another checkpoint.
+    """
+
+    feature: str
+    settings: str
+    fingerprint: str
+
+    @classmethod
+    def from_output(cls, saved: CatalogFeatures, settings: dict[str, Any] | None = None) -> _ModelKey:
+        """Use the output's own settings unless others are given."""
+        if settings is None:
+            settings = _model_settings(saved)
+        fingerprint = saved.metadata.provenance.get_fingerprint() if saved.metadata else ""
+        return cls(saved.output.feature, json.dumps(settings), fingerprint)
 
 
 def check_outputs(items: CatalogItems) -> None:
@@ -158,7 +180,7 @@ def check_query_vector(saved: CatalogFeatures, vector: Vectors) -> None:
 
 def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float] | None:
     """Return the function from a text's cosine similarity to its probability of matching, if the model has one."""
-    calibration = _text_encoder(saved.output.feature, json.dumps(_model_settings(saved))).calibration
+    calibration = _text_encoder(_ModelKey.from_output(saved)).calibration
     if calibration is None or calibration.bias is None or not calibration.is_cosine:
         return None
     scale, bias = calibration.scale, calibration.bias
@@ -168,7 +190,7 @@ def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float
 def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
     from .text_embeddings import TEXT_BATCH_SIZE
 
-    encode = _text_encoder(saved.output.feature, json.dumps(_model_settings(saved)))
+    encode = _text_encoder(_ModelKey.from_output(saved))
     _warn_if_weights_changed(saved)
     starts = range(0, len(texts), TEXT_BATCH_SIZE)
     return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
@@ -176,7 +198,7 @@ def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
 
 def describe_truncation(saved: CatalogFeatures, text: str) -> str | None:
     """Return the warning that `embed_text_queries` logs if a text is too long."""
-    return _text_encoder(saved.output.feature, json.dumps(_model_settings(saved))).describe_truncation([text])
+    return _text_encoder(_ModelKey.from_output(saved)).describe_truncation([text])
 
 
 def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
@@ -190,7 +212,7 @@ def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) 
     feature = saved.output.feature
     parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=feature)
     frame, warnings = _read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
-    extractor = _get_loaded_extractor(feature, json.dumps(settings))
+    extractor = _get_loaded_extractor(_ModelKey.from_output(saved, settings))
     _warn_if_weights_changed(saved)
     try:
         features = extractor.extract(frame[None], source_fps=1)
@@ -237,7 +259,7 @@ def _embed_moment(index: OutputIndex, saved: CatalogFeatures, video: Video) -> V
         raise MissingInputError(
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
         )
-    extractor = _get_loaded_extractor(saved.output.feature, json.dumps(_model_settings(saved)))
+    extractor = _get_loaded_extractor(_ModelKey.from_output(saved))
     _warn_if_weights_changed(saved)
     return embed_span_query([extractor.extract(video)], 0, math.inf)
 
@@ -254,7 +276,7 @@ def _warn_if_weights_changed(saved: CatalogFeatures) -> None:
     recorded = saved.metadata.provenance.weights if saved.metadata else {}
     if not recorded:
         return
-    extractor = _get_unloaded_extractor(saved.output.feature, json.dumps(_model_settings(saved)))
+    extractor = _get_unloaded_extractor(_ModelKey.from_output(saved))
     stream = extractor.streams[0]
     if stream.key in recorded and recorded[stream.key].sha256 != extractor.get_runner(stream).local_weights.sha256:
         message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
@@ -267,24 +289,24 @@ def _build_extractor(feature: str, settings: dict[str, Any]) -> Extractor:
     return build_extractor(feature, settings)
 
 
-# The last model of each kind stays loaded. The settings are passed as JSON to be hashable.
+# The last model of each kind stays loaded.
 @lru_cache(maxsize=1)
-def _get_unloaded_extractor(feature: str, settings: str) -> Extractor:
-    return _build_extractor(feature, json.loads(settings))
+def _get_unloaded_extractor(key: _ModelKey) -> Extractor:
+    return _build_extractor(key.feature, json.loads(key.settings))
 
 
 @lru_cache(maxsize=1)
-def _text_encoder(feature: str, settings: str) -> TextEmbedder:
+def _text_encoder(key: _ModelKey) -> TextEmbedder:
     from .text_embeddings import TextEmbedder
 
-    return TextEmbedder(_get_unloaded_extractor(feature, settings))
+    return TextEmbedder(_get_unloaded_extractor(key))
 
 
 @lru_cache(maxsize=1)
-def _get_loaded_extractor(feature: str, settings: str) -> Extractor:
+def _get_loaded_extractor(key: _ModelKey) -> Extractor:
     from ...models.loading import load_extractor
 
-    return load_extractor(_build_extractor(feature, json.loads(settings)))
+    return load_extractor(_build_extractor(key.feature, json.loads(key.settings)))
 
 
 def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) -> tuple[RGB, list[str]]:
