@@ -27,8 +27,9 @@ import video_features
 
 FRAMES = np.random.default_rng(0).integers(0, 256, (3, 48, 64, 3), np.uint8)
 
-def load(runtime):
-    return video_features.load("timm", model="test_efficientnet", weights=sys.argv[1], runtime=runtime, device="cpu")
+def load(runtime, **settings):
+    settings |= {"model": "test_efficientnet", "weights": sys.argv[1], "runtime": runtime, "device": "cpu"}
+    return video_features.load("timm", **settings)
 """
 WORKERS = """
 import multiprocessing, os
@@ -93,8 +94,8 @@ if __name__ == "__main__":
         with multiprocessing.get_context("fork").Pool(1) as pool:
             assert pool.apply(get_runtime_of_compiled).startswith("torch "), "the parent's compiler was used"
 """
-REPLACED_CHECKPOINT = """
-import multiprocessing, timm
+REPLACED_FILES = """
+import multiprocessing, pathlib, timm
 
 if __name__ == "__main__":
     with multiprocessing.get_context("spawn").Pool(1) as pool:  # joblib keeps its workers like this
@@ -107,7 +108,12 @@ if __name__ == "__main__":
             results.append(extractor.extract(FRAMES, source_fps=1).embeddings)
             in_worker = pool.apply(extractor.extract, [FRAMES], {"source_fps": 1}).embeddings
             np.testing.assert_allclose(in_worker, results[-1], atol=1e-4)
-    assert np.abs(results[1] - results[0]).max() > 0.1
+        assert np.abs(results[1] - results[0]).max() > 0.1
+
+        for start in (0, 2):
+            pathlib.Path("parts.csv").write_text(f"path,start_seconds,end_seconds\\nbikes.mp4,{start},{start + 1}")
+            extractor = load("torch", segments="parts.csv", extraction_fps=1)
+            assert pool.apply(extractor.extract, [sys.argv[2]]).start_seconds.tolist() == [start]
 """
 GLOBAL_STATE = """
 import logging, os, random, signal, warnings
@@ -180,8 +186,8 @@ def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_pat
 
 
 @pytest.mark.slow
-def test_worker_loads_a_checkpoint_that_was_replaced(tmp_path: Path) -> None:
-    run_script(tmp_path, REPLACED_CHECKPOINT, tmp_path / "latest.pth")
+def test_worker_loads_a_replaced_checkpoint_and_segment_table(tmp_path: Path, bikes: Path) -> None:
+    run_script(tmp_path, REPLACED_FILES, tmp_path / "latest.pth", bikes)
 
 
 @pytest.mark.slow

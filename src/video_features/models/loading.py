@@ -209,15 +209,15 @@ def _resolve_existing(path: Path) -> Path:
 def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
     """Pickle plain values: a family's settings class may be created at run time.
 
-    The hashes of the weights are not read back. They keep a worker from reusing the model of a replaced checkpoint.
+    The fingerprint is not read back. It keeps a worker from reusing an extractor whose files have been replaced.
     """
     values = {}
     extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
     for item in extractors:
         settings = item.requested_settings or item.settings
         values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
-    hashes = [extractor.get_runner(stream).local_weights.sha256 for stream in extractor.all_streams()]
-    return pickle.dumps((extractor.name, values, run.device, run.show_pred, hashes))
+    fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
+    return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint))
 
 
 def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
@@ -235,7 +235,7 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
 
 
 def _rebuild(feature: str, pickled_settings: bytes) -> Extractor:
-    extractor_name, values, device, show_pred, *_ = pickle.loads(pickled_settings)  # legacy ones lack the hashes
+    extractor_name, values, device, show_pred, *_ = pickle.loads(pickled_settings)  # legacy: no fingerprint
     features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
     extractor = build_extractors(features, predict=show_pred)[0].changed(name=extractor_name)
     restore = partial(restore_extractor, feature, pickled_settings)
