@@ -303,7 +303,7 @@ def test_query_image_honors_exif_orientation(run: Path, tmp_path: Path, monkeypa
             shapes.append(frames.shape)
             return Features({"clip": np.ones((1, 4), np.float32)}, np.zeros(1), np.ones(1), 1)
 
-    monkeypatch.setattr(queries, "_get_loaded_extractor", lambda feature, settings: FakeExtractor())
+    monkeypatch.setattr(queries, "_get_loaded_extractor", lambda key: FakeExtractor())
     turned = Image.Exif()
     turned[0x0112] = 6
     file = io.BytesIO()
