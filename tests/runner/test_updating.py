@@ -132,6 +132,10 @@ def listed(folder: str = "out") -> dict[str, int]:
     }
 
 
+def list_open_files() -> list[str]:
+    return [os.path.realpath(link) for link in Path("/proc/self/fd").iterdir()]
+
+
 def command(line: str) -> Result:
     return CliRunner().invoke(cli, line.split())
 
@@ -788,10 +792,37 @@ def test_pruning_and_loading_leave_no_shard_open(tmp_path: Path) -> None:
     try:
         run(on_extraction="parquet", prune=True)
         assert to_content(load_features("out", video="b").embeddings[0]) == 1
-        open_files = [os.path.realpath(link) for link in Path("/proc/self/fd").iterdir()]
+        open_files = list_open_files()
     finally:
         gc.enable()
     assert not [path for path in open_files if path.startswith(str(tmp_path))]
+
+
+@pytest.mark.parametrize("format", ["parquet", "hdf5", "safetensors", "webdataset"])
+@pytest.mark.parametrize("setting", ["prune", "overwrite"])
+def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
+    format: str, setting: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(v__a=1, v__b=2)
+    run(on_extraction=format)
+    [shard] = Path("out/colour").glob("colour-00000-*")
+    index = open_index("out")
+    assert to_content(index.load(index.videos[0]).embeddings[0]) == 1
+    Path("v/a.avi").unlink()
+    if setting == "overwrite":
+        write(v__a=3)
+    unlink = Path.unlink
+
+    def unlink_like_windows(path: Path, missing_ok: bool = False) -> None:
+        if os.path.realpath(path) in list_open_files():
+            raise PermissionError(errno.EACCES, "the file is being used by another process", str(path))
+        unlink(path, missing_ok)
+
+    if sys.platform == "linux":
+        monkeypatch.setattr(Path, "unlink", unlink_like_windows)
+    run(on_extraction=format, **{setting: True})
+    assert not shard.exists()
+    assert to_content(index.load(index.videos[1]).embeddings[0]) == 2
 
 
 @pytest.mark.parametrize(("format", "shares_a_shard"), [("numpy", False), ("parquet", False), ("parquet", True)])

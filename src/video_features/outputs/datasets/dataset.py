@@ -17,7 +17,7 @@ from functools import cached_property, partial
 from posixpath import basename
 from tarfile import TarError
 from tokenize import TokenError
-from typing import Any
+from typing import Any, ClassVar
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception, is_access_error
 from ...results import Features
@@ -229,6 +229,8 @@ class ShardedDataset:
 class ShardFiles:
     """The shards in `folder`, which is relative to the root of `storage`."""
 
+    _instances: ClassVar[weakref.WeakValueDictionary[int, ShardFiles]] = weakref.WeakValueDictionary()  # by `id`
+
     def __init__(self, storage: Storage, folder: str, format: DatasetFormat) -> None:
         self._storage = storage
         self._prefix = f"{folder}/" if folder else ""
@@ -245,6 +247,7 @@ class ShardFiles:
         self.lookup_lock = threading.Lock()
         self.verify_lock = threading.Lock()
         self.damaged: dict[str, DamagedError] = {}
+        self._instances[id(self)] = self
 
     def __reduce__(self) -> Any:
         return type(self), (self._storage, self._folder, self._format)  # another process reads the indexes again
@@ -355,7 +358,7 @@ class ShardFiles:
             except (VideoFeaturesError, FileNotFoundError):
                 raise
             except Exception as error:  # each library raises its own types
-                self.close()  # the error may be kept for long, and Windows cannot set aside an open file
+                _close_readers(self._readers)  # the error may be kept for long, while another process repairs the file
                 cause = f"features cannot be read ({entry.key}: {format_exception(error)})"
                 if _is_corruption(error):
                     raise DamagedError.at(location, cause) from error
@@ -378,8 +381,27 @@ class ShardFiles:
         self._readers[file] = reader
         return reader
 
+    def remove(self, file: str) -> None:
+        self._close_in_all_instances(file)
+        self._storage.remove([file])
+
+    def set_aside(self, file: str) -> None:
+        """Rename a damaged shard, so that it is ignored."""
+        self._close_in_all_instances(file)
+        self._storage.add_suffix(file, DAMAGED_SUFFIX)
+
+    @classmethod
+    def _close_in_all_instances(cls, file: str) -> None:
+        """Windows cannot remove or rename an open file. Shard names are unique, whatever an instance's root is."""
+        for reference in cls._instances.valuerefs():  # a copy, since other threads may add instances
+            shards = reference()
+            if shards is not None and basename(file) in map(basename, list(shards._readers)):
+                shards.close()
+
     def close(self) -> None:
-        _close_readers(self._readers)
+        """Close the open shards. The next read opens its shard again."""
+        with self._read_lock:
+            _close_readers(self._readers)
 
 
 def _close_readers(readers: dict[str, ShardReader]) -> None:

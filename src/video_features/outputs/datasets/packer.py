@@ -20,7 +20,7 @@ from ...storage.locations import display_location
 from ..base import Sink
 from ..formats import UNPACKED_FORMAT, VideoArrays
 from ..provenance import Provenance
-from .dataset import DAMAGED_SUFFIX, ShardedDataset, ShardVideo, open_shard
+from .dataset import ShardedDataset, ShardVideo, open_shard
 from .dataset_sink import DatasetSink
 from .shard_index import ShardEntry, ShardIndex
 
@@ -76,7 +76,7 @@ class Packer:
         """
         self._finish_previous_call()
         for file in self._shards.damaged:
-            self._storage.add_suffix(file, DAMAGED_SUFFIX)
+            self._shards.set_aside(file)
         count = 0
         for group in self._group_into_shards(everything=everything):
             self._write_shard([item.video for item in group], sum(item.stat.size_bytes for item in group))
@@ -108,7 +108,8 @@ class Packer:
         """It may have been interrupted before its commit, or before it removed the shards that it replaced."""
         self._shards.refresh()
         self._commit()
-        self._storage.remove(self._shards.list_replaced())
+        for file in self._shards.list_replaced():
+            self._shards.remove(file)
 
     def _iter_unpacked(self) -> Iterator[_UnpackedVideo]:
         """Yield the unpacked videos, then remove the files of those that an interrupted call already packed."""
@@ -220,10 +221,10 @@ class Packer:
         for file, kept in self._find_stale_shards(outdated, dropped).items():
             try:
                 self._rewrite(file, kept)
-                self._storage.remove([file])
+                self._shards.remove(file)
             except DamagedError:  # in a video that was not recomputed
                 self._rewrite(file, list(filter(self._is_readable, kept)))
-                self._storage.add_suffix(file, DAMAGED_SUFFIX)
+                self._shards.set_aside(file)
             self._shards.refresh()
 
     def _rewrite(self, file: str, kept: Sequence[ShardVideo]) -> None:
@@ -232,7 +233,6 @@ class Packer:
             self._write_shard(kept, sum(video.entry.max_bytes for video in kept), replaces=[file])
         else:
             self._commit(without=file)
-        self._shards.close()
 
     def _is_readable(self, video: ShardVideo) -> bool:
         try:
