@@ -43,6 +43,7 @@ from video_features.errors import WriteError
 from video_features.extraction import WithHead
 from video_features.inputs.videos import Task
 from video_features.media import fingerprint
+from video_features.outputs.datasets import dataset
 from video_features.viewer.catalog import Catalog
 
 DESTINATIONS = ["numpy", "parquet", "lance", "numpy in object storage"]
@@ -823,6 +824,27 @@ def test_a_reader_in_the_same_process_does_not_keep_a_shard_from_being_removed(
     run(on_extraction=format, **{setting: True})
     assert not shard.exists()
     assert to_content(index.load(index.videos[1]).embeddings[0]) == 2
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot remove an open file")
+@pytest.mark.parametrize("format", ["parquet", "hdf5", "lance"])
+def test_a_shard_that_is_replaced_during_a_read_is_not_damaged(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1, v__b=2)
+    run(on_extraction=format)
+    index = open_index("out")
+    [_, video] = index.videos
+    Path("v/a.avi").unlink()
+    open_shard = dataset.open_shard
+
+    def open_and_prune(*arguments: Any) -> Any:
+        monkeypatch.setattr(dataset, "open_shard", open_shard)
+        reader = open_shard(*arguments)
+        run(on_extraction=format, prune=True)
+        return reader
+
+    monkeypatch.setattr(dataset, "open_shard", open_and_prune)
+    assert to_content(index.load(video).embeddings[0]) == 2
+    assert listed() == {"v/b.avi": 2}
 
 
 @pytest.mark.parametrize(("format", "shares_a_shard"), [("numpy", False), ("parquet", False), ("parquet", True)])

@@ -359,6 +359,8 @@ class ShardFiles:
                 raise
             except Exception as error:  # each library raises its own types
                 _close_readers(self._readers)  # the error may be kept for long, while another process repairs the file
+                if video.is_packed and basename(video.file) not in self._storage.list_folder(self._folder):
+                    raise FileNotFoundError(video.file) from error  # replaced after it was opened
                 cause = f"features cannot be read ({entry.key}: {format_exception(error)})"
                 if _is_corruption(error):
                     raise DamagedError.at(location, cause) from error
