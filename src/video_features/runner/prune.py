@@ -80,7 +80,7 @@ def _has_intact_replacements(removal: Removal) -> bool:
     finally:
         for output in removal.replacements:
             if isinstance(output, DatasetOutput):
-                output.dataset.shards.close()  # Windows cannot remove an open file
+                output.dataset.shards.close()  # on Windows, another job could not replace it after this run
     return True
 
 
