@@ -3,8 +3,10 @@
 import errno
 import re
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Literal
+
+from .messages import AnyHint, Message, Setting, to_message
 
 MAX_MESSAGE_CHARACTERS = 300  # of another library's error
 MAX_REPR_CHARACTERS = 100
@@ -16,10 +18,23 @@ Fault = Literal["", "video", "storage", "model"]
 
 
 class VideoFeaturesError(Exception):
-    """Base class of this package's errors. The message needs no traceback, and has its URLs redacted."""
+    """Base class of this package's errors. The message needs no traceback, and has its URLs redacted.
 
-    def __init__(self, *given: object) -> None:
-        super().__init__(*(redact_urls(arg) if isinstance(arg, str) else arg for arg in given))
+    Args:
+        *given: The cause: plain text, or a `Message` if it names a setting.
+        hints: The next steps, which `str(error)` includes.
+    """
+
+    def __init__(self, *given: object, hints: Iterable[AnyHint] = ()) -> None:
+        if hints:
+            given = (to_message(given[0], hints=hints), *given[1:])
+        super().__init__(*map(_redact_argument, given))
+
+
+def _redact_argument(argument: object) -> object:
+    if isinstance(argument, Message):
+        return argument.map_text(redact_urls)
+    return redact_urls(argument) if isinstance(argument, str) else argument
 
 
 class SettingsError(VideoFeaturesError, ValueError):
@@ -74,9 +89,9 @@ class WriteError(OutputError):
     """Writing outputs failed, for example because the disk is full."""
 
 
-def missing_extra_message(subject: str, extra: str) -> str:
+def missing_extra_message(subject: str | Setting, extra: str) -> str:
     """Return the message for something that needs an optional dependency."""
-    return f'{subject} needs an extra: pip install "video_features[{extra}]"'
+    return Message('{} needs an extra: pip install "video_features[{}]"', subject, extra)
 
 
 def missing_dependency_error(feature: str, error: ImportError) -> SettingsError:
@@ -124,13 +139,27 @@ def format_exception(error: BaseException) -> str:
     return f"{type(error).__name__}: {one_line_message(error)}"
 
 
-def failure_reason(error: BaseException, location: str) -> str:
+def error_message(error: BaseException) -> Message:
+    """Return the message of one of this package's errors, or the type and message of any other."""
+    return to_message(error if isinstance(error, VideoFeaturesError) else format_exception(error))
+
+
+def failure_reason(error: BaseException, location: str) -> Message:
     """Return why a video failed, as one line that starts with the video's location."""
-    reason = str(error) if isinstance(error, VideoFeaturesError) else format_exception(error)
-    prefix = next((text for text in (location, escape_unprintable(location)) if reason.startswith(text)), None)
-    rest = escape_unprintable(" ".join(reason.removeprefix(prefix or "").split()))
+    reason = error_message(error)
+    prefix = next((text for text in (location, escape_unprintable(location)) if reason.startswith(text)), "")
+    rest = reason.without_prefix(prefix).map_text(_join_lines)
     separator = "" if prefix else ": "  # a reason that starts with the location has its own
-    return f"{escape_unprintable(location)}{separator}{rest}"
+    return Message("{}{}{}", location, separator, rest).map_text(escape_unprintable)
+
+
+def _join_lines(text: str) -> str:
+    return re.sub(r"\n\s*", " ", text)
+
+
+def strip_location(reason: str, location: str) -> Message:
+    """Return a failure's reason without the location that `failure_reason` has put first."""
+    return to_message(reason).without_prefix(escape_unprintable(location)).without_prefix(":").without_prefix(" ")
 
 
 def redact_urls(text: str) -> str:
@@ -226,9 +255,12 @@ def short_repr(value: object) -> str:
     return _shorten(text, MAX_REPR_CHARACTERS)
 
 
-def failure_category(reason: str, location: str) -> str:
+def failure_category(reason: str, location: str) -> Message:
     """Mask the video-specific parts of a failure reason (paths, indices, quantities), to group failures."""
-    text = reason.removeprefix(escape_unprintable(location)).lstrip(": ")
+    return strip_location(reason, location).map_text(_mask_details)
+
+
+def _mask_details(text: str) -> str:
     text = re.sub(r"[^\s();,]*/[^\s();,]*", "…", text)
     text = re.sub(r"\b(row|embedding|step) \d+", r"\1 …", text)
     text = re.sub(r"\b(rows|embeddings|steps) \d+(, \d+)*", r"\1 …", text)

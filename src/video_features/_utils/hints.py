@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from ..messages import Setting, to_message
 from .option_names import preferred_option, to_option
 
 # Quoted text, and command lines of this or another program up to the end of their hint.
@@ -45,6 +46,16 @@ class CommandOptions:
 
     options: frozenset[str]
     settings: frozenset[str]
+
+    def spell(self, setting: Setting) -> str | None:
+        """Return `--tail pad`, `--overwrite` or `--no-audio`, or None if the command has no such option."""
+        candidates = [preferred_option(setting.name), to_option(setting.name)]
+        if setting.value is False:
+            candidates = [to_option(f"no_{setting.name}")]
+        option = next((name for name in candidates if self is EXTRACT or name in self.options), None)
+        if option is None or setting.value is None or isinstance(setting.value, bool):
+            return option
+        return f"{option} {shell_quote(str(setting.value))}"
 
     def find_foreign(self, text: str) -> list[str]:
         """Return the options and settings in a text that the command does not have."""
@@ -90,6 +101,7 @@ def _split_outside_parentheses(text: str, separator: re.Pattern[str]) -> Iterato
     yield previous, text[start:]
 
 
+EXTRACT = CommandOptions(frozenset(), frozenset())
 _running: CommandOptions | None = None  # not a ContextVar: the threads of a command report problems too
 
 
@@ -106,7 +118,16 @@ def running_command(options: CommandOptions | None) -> Iterator[None]:
 
 def fit_hints(message: str) -> str:
     """Return a message without the hints that the running command cannot follow. Call it where messages are shown."""
-    return message if _running is None else _running.remove_foreign_hints(message)
+    return message if _running is None or _running is EXTRACT else _running.remove_foreign_hints(message)
+
+
+def render(source: str | BaseException, command: CommandOptions | None = None) -> str:
+    """Return a message or an error as the users of a command read it, by default those of the running one."""
+    message = to_message(source)
+    if message.is_plain and command is None:
+        return fit_hints(str(message))
+    command = command or _running
+    return message.spell(str if command is None else command.spell)
 
 
 def shell_quote(*words: str) -> str:

@@ -8,6 +8,7 @@ import traceback
 from types import TracebackType
 
 from ..errors import escape_unprintable, format_exception, redact_urls
+from ..messages import to_message
 
 PACKAGE = __name__.partition(".")[0]
 # HTTP clients also quote pieces of a URL, which `redact_urls` cannot recognize: `/a.mp4?token=…`, `password@host`.
@@ -16,6 +17,15 @@ URL_SECRETS = re.compile(r"""\?[\w.~%-]+=[^\s'"]*|[^\s'"/@]+@(?=[\w\[])""")
 
 def is_verbose() -> bool:
     return logging.getLogger(PACKAGE).isEnabledFor(logging.DEBUG)
+
+
+def get_record_message(record: logging.LogRecord) -> str:
+    """Like `record.getMessage`, but keeps the hints of `log.warning(message)` and `log.warning("%s", message)`."""
+    if not record.args:
+        return to_message(record.msg)
+    if record.msg == "%s" and isinstance(record.args, tuple):
+        return to_message(record.args[0])
+    return record.getMessage()
 
 
 def log_traceback(log: logging.Logger, title: str, error: BaseException) -> None:

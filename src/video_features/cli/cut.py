@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .._utils.hints import fit_hints
+from .._utils.hints import render
 from .._utils.signals import EXIT_INTERRUPTED
 from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
@@ -116,7 +116,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     try:
         with logging_redirect_tqdm(), closing(job.run(observer)) as outcomes:
             for _, outcome in outcomes:
-                clip = replace(outcome, reason=fit_hints(outcome.reason))
+                clip = replace(outcome, reason=render(outcome.reason))
                 clips.append(clip)
                 with progress_bar_hidden():
                     if as_json:

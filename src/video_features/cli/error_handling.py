@@ -14,8 +14,8 @@ from typing import Any
 
 import click
 
-from .._utils.hints import CommandOptions, fit_hints, running_command, shell_quote
-from .._utils.logs import PACKAGE, is_verbose, log_traceback, route_hub_logs
+from .._utils.hints import EXTRACT, CommandOptions, render, running_command, shell_quote
+from .._utils.logs import PACKAGE, get_record_message, is_verbose, log_traceback, route_hub_logs
 from .._utils.option_names import ALIASES
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import (
@@ -28,6 +28,7 @@ from ..errors import (
     iter_causes,
     redact_urls,
 )
+from ..messages import to_message
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
@@ -46,9 +47,9 @@ FOREIGN_OPTIONS = {
 }
 
 
-def sanitize_message(message: str, *, fits_hints: bool = True) -> str:
-    """Fit hints to the running command, redact URLs, and escape unprintable characters except for line breaks."""
-    text = fit_hints(redact_urls(message)) if fits_hints else redact_urls(message)
+def sanitize_message(message: str) -> str:
+    """Render a message, redact its URLs, and escape unprintable characters except for line breaks."""
+    text = redact_urls(render(message))
     return "\n".join(escape_unprintable(line) for line in text.split("\n"))
 
 
@@ -88,15 +89,15 @@ def _choose_exit_status(error: Exception) -> int:
 
 def _print_error(error: Exception, *, as_json: bool) -> None:
     log_traceback(log, "The command failed", error)
-    message = str(error)
+    message: str = to_message(error)
     if not isinstance(error, VideoFeaturesError):
         message = f"unexpected {format_exception(error)}{TRACEBACK_HINT}"
-    if is_verbose():
+    if is_verbose() and TRACEBACK_HINT in message:
         message = message.replace(TRACEBACK_HINT, "")
     if as_json:
-        click.echo(json.dumps({"event": "error", "message": fit_hints(message)}), err=True)
+        click.echo(json.dumps({"event": "error", "message": render(message)}), err=True)
     else:
-        click.secho(sanitize_message(f"Error: {message}"), fg="red", err=True)
+        click.secho(f"Error: {sanitize_message(message)}", fg="red", err=True)
 
 
 def enable_verbose_logging() -> None:
@@ -135,6 +136,7 @@ class RootGroup(click.Group):
             return super().resolve_command(ctx, args)
         # Only a model or a path has a digit, a dot or a slash. `extract` tells them apart.
         if set(registry.split(name)) <= set(lookup.list_names()) or re.search(r"[\d./]", name):
+            ctx.with_resource(running_command(EXTRACT))
             return "extract", self.commands["extract"], args
         check_not_a_path(name)
         known = [*self.list_commands(ctx), *lookup.list_names()]
@@ -157,10 +159,10 @@ class RootGroup(click.Group):
             return super().invoke(ctx)
 
 
-def get_command_options(command: click.Command) -> CommandOptions | None:
-    """Return what a command's hints may name. None for `extract`, for which the hints of shared code are written."""
+def get_command_options(command: click.Command) -> CommandOptions:
+    """Return what a command's hints may name."""
     if command.name == "extract":
-        return None
+        return EXTRACT
     commands = [command, *command.commands.values()] if isinstance(command, click.Group) else [command]
     options = {"--help"}
     for subcommand in commands:
@@ -179,15 +181,19 @@ def check_not_a_path(word: str) -> None:
 
 
 class _TextFormatter(logging.Formatter):
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        return render(get_record_message(record))
+
     def format(self, record: logging.LogRecord) -> str:
         prefix = "" if record.levelno == logging.INFO else f"{record.levelname.capitalize()}: "
         text = prefix + super().format(record).removeprefix(prefix)  # the Hub's warnings have it already
-        return sanitize_message(text, fits_hints=record.levelno > logging.DEBUG)
+        return sanitize_message(text)
 
 
 class _JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        return json.dumps({"event": record.levelname.lower(), "message": fit_hints(redact_urls(record.getMessage()))})
+        message = redact_urls(render(get_record_message(record)))
+        return json.dumps({"event": record.levelname.lower(), "message": message})
 
 
 def _configure_standard_streams() -> None:

@@ -16,8 +16,10 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
+from .._utils.hints import EXTRACT, render
 from .._utils.option_names import ALIASES, preferred_option, to_option
 from ..errors import SettingsError
+from ..messages import Message, Setting
 from ..models import lookup, registry
 from ..runner.request import Request
 from ..runtimes.devices import assign_gpu_processes
@@ -202,7 +204,7 @@ def _setting_options(
     hidden: bool = False,
 ) -> Iterator[click.Option]:
     """Yield the option for a setting of `features` (none for a run setting), and a hidden one for each of its parts."""
-    help = field.metadata["help"]
+    help = render(field.metadata["help"], EXTRACT)
     metavar = field.metadata["metavar"]
     default = CLI_DEFAULTS.get(prefix + field.name, field.default)
     if field.type in ("bool", bool):
@@ -316,8 +318,8 @@ def _prefix_errors_with_option(setting_names: list[str]) -> Iterator[None]:
     except SettingsError as error:
         for name in setting_names:
             setting = name.rpartition(".")[2]  # without the prefix of `clip.fps`
-            if setting in ALIASES and setting in str(error) and preferred_option(setting) not in str(error):
-                raise SettingsError(f"{preferred_option(setting)}: {error}") from error
+            if setting in ALIASES and setting in str(error) and preferred_option(setting) not in render(error):
+                raise SettingsError(Message("{}: {}", Setting(setting), error)) from error
         raise
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from .._utils.hints import fit_hints
+from .._utils.hints import render
 from .._utils.logs import is_verbose
 from .._utils.signals import EXIT_INTERRUPTED
 from .._utils.strict_json import dump_json
@@ -67,7 +67,7 @@ def run_and_report(
                     continue
                 if as_json:
                     for item in pending:
-                        click.echo(dump_json({"event": "outcome", **item.as_json()}), err=True)
+                        click.echo(dump_json({"event": "outcome", **_render_outcome(item).as_json()}), err=True)
                 elif not quiet or not all(map(_is_plain_skip, pending)):
                     with progress_bar_hidden():
                         printer.add(pending)
@@ -90,6 +90,10 @@ def run_and_report(
     if profile:
         _print_profile(observer.seconds, as_json)
     return EXIT_FAILED if summary.has_failures else EXIT_OK
+
+
+def _render_outcome(outcome: Outcome) -> Outcome:
+    return replace(outcome, reason=render(outcome.reason), warnings=tuple(map(render, outcome.warnings)))
 
 
 def _is_plain_skip(outcome: Outcome) -> bool:
@@ -123,7 +127,7 @@ class OutcomePrinter:
 
     def flush(self) -> None:
         for outcome in self._held_back:
-            reason = outcome.reason
+            reason = render(outcome.reason)
             if outcome.status == "failed":
                 reason = self._suggester.annotate(reason, outcome.location)
             if outcome.fault == "model" and not is_verbose():
@@ -147,7 +151,7 @@ def report_dry_run(request: Request) -> int:
         for name, reason in plan.reasons.items():
             if (name, reason) not in failures:
                 failures.add((name, reason))
-                _print_problem("would fail", name, suggester.annotate(reason, plan.location))
+                _print_problem("would fail", name, suggester.annotate(render(reason), plan.location))
     removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
     for removal in removals:
         click.echo(f"would remove {removal}")
@@ -282,7 +286,7 @@ class RunSummary:
             "elapsed_seconds": round(elapsed, 3),
             "videos_per_second": round(ended / self._num_features / elapsed, 4),
             "hours_of_video_per_hour": round(self._video_seconds / elapsed, 4),
-            "failures": dict(self._failures.most_common()),
+            "failures": {render(category): count for category, count in self._failures.most_common()},
         }
 
     def counts(self) -> str:
@@ -360,7 +364,7 @@ def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
     previews = (path for path in outcome.files if str(path).endswith(".mp4"))
     files = [*outcome.files[:1], *previews]
     where = f" → {' and '.join(map(display_location, files))}" if files else ""
-    remark = outcome.reason
+    remark = render(outcome.reason)
     if outcome.status == "done" and not outcome.reason:
         remark = _format_speed(outcome) if with_speed else f"{format_duration(outcome.video_seconds)} of video"
     return f"{outcome.status}: {escape_unprintable(outcome.location)}: {shapes}{escape_unprintable(where)} ({remark})"
@@ -388,7 +392,7 @@ def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
             steps = pluralize(shape[0], "time step")
             click.echo(f"  {title}: {about}{source} → {about}{steps}, {shape}")
         if with_actions and name not in plan.reasons:
-            click.echo(escape_unprintable(f"    would {plan.actions[name]}: {plan.explanations[name]}"))
+            click.echo(escape_unprintable(f"    would {plan.actions[name]}: {render(plan.explanations[name])}"))
     for path, arrays in plan.files.items():
         contents = (f"{name} {shape}".lstrip() for name, shape in arrays.items())
         click.echo(f"  → {escape_unprintable(path)}: {', '.join(contents)}")
@@ -397,7 +401,7 @@ def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
 
 
 def _print_problem(status: str, name: str, reason: str) -> None:
-    line = escape_unprintable(f"{status}: {name}: {fit_hints(reason)}")
+    line = escape_unprintable(f"{status}: {name}: {render(reason)}")
     click.echo(line if status == NOT_APPLICABLE else click.style(line, fg="red"), err=True)
 
 

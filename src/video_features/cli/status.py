@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from .._utils.hints import fit_hints
+from .._utils.hints import EXTRACT, render
 from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from ..results import NOT_APPLICABLE
@@ -67,8 +67,8 @@ def _print_status(state: Status, latest: Status) -> None:
     for label, reasons in (("failed", state.failed), ("conflicting", state.conflicting)):
         click.echo(f"{reasons.total():8} {label}")
         for reason, count in reasons.most_common():
-            click.echo(f"{'':10}{count:8} {escape_unprintable(reason)}")
-    if any(fit_hints(reason) != reason for reason in (*state.failed, *state.conflicting)):
+            click.echo(f"{'':10}{count:8} {escape_unprintable(render(reason, EXTRACT))}")
+    if any(render(reason) != render(reason, EXTRACT) for reason in (*state.failed, *state.conflicting)):
         click.echo(f"{'':10}These are the messages of `video-features extract`, and name its options.")
     if state.not_applicable:
         click.echo(f"{state.not_applicable:8} {NOT_APPLICABLE}")

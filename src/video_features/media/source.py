@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, fields
 from fractions import Fraction
 from types import TracebackType
@@ -17,6 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ..errors import MediaError, escape_unprintable
+from ..messages import AnyHint, Message, to_message
 from .identity import Identity
 from .timeline.segments import Segment
 from .timestamps import FrameTimes
@@ -192,13 +193,14 @@ class SourceWarnings:
         self._peak_16_bit = 0
         self._lock = threading.Lock()  # frames are converted in several threads
 
-    def add(self, text: str) -> None:
+    def add(self, cause: str, *, hints: Iterable[AnyHint] = ()) -> None:
+        text = to_message(cause, hints=hints)
         with self._lock:
             if text in self._texts:
                 return
             self._texts[text] = None
         if not self.is_quiet:
-            log.warning("%s: %s", escape_unprintable(self._location), text)
+            log.warning(Message("{}: {}", escape_unprintable(self._location), text))
 
     def note_16_bit_peak(self, peak: int) -> None:
         """Track the largest 16-bit sample for `finish`. A single dark frame could be just part of a fade."""

@@ -22,6 +22,7 @@ import numpy as np
 
 from ..errors import OutputError, WriteError, format_exception, redact_urls
 from ..media.video_spec import Video
+from ..messages import Message, to_message
 from ..results import Outcome
 from ..settings import RunSettings
 from ..settings.config_files import ConfigSnapshot
@@ -52,9 +53,11 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
     if isinstance(video.source, np.ndarray):
         key["path"] = None  # a later run cannot locate an in-memory array
     host, _, process = outcome.worker.rpartition(":")
+    reason = to_message(outcome.reason)
     return {
         "time": datetime.now(timezone.utc).isoformat(timespec="milliseconds"),
         **outcome.as_json(),
+        **({} if reason.is_plain else {"reason_parts": reason.as_json()}),
         "model_name": model,
         **key,
         # Read by `runner.resume`
@@ -280,8 +283,14 @@ def _parse_outcome(line: dict[str, Any], is_new: bool) -> LoggedOutcome:
     status, audit = line["status"], (line.get("range_rule"), line.get("revision"))
     if status in ("done", "skipped"):
         return LoggedOutcome(status, "", "", "", is_new, *audit)
-    reason, location = redact_urls(line["reason"]), display_location(line["location"])
+    reason, location = _parse_reason(line), display_location(line["location"])
     return LoggedOutcome(status, reason, line["error"], location, is_new, *audit, line.get("fault", ""))
+
+
+def _parse_reason(line: dict[str, Any]) -> str:
+    if "reason_parts" in line:
+        return Message.from_json(line["reason_parts"]).map_text(redact_urls)
+    return redact_urls(line["reason"])
 
 
 def _parse_video_key(items: Iterable[Any]) -> VideoKey:

@@ -18,7 +18,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from .._utils.hints import fit_hints
+from .._utils.hints import render
 from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
 from .downloads import cut_into_archive, parse_rows
@@ -182,7 +182,7 @@ def _route(path: str, handler: Callable[..., object], methods: list[str] | None 
         except KeyError as error:
             return _json({"error": f"{error} is missing"}, 400)
         except (VideoFeaturesError, ValueError, TypeError) as error:
-            return _json({"error": fit_hints(str(error))}, 400)
+            return _json({"error": render(error)}, 400)
 
     async def endpoint(request: Request) -> Response:
         request.state.body = await _read_body(request) if request.method == "POST" else b""

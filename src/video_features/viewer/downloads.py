@@ -10,7 +10,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
 from typing import IO
 
-from .._utils.hints import fit_hints
+from .._utils.hints import render
 from ..cutting import cut
 from ..errors import MediaError, SettingsError
 from ..outputs.segments import SegmentRow
@@ -41,7 +41,7 @@ def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
         raise SettingsError("there are no segments to cut")
     with TemporaryDirectory(prefix="video_features_clips_") as folder, ExitStack() as on_error:
         clips = cut(rows, output=folder, progress=False)
-        failures = [fit_hints(clip.reason) for clip in clips if clip.file is None]
+        failures = [render(clip.reason) for clip in clips if clip.file is None]
         if len(failures) == len(rows):
             raise MediaError(failures[0])
         file = on_error.enter_context(TemporaryFile())

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from .._utils.hints import fit_hints
+from .._utils.hints import render
 from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
@@ -136,7 +136,7 @@ class ViewerApi:
         try:
             speech = self.catalog.get_features(feature_id).features
         except OutputError as error:
-            return {"sentences": [], "problem": fit_hints(str(error))}
+            return {"sentences": [], "problem": render(error)}
         pieces = restore_spacing(get_words(speech))
         words = list(zip(_to_list(speech.start_seconds), _to_list(speech.end_seconds), pieces, strict=True))
         return {"sentences": [[words[index] for index in sentence.words] for sentence in split_sentences(speech)]}
@@ -269,7 +269,7 @@ def lanes_payload(
     try:
         return {**header, "lanes": [_lane_payload(lane) for lane in item.lanes.build(bins, start, end, palettes)]}
     except (VideoFeaturesError, ValueError) as error:
-        return {**header, "lanes": [], "problem": fit_hints(str(error))}
+        return {**header, "lanes": [], "problem": render(error)}
 
 
 def _table_payload(table: SegmentLane, catalog: Catalog, video: CatalogVideo) -> JsonObject:

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from .._utils.hints import fit_hints
+from .._utils.hints import render
 from ..analysis.search import queries
 from ..analysis.search.catalog_items import CatalogFeatures
 from ..analysis.search.ranking import SearchHit, rank_hits
@@ -92,7 +92,7 @@ class SearchApi:
         pattern = compile_phrase(text)
         errors: list[OutputError] = []
         hits = list(islice(find_phrase_in_all(catalog.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1))
-        problems = [fit_hints(str(error)) for error in errors]
+        problems = [render(error) for error in errors]
         spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]
         return {"spans": spans, "has_more": len(hits) > MAX_HITS, "problems": problems, "is_final": catalog.is_complete}
 

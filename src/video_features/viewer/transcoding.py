@@ -12,7 +12,7 @@ from typing import Any
 
 import av
 
-from .._utils.hints import fit_hints
+from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped, set_stop_condition
 from ..errors import MediaError, VideoFeaturesError, one_line_message
@@ -112,7 +112,7 @@ class PreviewTranscoder:
             write_preview(location, preview.path, lambda fraction: setattr(preview, "progress", fraction))
             preview.is_ready = True
         except VideoFeaturesError as error:
-            preview.error = fit_hints(str(error))
+            preview.error = render(error)
         except KeyboardInterrupt:  # raised by the stop condition on exit
             pass
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from queue import Empty
 from typing import Any
 
-from ..._utils.logs import PACKAGE, route_hub_logs
+from ..._utils.logs import PACKAGE, get_record_message, route_hub_logs
 from ..._utils.message_queue import MessageQueue
 
 LOG_HISTORY_SIZE = 1000  # how many recent log messages are checked for repeats
@@ -48,7 +48,7 @@ class LogForwarder(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if record.name.partition(".")[0] == PACKAGE or record.levelno >= logging.WARNING:
             with suppress(ChannelClosed):  # the worker notices with its next reply
-                self._send(LogMessage(record.name, record.levelno, record.getMessage()))
+                self._send(LogMessage(record.name, record.levelno, get_record_message(record)))
 
 
 class LogRelay:

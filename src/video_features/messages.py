@@ -1,0 +1,235 @@
+"""Messages as data: a cause and hints, which name settings without spelling them.
+
+    MediaError(f"{path}: alpha is ignored", hints=[Hint("{background} fills it", background="white")])
+
+    in Python:  a.webm: alpha is ignored; background="white" fills it
+    extract:    a.webm: alpha is ignored; --background white fills it
+    cut:        a.webm: alpha is ignored
+
+A template is always a literal. Its named fields are settings, and everything else, such as a file name, is an argument
+for a `{}`. Finished text is never parsed, so it may contain any character.
+"""
+
+from __future__ import annotations
+
+import string
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+
+@dataclass(frozen=True)
+class Setting:
+    """A setting or keyword argument that a message names, with or without a value."""
+
+    name: str
+    value: Any = None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "value", _to_json_value(self.value))
+
+    def __str__(self) -> str:
+        if self.value is None:
+            return self.name
+        if isinstance(self.value, str):
+            return f'{self.name}="{self.value}"'
+        return f"{self.name}={self.value}"
+
+
+Parts = tuple[str | Setting, ...]
+Speller = Callable[[Setting], str | None]  # returns None for a setting that the reader cannot give
+
+
+@dataclass(frozen=True, init=False)
+class Hint:
+    """A next step. A command leaves it out unless it has all the settings that it names.
+
+    Args:
+        template: A literal for `str.format` whose named fields are settings, as in "{tail} covers the last {} s".
+        *values: One for each `{}`. A `Setting` names a setting that is only known at run time.
+        **settings: The values to show with the settings, such as `tail="pad"`. Others are only named.
+    """
+
+    parts: Parts
+
+    def __init__(self, template: str, /, *values: object, **settings: object) -> None:
+        object.__setattr__(self, "parts", _fill(template, values, settings))
+
+    @classmethod
+    def from_parts(cls, parts: Parts) -> Hint:
+        return cls("{}" * len(parts), *parts)
+
+    def __str__(self) -> str:
+        return _spell(self.parts, str)
+
+    def can_follow(self, speller: Speller) -> bool:
+        return all(speller(part) for part in self.parts if isinstance(part, Setting))
+
+
+Alternatives = tuple[Hint, ...]
+AnyHint = str | Hint | Alternatives  # a string is plain text, not a template
+
+
+def either(*hints: str | Hint) -> Alternatives:
+    """Return hints that are joined by ", or", and of which a command keeps those that it can follow."""
+    return tuple(hint if isinstance(hint, Hint) else Hint("{}", hint) for hint in hints)
+
+
+class Message(str):
+    """A cause and its hints. As a string, it is the complete message for a Python user.
+
+    The arguments are those of `Hint`. A value that is a message or an error passes its settings and hints on, so
+    `Message("{}: {}", path, error)` adds context. An f-string or `+` returns plain text instead.
+    """
+
+    parts: Parts
+    hints: tuple[Alternatives, ...]
+
+    def __new__(cls, template: str, /, *values: object, hints: Iterable[AnyHint] = (), **settings: object) -> Message:
+        inherited = [hint for value in values if _has_message(value) for hint in to_message(value).hints]
+        return cls.from_parts(_fill(template, values, settings), [*inherited, *hints])
+
+    @classmethod
+    def from_parts(cls, parts: Parts, hints: Iterable[AnyHint] = ()) -> Message:
+        groups = tuple(hint if isinstance(hint, tuple) else either(hint) for hint in hints)
+        message = str.__new__(cls, _spell_message(parts, groups, str))
+        message.parts = parts
+        message.hints = groups
+        return message
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Message.from_parts, (self.parts, self.hints)
+
+    @property
+    def cause(self) -> Message:
+        """The message without its hints."""
+        return Message.from_parts(self.parts)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the string holds all there is to know: there are no hints and no settings."""
+        return not self.hints and all(isinstance(part, str) for part in self.parts)
+
+    def spell(self, speller: Speller) -> str:
+        """Return the text for one interface, without the hints that its users cannot follow."""
+        return _spell_message(self.parts, self.hints, speller)
+
+    def without_prefix(self, prefix: str) -> Message:
+        """Like `removeprefix`, but keeps the settings and hints."""
+        if not self.parts or isinstance(self.parts[0], Setting):
+            return self
+        return Message.from_parts((self.parts[0].removeprefix(prefix), *self.parts[1:]), self.hints)
+
+    def map_text(self, function: Callable[[str], str]) -> Message:
+        """Apply a function, such as one that escapes or redacts, to all text and to the settings' values."""
+        hints = [tuple(Hint.from_parts(_map_text(hint.parts, function)) for hint in group) for group in self.hints]
+        return Message.from_parts(_map_text(self.parts, function), hints)
+
+    def as_json(self) -> dict[str, Any]:
+        hints = [[_dump_parts(hint.parts) for hint in group] for group in self.hints]
+        return {"cause": _dump_parts(self.parts), "hints": hints}
+
+    @classmethod
+    def from_json(cls, data: Mapping[str, Any]) -> Message:
+        hints = [tuple(Hint.from_parts(_load_parts(hint)) for hint in group) for group in data["hints"]]
+        return cls.from_parts(_load_parts(data["cause"]), hints)
+
+
+def to_message(source: object, *, hints: Iterable[AnyHint] = ()) -> Message:
+    """Return plain text, a message or an error as a message, with these hints after those that it has."""
+    if isinstance(source, BaseException) and _has_message(source):
+        source = source.args[0]
+    if isinstance(source, Message):
+        return Message.from_parts(source.parts, [*source.hints, *hints])
+    return Message.from_parts((str(source),), hints)
+
+
+def join_messages(separator: str, items: Iterable[object]) -> Message:
+    """Like `separator.join`, for text, settings and messages."""
+    values = [value for item in items for value in (separator, item)][1:]
+    return Message("{}" * len(values), *values)
+
+
+def _has_message(value: object) -> bool:
+    if isinstance(value, BaseException) and len(value.args) == 1:
+        value = value.args[0]
+    return isinstance(value, Message)
+
+
+def _fill(template: str, values: Sequence[object], settings: Mapping[str, object]) -> Parts:
+    formatter = string.Formatter()
+    remaining = list(values)
+    parts: list[str | Setting] = []
+    for literal, name, format_spec, conversion in formatter.parse(template):
+        parts.append(literal)
+        if name:
+            parts.append(Setting(name, settings.get(name)))
+        elif name is not None:
+            value = formatter.convert_field(remaining.pop(0), conversion)
+            parts += _to_parts(value, format_spec or "")
+    return _merge_text(parts)
+
+
+def _to_parts(value: object, format_spec: str) -> Parts:
+    if isinstance(value, Setting):
+        return (value,)
+    if isinstance(value, Hint):
+        return value.parts
+    if _has_message(value):
+        return to_message(value).parts
+    return (format(value, format_spec),)
+
+
+def _merge_text(parts: Iterable[str | Setting]) -> Parts:
+    """Join adjacent texts, so that `map_text` sees a URL or a path in one piece."""
+    merged: list[str | Setting] = []
+    for part in parts:
+        if merged and isinstance(part, str) and isinstance(merged[-1], str):
+            merged[-1] += part
+        elif part:
+            merged.append(part)
+    return tuple(merged)
+
+
+def _spell(parts: Parts, speller: Speller) -> str:
+    """A cause cannot be left out, so a setting that the speller lacks keeps its Python spelling."""
+    return "".join(part if isinstance(part, str) else speller(part) or str(part) for part in parts)
+
+
+def _spell_message(cause: Parts, hints: Iterable[Alternatives], speller: Speller) -> str:
+    clauses = [_spell(cause, speller)]
+    for alternatives in hints:
+        usable = [_spell(hint.parts, speller) for hint in alternatives if hint.can_follow(speller)]
+        clauses.append(", or ".join(usable))
+    return "; ".join(clause for clause in clauses if clause)
+
+
+def _map_text(parts: Parts, function: Callable[[str], str]) -> Parts:
+    mapped: list[str | Setting] = []
+    for part in parts:
+        if isinstance(part, str):
+            mapped.append(function(part))
+        elif isinstance(part.value, str):
+            mapped.append(Setting(part.name, function(part.value)))
+        else:
+            mapped.append(part)
+    return tuple(mapped)
+
+
+def _to_json_value(value: object) -> str | float | None:
+    """Return a setting's value in a form that a user could type: 2 for 2.0, and "a,b" for a list."""
+    if value is None or isinstance(value, int):
+        return value
+    if isinstance(value, float):
+        return int(value) if repr(float(value)).endswith(".0") else float(value)
+    if isinstance(value, (list, tuple)):
+        return ",".join(map(str, value))
+    return str(value)
+
+
+def _dump_parts(parts: Parts) -> list[Any]:
+    return [part if isinstance(part, str) else {"setting": part.name, "value": part.value} for part in parts]
+
+
+def _load_parts(items: Iterable[Any]) -> Parts:
+    return tuple(item if isinstance(item, str) else Setting(item["setting"], item["value"]) for item in items)
