@@ -144,7 +144,7 @@ def error_message(error: BaseException) -> Message:
     return to_message(error if isinstance(error, VideoFeaturesError) else format_exception(error))
 
 
-def failure_reason(error: BaseException, location: str) -> Message:
+def failure_reason(error: BaseException, location: str) -> str:
     """Return why a video failed, as one line that starts with the video's location."""
     reason = error_message(error)
     prefix = next((text for text in (location, escape_unprintable(location)) if reason.startswith(text)), "")
