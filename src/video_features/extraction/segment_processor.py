@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import islice, pairwise
+from itertools import islice
 from typing import Any, TypeVar
 
 from .._utils.signals import raise_if_stopped, wait_for_result
@@ -151,81 +151,26 @@ class SegmentProcessor:
 
 
 class StreamChain:
-    """Runs a stream and its dependencies on one video, with one stage per model. Used like `SegmentProcessor`."""
+    """Runs a stream's model on one video. Used like `SegmentProcessor`.
 
-    def __init__(self, stream: Stream, inference: Inference) -> None:
-        links = stream.chain()
-        # A window of one item does not constrain the stage before it, which can then run in full batches.
-        next_windows = [None if link.window == Window() else link.window for link in links[1:]]
-        next_windows.append(None)
-        self._stages = [_Stage(link, window, inference) for link, window in zip(links, next_windows, strict=True)]
+    It yields embeddings in order, and holds at most one window of items and a few batches. With `Stream.over`, items
+    first pass through that stream's own chain, whose `consumer` this stream is.
+    """
+
+    def __init__(self, stream: Stream, inference: Inference, consumer: Stream | None = None) -> None:
         self._stream = stream
-        self._margin = stream.get_margin()
-        self._last: list[InputItem] = []  # the latest item, to repeat as the margin
-        if stream.window.tail == "cycle":
-            self._stages[0].num_retained = stream.frames_per_embedding
-
-    def push(self, items: Sequence[InputItem]) -> Sequence[TimedEmbedding]:
-        """Add frames or excerpts, and return the embeddings that are ready."""
-        raise_if_stopped()  # checked here, because a single decoded frame may be pushed many thousand times
-        if self._margin and items:
-            before = [] if self._last else [items[0]] * self._margin
-            self._last = [items[-1]]
-            items = [*before, *items]
-        for stage in self._stages:
-            stage.push(items)
-            items = list(stage.pop_ready())
-        return items  # type: ignore[return-value]
-
-    def end(self, items: Sequence[InputItem]) -> Iterator[TimedEmbedding]:
-        """Add the last items, and yield the embeddings that are ready."""
-        stream = self._stream
-        first, last = self._stages[0], self._stages[-1]
-        before = first.planner.num_offered
-        completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
-        if completes_window or stream.window.tail != "drop" or stream.window.spare:
-            yield from self.push(items)
-        if self._last:
-            yield from self.push(self._last * self._margin)
-        count = stream.cycled(first.planner.num_offered)
-        if count:
-            first.repeat(count, stream.frames_per_embedding - count)
-        for stage, next_stage in pairwise(self._stages):
-            stage.end()
-            stage.flush()
-            next_stage.push(list(stage.drain()))
-        yield from last.pop_ready()
-        last.end()
-
-    def _count_windows(self, items: int) -> int:
-        """Return how many windows the last model gets from this many frames or excerpts."""
-        for stream in self._stream.chain():
-            items = stream.window.rows(items)
-        return items
-
-    @property
-    def is_ready(self) -> bool:
-        return self._stages[-1].is_ready
-
-    def drain(self) -> Iterator[TimedEmbedding]:
-        return self._stages[-1].drain()
-
-    def cancel(self) -> None:
-        for stage in self._stages:
-            stage.cancel()
-
-
-class _Stage:
-    """One model of a chain. Yields embeddings in order, and holds at most one window of items and a few batches."""
-
-    def __init__(self, stream: Stream, next_window: Window | None, inference: Inference) -> None:
+        self._upstream = None if stream.over is None else StreamChain(stream.over, inference, stream)
         window = stream.window
-        if stream.over is not None:  # the previous stage has skipped the items between windows
+        if stream.over is not None:  # the items between windows are skipped upstream
             window = replace(window, step=min(window.step, window.size))
-        self.planner = WindowPlanner(window, next_window)
-        self.num_retained = 0  # how many of the latest items to keep for `repeat`
-        self._stream = stream
-        self._next_window = next_window
+        # A consumer of single items does not constrain this model, which can then run in full batches.
+        self._next_window = None if consumer is None or consumer.window == Window() else consumer.window
+        self._planner = WindowPlanner(window, self._next_window)
+        self._margin = stream.get_margin() if consumer is None else 0
+        self._last: list[InputItem] = []  # the latest item, to repeat as the margin
+        self._num_retained = 0  # how many of the latest items to keep for `_repeat`
+        if stream.window.tail == "cycle":
+            self._first._num_retained = stream.frames_per_embedding
         self._batcher = inference.batcher
         self._runner = inference.get_runner(stream)
         self._requested_batch_size = inference.batch_size
@@ -236,14 +181,80 @@ class _Stage:
         self._pending_chunks: deque[Future[Sequence[Any]]] = deque()
         self._running: deque[tuple[Batch, int]] = deque()  # the batch and index of each window in flight
 
-    def push(self, items: Sequence[InputItem]) -> None:
-        """Add the next items. Blocks while too many chunks are being preprocessed."""
-        needed = self.planner.select_needed(items)
+    @property
+    def _first(self) -> StreamChain:
+        """The chain whose items are the frames or excerpts."""
+        return self if self._upstream is None else self._upstream._first
+
+    def push(self, items: Sequence[InputItem]) -> Sequence[TimedEmbedding]:
+        """Add frames or excerpts, and return the embeddings that are ready."""
+        raise_if_stopped()  # checked here, because a single decoded frame may be pushed many thousand times
+        if self._margin and items:
+            before = [] if self._last else [items[0]] * self._margin
+            self._last = [items[-1]]
+            items = [*before, *items]
+        if self._upstream is not None:
+            items = self._upstream.push(items)
+        self._preprocess(items)
+        return list(self._pop_ready())
+
+    def end(self, items: Sequence[InputItem]) -> Iterator[TimedEmbedding]:
+        """Add the last items, and yield the embeddings that are ready."""
+        stream = self._stream
+        first = self._first
+        before = first._planner.num_offered
+        completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
+        if completes_window or stream.window.tail != "drop" or stream.window.spare:
+            yield from self.push(items)
+        if self._last:
+            yield from self.push(self._last * self._margin)
+        count = stream.cycled(first._planner.num_offered)
+        if count:
+            first._repeat(count, stream.frames_per_embedding - count)
+        self._drain_upstream()
+        yield from self._pop_ready()
+        self._submit_tail()
+
+    @property
+    def is_ready(self) -> bool:
+        return all(batch.results.done() for batch, _ in self._running)
+
+    def drain(self) -> Iterator[TimedEmbedding]:
+        while self._running:
+            with timed("waiting for the model"):
+                wait_for_result(self._running[0][0].results)
+            yield from self._pop_ready()
+
+    def cancel(self) -> None:
+        if self._upstream is not None:
+            self._upstream.cancel()
+        for batch, index in self._running:
+            batch.windows[index] = None
+        self._running.clear()
+
+    def _count_windows(self, items: int) -> int:
+        """Return how many windows this model gets from this many frames or excerpts."""
+        for stream in self._stream.chain():
+            items = stream.window.rows(items)
+        return items
+
+    def _drain_upstream(self) -> None:
+        """Wait for the remaining embeddings of the earlier models, and add them as items."""
+        upstream = self._upstream
+        if upstream is not None:
+            upstream._drain_upstream()
+            upstream._submit_tail()
+            upstream._flush()
+            self._preprocess(list(upstream.drain()))
+
+    def _preprocess(self, items: Sequence[InputItem]) -> None:
+        """Start preprocessing the items that lie in a window. Blocks while too many chunks are in flight."""
+        needed = self._planner.select_needed(items)
         size = self._runner.chunk_size
         for start in range(0, len(needed), size):
-            self._push_chunk(needed[start : start + size])
+            self._start_chunk(needed[start : start + size])
 
-    def _push_chunk(self, items: Sequence[InputItem]) -> None:
+    def _start_chunk(self, items: Sequence[InputItem]) -> None:
         while self._pending_chunks and self._pending_chunks[0].done():
             self._pending_chunks.popleft()
         if len(self._pending_chunks) > get_thread_pools().num_preprocessing_threads:
@@ -257,7 +268,7 @@ class _Stage:
         self._add([_refer_to(item, chunk, position) for position, item in enumerate(items)])
         self._check_memory()
 
-    def repeat(self, count: int, missing: int) -> None:
+    def _repeat(self, count: int, missing: int) -> None:
         """Fill the last window with `missing` more items, by cycling through the last `count` ones."""
         tail = list(self._items)[-count:]
         # Repeats keep the last item's timestamps. A window sums the padding of its items, and flow's pairs overlap,
@@ -269,19 +280,19 @@ class _Stage:
             repeats.append(tail[index % count]._replace(span=span))
         self._add(repeats)
 
-    def end(self) -> None:
-        remaining = self.planner.end()
+    def _submit_tail(self) -> None:
+        remaining = self._planner.end()
         if remaining:
             self._check_memory(wait=True)
             self._submit(remaining)
         # Frame-sized outputs cannot share a batch with other videos, whose frames may have another size.
         if not self._batcher.across_videos or self._stream.is_frame_sized:
-            self.flush()
+            self._flush()
 
-    def flush(self) -> None:
+    def _flush(self) -> None:
         self._batcher.flush(self._stream)
 
-    def pop_ready(self) -> Iterator[TimedEmbedding]:
+    def _pop_ready(self) -> Iterator[TimedEmbedding]:
         """Yield the finished embeddings in order, or raise a window's error. Blocks if too many are in flight."""
         excess = self._count_excess()
         if excess > 0:
@@ -296,37 +307,22 @@ class _Stage:
             excess -= 1
             yield result
 
-    @property
-    def is_ready(self) -> bool:
-        return all(batch.results.done() for batch, _ in self._running)
-
-    def drain(self) -> Iterator[TimedEmbedding]:
-        while self._running:
-            with timed("waiting for the model"):
-                wait_for_result(self._running[0][0].results)
-            yield from self.pop_ready()
-
-    def cancel(self) -> None:
-        for batch, index in self._running:
-            batch.windows[index] = None
-        self._running.clear()
-
     def _add(self, items: Sequence[ItemRef]) -> None:
         """Buffer items, submit the windows that they complete, and drop the items that no later window needs."""
         self._items += items
-        complete = self.planner.add(len(items))
+        complete = self._planner.add(len(items))
         if complete:
             self._submit(complete)
             if self._next_window is not None:
-                self.flush()
-        needed = max(self.planner.num_items - self.planner.oldest_needed, self.num_retained)
+                self._flush()
+        needed = max(self._planner.num_items - self._planner.oldest_needed, self._num_retained)
         while len(self._items) > needed:
             self._items.popleft()
 
     def _submit(self, windows: Sequence[range]) -> None:
         """Pad these windows, which are ranges of item indices, and hand them to the batcher."""
         assert self._first_chunk is not None
-        first = self.planner.num_items - len(self._items)  # the index of the oldest buffered item
+        first = self._planner.num_items - len(self._items)  # the index of the oldest buffered item
         size = self._stream.window.size
         pending = []
         for window in windows:
@@ -342,7 +338,7 @@ class _Stage:
         thread would wait although an inference thread is idle.
         """
         if get_memory_budget().is_exceeded:
-            self.flush()  # an incomplete batch must not wait for more windows
+            self._flush()  # an incomplete batch must not wait for more windows
             return len(self._running)
         pools = get_thread_pools()
         new_items = min(self._stream.window.step, self._stream.window.size)  # per window
@@ -368,7 +364,7 @@ class _Stage:
         previous_size = self._batch_size
         self._batch_size = self._runner.choose_batch_size(self._stream, self._requested_batch_size, first)
         if self._batch_size < previous_size:
-            self.flush()  # the windows that were waiting for a batch of the old size
+            self._flush()  # the windows that were waiting for a batch of the old size
 
 
 def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> ItemRef:
