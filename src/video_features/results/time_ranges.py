@@ -14,16 +14,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from ..errors import SettingsError
 from .quality_measures import QUALITY
-
-if TYPE_CHECKING:
-    from .features import Features
+from .vectors import FeaturesLike
 
 Times = npt.NDArray[np.float64]
 Indices = npt.NDArray[np.intp]
@@ -61,7 +59,7 @@ class TimeRanges:
 
     starts: Times
     ends: Times
-    steps_of: Features | None = None
+    steps_of: FeaturesLike | None = None
     are_shots: bool = False
 
 
@@ -95,7 +93,7 @@ class StepLookup:
         return replace(self, firsts=np.where(remains, firsts, self.firsts), stops=np.where(remains, stops, self.stops))
 
 
-def find_words(features: Features, ranges: TimeRanges) -> StepLookup:
+def find_words(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     """Assign each step to the ranges that contain its midpoint."""
     if ranges.steps_of is features:
         return _identity_lookup(len(features))
@@ -103,7 +101,7 @@ def find_words(features: Features, ranges: TimeRanges) -> StepLookup:
     return _find_by_time(np.arange(len(features)), (starts + ends) / 2, ends - starts, ranges)
 
 
-def find_steps(features: Features, ranges: TimeRanges) -> StepLookup:
+def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     """Like `find_words`, for values that hold throughout a step.
 
     A step that stands for many frames (`min_change`, `per`) is divided among the ranges that it covers, so `steps` may
@@ -141,7 +139,7 @@ def _identity_lookup(count: int) -> StepLookup:
     return StepLookup(steps, np.ones(count), steps, steps + 1)
 
 
-def _get_times(features: Features) -> tuple[Times, Times]:
+def _get_times(features: FeaturesLike) -> tuple[Times, Times]:
     check_timestamps(features.start_seconds, features.end_seconds, f"{features.feature} of {features.name!r}")
     return to_nanosecond_ranges(features.start_seconds, features.end_seconds)
 

@@ -22,8 +22,13 @@ NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # their only arrays hold meas
 
 
 class FeaturesLike(Protocol):
-    """The attributes of `Features` that plotting needs. Importing the class itself would be circular."""
+    """The attributes of `Features` that its helper modules need. Importing the class itself would be circular."""
 
+    def __len__(self) -> int: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def feature(self) -> str: ...
     @property
     def values(self) -> Mapping[str, Floats]: ...
     @property
