@@ -32,6 +32,7 @@ ALIASES: dict[str, dict[str, str]] = {
         "crops_of": "take_crops",
         "unit_vectors": "normalize_embeddings",
     },
+    "extraction.stream": {"ModelIdentity": "ModelSlot"},
     "media": {
         "Sound": "AudioChunk",
         "SoundTrack": "AudioTrack",
@@ -229,25 +230,20 @@ MODULE_STYLE_FAMILIES = (
     *("timm", "vggish", "videomae_v2"),
 )
 
-# {module: "module:function" of `_compat`, which is called with it}
+# {module: "module:function" of `_compat`, which is called with it and adds released names}
 ADAPTERS = {
-    "analysis.duplicates.duplicate_pairs": "analysis:adapt_duplicates",
-    "api": "commands:adapt_api",
+    "api": "attributes:adapt_api",
     "extraction": "contract:adapt_extraction",
     **{f"models.{name}": "families:adapt_family" for name in MODULE_STYLE_FAMILIES},
-    "media.formats.stills": "signatures:adapt_stills",
-    "media.media_file": "signatures:adapt_media_file",
-    "media.source": "signatures:adapt_source",
-    "media.timeline.windows": "signatures:adapt_windows",
-    "models.base": "signatures:adapt_model_family",
+    "media.formats.stills": "attributes:adapt_stills",
+    "media.media_file": "attributes:adapt_media_file",
+    "media.source": "attributes:adapt_source",
+    "media.timeline.windows": "attributes:adapt_windows",
     "models.pwc": "families:adapt_pwc",
     "models.raft": "families:adapt_raft",
-    "models.registry": "signatures:adapt_registry",
-    "runner.status": "runner:adapt_status",
-    "runner.video_processor": "signatures:adapt_video_processor",
-    "runtimes.base": "signatures:adapt_runtimes",
-    "settings": "signatures:adapt_settings",
-    "weights": "signatures:adapt_weights",
+    "runner.status": "attributes:adapt_status",
+    "runner.video_processor": "attributes:adapt_video_processor",
+    "weights": "attributes:adapt_weights",
 }
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from functools import wraps
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -55,16 +54,7 @@ def adapt_pwc(pwc: Any) -> None:
         model.weights_setting = "weights"
         return _build_stream(model, longest, **fields)
 
-    initialize = pwc.PwcNet.__init__
-
-    @wraps(initialize)
-    def initialize_from_class(self: Any, *arguments: Any, **keywords: Any) -> None:
-        keywords.setdefault("align_corners", self.align_corners)  # a subclass may have the released class attribute
-        initialize(self, *arguments, **keywords)
-
     adapt_family(pwc)
-    pwc.PwcNet.__init__ = initialize_from_class
-    pwc.PwcNet.align_corners = True
     pwc.build_pwc_stream = build_pwc_stream
     (pwc.MODEL_NAME,) = pwc.PwcNet.weights
 

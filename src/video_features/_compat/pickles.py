@@ -12,8 +12,6 @@ from ..outputs.readers.load_features import iter_features
 from ..results import Features, LazyArrays
 from ..results.lazy_features import LazyFeatures
 from ..runner import dry_run, status
-from .runner import RENAMED_STATUS_FIELDS
-from .signatures import rename_keywords
 
 
 class Values(LazyArrays):
@@ -28,7 +26,7 @@ class Status(status.Status):
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         defaults = vars(status.Status("", "", {}, None))
-        vars(self).update(defaults | rename_keywords(state, RENAMED_STATUS_FIELDS))
+        super().__setstate__(defaults | state)  # type: ignore[misc]  # added by `legacy_fields`
 
 
 class Plan(dry_run.Plan):

@@ -14,6 +14,7 @@ from typing import Any, Literal
 
 from av.error import FFmpegError
 
+from .._compat.decorators import legacy_keywords
 from .._utils.logs import log_traceback
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
@@ -43,6 +44,7 @@ WORKER = "cut"
 REVISION = {"revision": 1}  # in `FileEntry.inputs`. Clips without it may have faults that were corrected since.
 
 
+@legacy_keywords({"into": "output"})
 def cut(
     table: TableInput,
     *,

@@ -13,6 +13,7 @@ from typing import Any, Protocol, SupportsIndex
 
 import numpy as np
 
+from .._compat.decorators import legacy_fields
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
@@ -51,8 +52,8 @@ from .sampling.keyframe_sampler import KeyframeSampler
 from .segment_processor import Inference
 from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
-from .stream import ModelIdentity, Stream, copy_with, flatten_streams
-from .stream_model import StreamModel
+from .stream import Stream, copy_with, flatten_streams
+from .stream_model import StreamModel, get_stream_model
 
 log = logging.getLogger(__name__)
 
@@ -83,20 +84,21 @@ class Loader:
 
 @dataclass(frozen=True)
 class _ModelState:
-    """All that loading adds to an extractor.
+    """What loading adds to an extractor. The models themselves are in the `model_slot` of each stream.
 
     Attributes:
-        runners: The weights and the model of each stream. An entry is created on first use.
         placement: Where the models run. None until all of them are loaded.
         decoding_gpu: The index of the GPU that decodes, or None for the CPU.
     """
 
-    runners: dict[ModelIdentity, StreamModel] = field(default_factory=dict)
     placement: Placement | None = None
     decoding_gpu: int | None = None
     loader: Loader | None = None
 
 
+@legacy_fields(
+    {"sound": "audio", "sound_rate": "audio_rate"}, defaults={"previews": False}, adapter="contract:construct_extractor"
+)
 @dataclass(kw_only=True)
 class Extractor:
     """Extracts one feature. A model family builds the extractor, and `load` puts its models on a device.
@@ -148,7 +150,7 @@ class Extractor:
         return extractor
 
     def changed(self, **changes: Any) -> Extractor:
-        """Return a copy with some fields replaced. Unlike `dataclasses.replace`, it keeps the loaded models.
+        """Return a copy with some fields replaced. Unlike `dataclasses.replace`, it keeps the models' placement.
 
         Raises:
             TypeError: A name is not a field.
@@ -235,11 +237,9 @@ class Extractor:
 
     def get_runner(self, stream: Stream) -> StreamModel:
         """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
-        runners = self._models.runners
-        if stream.identity not in runners:
-            command = fetch_command(self.feature, get_model_name(self.settings))
-            runners[stream.identity] = StreamModel(stream, command)
-        return runners[stream.identity]
+        runner = get_stream_model(stream)
+        runner.fetch_command = fetch_command(self.feature, get_model_name(self.settings))
+        return runner
 
     def placement(self, device: Device) -> Placement:
         """Return the device, runtime and precision. Raises SettingsError if `device` does not support them."""

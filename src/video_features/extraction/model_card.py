@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
+from .._compat.decorators import legacy_fields
+
 
 @dataclass(frozen=True, kw_only=True)
 class Paper:
@@ -35,6 +37,7 @@ class Paper:
         return f"@{entry_type}{{{self.key},\n" + ",\n".join(lines) + "\n}"
 
 
+@legacy_fields({"row": "embedding"})
 @dataclass(frozen=True, kw_only=True)
 class ModelCard:
     """Facts about a model family that the documentation cannot derive from the code.

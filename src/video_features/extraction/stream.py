@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
 
 import numpy as np
 
+from .._compat.decorators import legacy_fields, legacy_keywords
 from .._utils.hints import shell_quote
 from ..errors import MediaError, SettingsError
 from ..media import Frame
@@ -36,6 +37,10 @@ WINDOW_MEMORY_FACTOR = 8
 LONG_WINDOW_FRAMES = 1024  # shorter windows fit in memory on any machine, unless the preprocessed frames are large
 PROBE_FRAME_SHAPE = (256, 256, 3)
 LARGE_EMBEDDING_SIZE = 1 << 14  # values; a long video has many thousand embeddings
+
+# Fields of earlier releases. The removed ones, here with their defaults, are now methods.
+RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "model_slot"}
+REMOVED_FIELDS = {"margin": 0, "usual_length": None, "generate": None, "collate_at": None}
 
 T = TypeVar("T")
 
@@ -63,8 +68,14 @@ class Chain(Protocol):
     def cancel(self) -> None: ...
 
 
-class ModelIdentity:
-    """Shared by a stream and its `changed` copies, which therefore run on the same loaded model."""
+class ModelSlot:
+    """Holds the `StreamModel` that a stream shares with its `changed` copies. `get_stream_model` fills it."""
+
+    runner: Any = None
+
+
+class _Inferred(int):
+    """A true `is_normalized` that was not declared, so that a copy with another `postprocess` does not inherit it."""
 
 
 class StreamFields(TypedDict, total=False):
@@ -95,6 +106,7 @@ class StreamFields(TypedDict, total=False):
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None
 
 
+@legacy_fields(RENAMED_FIELDS, defaults=REMOVED_FIELDS, adapter="contract:construct_stream")
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Stream:
     """One output of a feature: a model applied to windows of items.
@@ -103,7 +115,7 @@ class Stream:
 
         items → preprocess → window → collate → model → postprocess → embeddings
 
-    A stream is an immutable description; the `Extractor` holds the loaded model, as a `StreamModel`. For what the
+    The fields never change. Only `model_slot` has state: the weights and the model, once they are loaded. For what the
     fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`, `get_usual_length`,
     `generate_embeddings` with `compute_test_outputs`, or `create_chain`.
 
@@ -133,6 +145,7 @@ class Stream:
         pad: Pads the last window, given the remaining items and the window size.
         postprocess: Maps features (B, …) and the shape of a preprocessed item to embeddings (B, *embedding_shape).
         is_normalized: Whether the embeddings have unit length. Their mean over a segment is then normalized too.
+            `postprocess=normalize_embeddings` implies it.
         dtype: The dtype of the stored embeddings.
         over: The stream whose embeddings are this stream's items, as optical flow is for I3D.
         labels: The class names, if predictions were requested.
@@ -168,10 +181,16 @@ class Stream:
     labels: Sequence[str] | None = None
     prompts: ZeroShotPrompts | None = None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None = None
-    identity: ModelIdentity = field(default_factory=ModelIdentity, init=False, repr=False)
+    model_slot: ModelSlot = field(default_factory=ModelSlot, init=False, repr=False)
 
     def __post_init__(self) -> None:
         self._check_fields()
+        self._infer_normalization()
+
+    def _infer_normalization(self) -> None:
+        is_declared = self.is_normalized and not isinstance(self.is_normalized, _Inferred)
+        if not is_declared:
+            vars(self)["is_normalized"] = _Inferred(True) if self.postprocess is normalize_embeddings else False
 
     def _check_fields(self) -> None:
         if self.over is not None and self.over.window.tail != "drop":
@@ -181,6 +200,7 @@ class Stream:
         if self.crops > 1 and self.steps is not None:
             raise SettingsError(f"crops={self.crops} cannot be combined with one embedding per time step")
 
+    @legacy_keywords(RENAMED_FIELDS, removed=REMOVED_FIELDS, adapter="contract:change_stream")
     def changed(self, **fields: Unpack[StreamFields]) -> Stream:
         """Return a copy with some fields replaced, which are checked as for a new stream. It shares the loaded model.
 
@@ -189,6 +209,7 @@ class Stream:
         """
         stream = copy_with(self, fields)
         stream._check_fields()
+        stream._infer_normalization()
         return stream
 
     @property

@@ -133,6 +133,14 @@ class StreamModel:
         return model
 
 
+def get_stream_model(stream: Stream) -> StreamModel:
+    """Return the `StreamModel` of a stream and its `changed` copies. It is created on first use."""
+    slot = stream.model_slot
+    if slot.runner is None:
+        slot.runner = StreamModel(stream)
+    return slot.runner
+
+
 def _collates_tensors(stream: Stream) -> bool:
     """Whether `collate` accepts tensors: a plug-in's may support only arrays."""
     import torch

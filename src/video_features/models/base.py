@@ -22,6 +22,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
+from .._compat.plugins import add_predict_keyword
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.fast_mode import FastChoices, select_replaceable
@@ -95,6 +96,7 @@ class ModelFamily(ABC):
     fast_settings: ClassVar[Mapping[str, Any]] = {}
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
+    predicts: bool = False
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
@@ -165,6 +167,8 @@ class ModelFamily(ABC):
         """Build the extractor for these settings, without loading weights."""
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
+        if "predict" not in inspect.signature(cls.__init__).parameters:
+            add_predict_keyword(cls)
         faster = select_replaceable(settings, cls.fast_settings)
         model = cls(replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         if model.tolerates_bf16:  # applied on loading, since it depends on the device

@@ -16,6 +16,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, cast
 
 from .. import models
+from .._compat.plugins import ModuleFamily
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, missing_dependency_error, short_repr
@@ -96,6 +97,8 @@ def find_family(module: ModuleType, name: str) -> type[ModelFamily]:
     for member in vars(module).values():
         if isinstance(member, type) and hasattr(member, "build_model") and getattr(member, "name", None) == name:
             return cast("type[ModelFamily]", member)
+    if hasattr(module, "build"):  # a legacy plug-in, with functions in place of a class
+        return cast("type[ModelFamily]", ModuleFamily(module))
     raise SettingsError(
         f"{module.__name__} is registered as the feature {name}, but does not define it; "
         f'add a subclass of FrameModel, ClipModel or AudioModel with name = "{name}"'

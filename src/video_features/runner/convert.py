@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from os import PathLike, fspath
 from pathlib import Path
 
+from .._compat.decorators import legacy_keywords
 from .._utils.iterators import warn_if_unconsumed
 from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
@@ -32,6 +33,7 @@ from .resume.update_decision import Verb, decide_by_name
 log = logging.getLogger(__name__)
 
 
+@legacy_keywords({"output_path": "folder", "to": "format", "into": "output"})
 def convert(
     folder: str | PathLike[str],
     format: str,

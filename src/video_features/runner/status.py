@@ -11,6 +11,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
+from .._compat.decorators import legacy_fields, legacy_keywords
 from ..errors import (
     LongNameError,
     MediaError,
@@ -48,6 +49,7 @@ from .resume.unchanged_outputs import has_settings
 from .resume.update_decision import Action, Verb, decide_by_name, is_up_to_date
 
 
+@legacy_fields({"otherwise": "conflicting"})
 @dataclass
 class Status:
     """The progress of one feature, over all runs that used the same settings.
@@ -95,6 +97,7 @@ class Status:
         return {**vars(self), "began": began, "otherwise": self.conflicting}
 
 
+@legacy_keywords({"output_path": "folder"})
 def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]:
     """Return the progress of the runs in an output folder, latest run first.
 

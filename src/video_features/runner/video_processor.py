@@ -10,6 +10,7 @@ from functools import partial
 
 import numpy as np
 
+from .._compat.decorators import legacy_keywords
 from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason
 from ..extraction import Extractor
 from ..extraction.batching import Batcher
@@ -102,6 +103,7 @@ class VideoProcessor:
         batches: Holds the last windows of a video until the next video fills their batch.
     """
 
+    @legacy_keywords({"bookkeeping": "decider"})
     def __init__(self, decider: UpdateDecider, run: RunSettings) -> None:
         self.decider = decider
         self.batches = Batcher(across_videos=run.batch_across_videos)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from .._compat.decorators import legacy_fields
 from .._utils.signals import signals_blocked
 from ..settings.feature_settings import Precision
 from .devices import Device
@@ -56,6 +57,7 @@ class Placement:
     tf32: bool = False
 
 
+@legacy_fields({"build_network": "build_model"})
 @dataclass(frozen=True)
 class ModelSpec:
     """A model that is not built yet.

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Literal, cast, get_args
 
+from .._compat.decorators import legacy_keywords
 from ..errors import SettingsError, short_repr
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
@@ -21,6 +22,7 @@ PRECISIONS = get_args(Precision)
 DEFAULT_METAVAR = "VALUE"
 
 
+@legacy_keywords({"changes_network": "changes_model", "names_network": "names_model"})
 def setting(
     default: Any,
     help: str,

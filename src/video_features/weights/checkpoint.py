@@ -9,6 +9,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
+from .._compat.decorators import legacy_fields, legacy_keywords
 from .._utils.hints import shell_quote
 from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
@@ -111,6 +112,7 @@ def _is_finite(tensor: torch.Tensor) -> bool:
     return all(bool(torch.isfinite(extreme)) for extreme in torch.aminmax(tensor))
 
 
+@legacy_fields({"networks": "models"})
 @dataclass(frozen=True)
 class ModelVariants:
     """The variants of a model family, so that a loading error can name the one that a checkpoint belongs to.
@@ -143,6 +145,7 @@ class ModelVariants:
         return f", but of {names}: give {self.setting}={matches[0]} ({option})"
 
 
+@legacy_keywords({"network": "model"})
 def load_state_dict_strict(
     model: torch.nn.Module,
     state: StateDict,

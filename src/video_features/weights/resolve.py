@@ -9,6 +9,7 @@ import urllib.parse
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from .._compat.decorators import legacy_fields
 from .._utils.hints import shell_quote
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
@@ -46,6 +47,7 @@ class DownloadError(WeightsError):
     problem = ""
 
 
+@legacy_fields({"licence": "license"}, defaults={"licence": "unknown"})
 @dataclass(frozen=True, kw_only=True)
 class Weights:
     """Where a checkpoint comes from, how to verify it, and its published metadata.

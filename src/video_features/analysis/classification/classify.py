@@ -12,6 +12,7 @@ from typing import Literal, get_args
 
 import numpy as np
 
+from ..._compat.decorators import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
@@ -56,6 +57,7 @@ class _EvaluatedClassifier:
     warnings: list[str] = field(default_factory=list)
 
 
+@legacy_keywords({"output_path": "folder"})
 def classify(
     folder: str | os.PathLike[str],
     labels: LabelSource | Sequence[LabelSource] | None = None,

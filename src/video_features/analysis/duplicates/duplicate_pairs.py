@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import astuple, dataclass
 from typing import Any
 
+from ..._compat.decorators import legacy_fields
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
 from ...storage import Storage
@@ -19,6 +20,17 @@ KEEP_FILE = "keep.csv"
 KEEP_COLUMNS = ("id",)
 
 
+@legacy_fields(
+    {
+        "video": "path",
+        "start": "start_seconds",
+        "end": "end_seconds",
+        "twin": "match_path",
+        "twin_start": "match_start_seconds",
+        "twin_end": "match_end_seconds",
+    },
+    lists_released_names=True,
+)
 @dataclass(frozen=True)
 class Pair:
     """A duplicate, and the kept video that contains the same content.

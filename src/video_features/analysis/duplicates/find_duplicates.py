@@ -13,6 +13,7 @@ from typing import Literal
 
 import numpy as np
 
+from ..._compat.decorators import legacy_keywords
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
 from ...outputs.formats import find_dataset_format
@@ -37,6 +38,7 @@ PAIRS_PER_SAMPLE = 3
 DEFAULT_SHARE = 0.8
 
 
+@legacy_keywords({"output_path": "folder", "save_to": "output"})
 def find_duplicates(
     folder: str | PathLike[str],
     threshold: float | None = None,

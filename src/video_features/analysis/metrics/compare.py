@@ -11,6 +11,7 @@ from os import PathLike, fspath
 
 import numpy as np
 
+from ..._compat.decorators import legacy_keywords
 from ...errors import SettingsError, pluralize
 from ...outputs.provenance import FIRST_REVISION, PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp
 from ...outputs.readers.base import SavedOutput
@@ -44,6 +45,7 @@ MIN_SAMPLES_PER_DIM = 10  # below this, the Fréchet distance is strongly biased
 MAX_LENGTH_RATIO = 1.5  # between the embeddings per video of the two sets
 
 
+@legacy_keywords({"scores": "metrics", "save_summary": "output"})
 def compare(
     reference: str | PathLike[str],
     generated: str | PathLike[str] | None = None,

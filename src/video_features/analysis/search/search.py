@@ -12,6 +12,7 @@ from itertools import chain, islice, takewhile
 from os import PathLike, fspath
 from typing import TypeVar
 
+from ..._compat.decorators import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, open_index
@@ -68,6 +69,7 @@ class _Options:
     progress: bool
 
 
+@legacy_keywords({"output_path": "folder", "save_to": "output"})
 def search(
     folder: str | PathLike[str],
     text: str | Sequence[str] | None = None,

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Literal, NamedTuple, get_args
 
+from ..._compat.decorators import legacy_keywords
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
 from ...outputs.readers.guard_inputs import folder_inputs
@@ -40,6 +41,8 @@ class OpenTable(NamedTuple):
     guard: WriteGuard
 
 
+@legacy_keywords({"output_path": "folder"})
+@legacy_keywords({"save_to": "output"}, adapter="analysis:save_table")
 def table(
     folder: PathLike,
     *,

@@ -71,12 +71,19 @@ class PwcNet(FlowModel):
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False
     Settings = Settings
+    align_corners = True  # see `modeling_pwc.warp`
 
     def __init__(
-        self, settings: Any, resize: tuple[int, ...] | None = None, *, predict: bool = False, align_corners: bool = True
+        self,
+        settings: Any,
+        resize: tuple[int, ...] | None = None,
+        *,
+        predict: bool = False,
+        align_corners: bool | None = None,
     ) -> None:
         super().__init__(settings, resize, predict=predict)
-        self.align_corners = align_corners  # see `modeling_pwc.warp`
+        if align_corners is not None:
+            self.align_corners = align_corners
 
     def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "postprocess": rescale_to_frame}

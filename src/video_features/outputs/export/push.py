@@ -10,6 +10,7 @@ from pathlib import Path
 
 import yaml
 
+from ..._compat.decorators import legacy_keywords
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
 from ...storage.locations import parse_location
@@ -23,6 +24,7 @@ log = logging.getLogger(__name__)
 HUB_TARGET_PATTERN = re.compile(r"hf://datasets/([\w.-]+/[\w.-]+)/?")
 
 
+@legacy_keywords({"output_path": "folder"})
 def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> tuple[str, list[str]]:
     """Upload the finished outputs in a folder as a dataset on the Hugging Face Hub.
 

@@ -1,0 +1,73 @@
+"""Adds released attributes and method names to current classes and functions.
+
+`--help` imports this module, so it imports no other package: each adapter gets the module to adapt.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from typing import Any
+
+from .decorators import extend_signature
+
+# These still work through `**settings`, but programs that read a signature must find them too.
+FORMERLY_NAMED_SETTINGS = {
+    "embed_text": ["model_name"],
+    "extract": ["model_name", "extraction_fps", "output_path", "on_extraction"],
+    "load": ["model_name", "extraction_fps"],
+    "plan": ["model_name", "extraction_fps"],
+}
+
+
+def add_method_aliases(cls: Any, renamed: Mapping[str, str]) -> None:
+    """Let callers and subclasses use the released names of methods: whichever name a class defines serves as both."""
+
+    def link(owner: type) -> None:
+        for old, new in renamed.items():
+            if new in vars(owner):
+                setattr(owner, old, vars(owner)[new])
+            elif old in vars(owner):
+                setattr(owner, new, vars(owner)[old])
+
+    def link_subclass(owner: Any, /, **keywords: Any) -> None:
+        super(cls, owner).__init_subclass__(**keywords)
+        link(owner)
+
+    link(cls)
+    cls.__init_subclass__ = classmethod(link_subclass)
+
+
+def adapt_api(api: Any) -> None:
+    for name, settings in FORMERLY_NAMED_SETTINGS.items():
+        function = getattr(api, name)
+        function.__signature__ = extend_signature(inspect.signature(function), {}, dict.fromkeys(settings, api.DEFAULT))
+
+
+def adapt_weights(weights: Any) -> None:
+    weights.Weights.licence = property(lambda self: self.license or "unknown")
+
+
+def adapt_source(source: Any) -> None:
+    add_method_aliases(source.MediaSource, {"shown": "read_frame_times"})
+
+
+def adapt_stills(stills: Any) -> None:
+    add_method_aliases(stills.Stills, {"shown": "read_frame_times"})
+
+
+def adapt_media_file(media_file: Any) -> None:
+    add_method_aliases(media_file.MediaFile, {"shown": "read_frame_times"})
+
+
+def adapt_windows(windows: Any) -> None:
+    add_method_aliases(windows.AudioWindow, {"least": "min_samples"})
+
+
+def adapt_video_processor(video_processor: Any) -> None:
+    add_method_aliases(video_processor.WorkerConfig, {"work": "create_processor"})
+
+
+def adapt_status(status: Any) -> None:
+    """`conflicting` was released too, as a positional parameter, so its former name must not take its place."""
+    status.Status.__signature__ = status.Status.__signature__.current
