@@ -55,6 +55,7 @@ CLUTTER = [
     "day/@eaDir/b.mov/SYNOPHOTO_FILM_M.mp4",
     "day/Proxies/b_Proxy.mov",
     "day/Talk [x1].f137.mp4",
+    "day/Talk [x1].f140.m4a.part",
     "day/aria.mp4",
     "day/d.mp4.!qB",
     "day/d.mp4.crdownload",
@@ -96,7 +97,7 @@ def archive() -> None:
 def test_scan_takes_footage_only(caplog: pytest.LogCaptureFixture) -> None:
     assert scan() == FOOTAGE
     (line,) = caplog.messages
-    assert "recycle bins: 3" in line and "proxies: 5" in line and "unfinished downloads: 7" in line
+    assert "recycle bins: 3" in line and "proxies: 5" in line and "unfinished downloads: 8" in line
     assert scan(pattern="*.mp4") == [name for name in FOOTAGE if name.lower().endswith(".mp4")]
     assert scan("v/**/*.mov", recursive=False) == [name for name in FOOTAGE if name.endswith(".mov")]
     assert scan("v/day", recursive=False) == ["day/b.mov", "day/part 1.mp4"]
@@ -112,6 +113,7 @@ def test_scan_takes_footage_only(caplog: pytest.LogCaptureFixture) -> None:
         ("v", ".Trash-*/**/*.mp4", ".Trash-1000/files/c.mp4"),
         ("v", "*.LRV", "DCIM/GL010007.LRV"),
         ("v", "SUB/*.mp4", "M4ROOT/SUB/C0001S03.MP4"),
+        ("v", "*.f137.mp4", "day/Talk [x1].f137.mp4"),
         ("v", "*.crdownload", "day/d.mp4.crdownload"),
     ],
 )
@@ -127,6 +129,30 @@ def test_source_code_is_no_video(pattern: str | None, recursive: bool) -> None:
     write("v/de.ts", "<TS>Größe</TS>".encode("utf-16"))
     write("v/go.mod", b"module example.org/a\n")
     assert scan(pattern=pattern, recursive=recursive) == ["00000.MTS", "a.ts"]
+
+
+@pytest.mark.parametrize(
+    ("taken", "others"),
+    [
+        ("c.temp.mkv d.f100.mp4", "c.srt d.txt e.mp4.part"),
+        ("d.f100.mp4 d.f200.mp4 d.f50.mp4", ""),
+        ("room.mp4 room.temp.2024.mp4", ""),
+        ("Vol.1.mkv", "Vol.1.temp.mkv"),
+        ("a.mp4", "d.f137.mp4 d.f140.m4a"),
+        ("a.mp4", "d.f248.webm d.f251.webm"),
+        ("a.mp4", "d.f137.mp4 d.temp.mp4"),
+        ("a.mp4", "d.part1.f137.mp4 d.part1.f251.webm.part"),
+        ("a.mp4", "d.x.part1.f137.mp4 d.x.part1.f251.webm.part-Frag3.part"),
+    ],
+)
+def test_ordinary_name_is_skipped_only_beside_its_download(taken: str, others: str, tmp_path: Path) -> None:
+    url = f"memory://{tmp_path.name}/"
+    for name in f"{taken} {others}".split():
+        write(f"v/{name}")
+        fsspec.filesystem("memory").pipe(url + name, MP4)
+    assert scan() == scan(recursive=False) == taken.split()
+    assert [path.rpartition("/")[2] for path in scan(url)] == taken.split()
+    assert all(get_scan_coverage(Path("v"), Path(name), None, recursive=True).is_covered for name in taken.split())
 
 
 def test_object_storage_is_filtered_by_name() -> None:

@@ -125,11 +125,12 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
     """
     files: list[Path] = []
     folders: list[Path] = []
+    names: list[str] = []
     skipped = SkippedEntries()
     with log_and_ignore(OSError, log, "Cannot list %s", folder), os.scandir(folder) as entries:
         for entry in entries:
             path = folder / entry.name
-            skipped.note_names(folder, [entry.name])
+            names.append(entry.name)
             if entry.is_dir():
                 folders.append(path)
             elif skipped.add_if_skipped(path, is_folder=False):
@@ -138,6 +139,7 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
                 return []  # stop early, as there may be many thousands
             else:
                 files.append(path)
+    skipped.note_names(folder, names)
     files = skipped.select_footage(files)
     skipped.report(folder)
     videos = [path for path in files if path.suffix.lower() in VIDEO_SUFFIXES]
@@ -162,8 +164,8 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     walk = FolderWalk(root, Glob(None, recursive=True), output_path)
     files = sorted(path for path in walk.files if not _is_output(path))
     videos = walk.skipped.select_footage(list(filter(_is_video_file, files)))
+    audio = walk.skipped.select_footage([path for path in files if path.suffix.lower() in AUDIO_SUFFIXES])
     walk.skipped.report(root)
-    audio = [path for path in files if path.suffix.lower() in AUDIO_SUFFIXES]
     if not videos and not audio:
         raise SettingsError(f"{root}: has no videos, nor have its subfolders; --pattern '**/' finds folders of frames")
     return _prefer_videos(root, videos, audio)

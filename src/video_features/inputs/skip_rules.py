@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase, translate
 from functools import cached_property
@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from ..errors import escape_unprintable
 from ..media.checks.placeholders import describe_pointer
-from ..media.image_folders import COMMON_VIDEO_SUFFIXES, VIDEO_SUFFIXES
+from ..media.image_folders import AUDIO_SUFFIXES, COMMON_VIDEO_SUFFIXES, VIDEO_SUFFIXES
 from ..storage.locations import SYSTEM_FOLDERS, Location, display_location, is_system_file
 
 log = logging.getLogger(__name__)
@@ -83,16 +83,26 @@ DOWNLOADS = SkipRule(
     folders=("*.download",),  # Safari
     files=(
         *("*.crdownload", "*.download", "*.opdownload", "*.part", "*.partial"),  # browsers; `.part` is used by many
-        *("*.part-frag*", "*.temp.*", "*.fhls-*", "*.fdash-*"),  # yt-dlp, before it merges
-        *(f"*.f[1-9][0-9][0-9].{suffix}" for suffix in ("mp4", "webm", "m4a")),  # the same, with YouTube's format IDs
+        *("*.part-frag*", "*.fhls-*", "*.fdash-*"),  # yt-dlp, before it merges
         *("*.!qb", "*.!ut", "*.!bt", "*.bc!"),  # torrent clients
         *("*.!sync", "*.filepart", "*.incomplete", "*.tmp"),  # Resilio Sync, WinSCP, the Hub and others
     ),
 )
+# People name videos like this too, so these are skipped only beside another file of the same download.
+INTERMEDIATES = SkipRule(
+    "yt-dlp's intermediate files",
+    files=("*.temp.*", *(f"*.f[1-9][0-9][0-9].{suffix}" for suffix in ("mp4", "webm", "m4a"))),
+)
 HIDDEN = SkipRule("hidden files and folders", folders=(".*",), files=(".*",), is_routine=True)
 PROXIES = SkipRule("proxies")  # see PROXY_NAMES
 TEXT_FILES = SkipRule("text files")  # see SHARED_SUFFIXES
-NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS)
+NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS, INTERMEDIATES)
+
+# `Talk.f137.mp4.part`, in lowercase. The stage is `temp` or the ID of a format that has not been merged yet.
+DOWNLOAD_NAME = re.compile(
+    r"(?P<title>.+?)(\.(?P<stage>temp|f\d+|f(hls|dash)-[^.]+))?(?P<suffix>\.\w+)"
+    r"(?P<partial>\.(part|part-frag.*|ytdl|aria2))?"
+)
 
 # {the end of a proxy's path: the paths of its original, without the suffix}, in lowercase
 PROXY_NAMES = {
@@ -141,11 +151,34 @@ def find_rule(name: str, *, is_folder: bool, pattern: Sequence[str] = ()) -> Ski
 
 
 def find_path_rule(path: PurePath, pattern: Sequence[str] = ()) -> SkipRule | None:
-    """Return the rule that skips a file, or one of its folders, by its name."""
+    """Return the rule that skips a file, or one of its folders, by its name alone."""
     for folder in path.parent.parts:
         if rule := find_rule(folder, is_folder=True, pattern=pattern):
             return rule
-    return find_rule(path.name, is_folder=False, pattern=pattern)
+    rule = find_rule(path.name, is_folder=False, pattern=pattern)
+    return None if rule is INTERMEDIATES else rule
+
+
+def _find_intermediates(names: Sequence[str]) -> set[str]:
+    """Return the names in one folder that fit `INTERMEDIATES`, and that another file of the same download confirms."""
+    suspects = {name for name in names if INTERMEDIATES.matches(name, is_folder=False)}
+    if not suspects:
+        return set()
+    downloads = defaultdict[str, dict[str, re.Match[str]]](dict)  # by title, then by name
+    for name in names:
+        match = DOWNLOAD_NAME.fullmatch(name.lower())
+        if match and match["suffix"] in (*VIDEO_SUFFIXES, *AUDIO_SUFFIXES):
+            downloads[match["title"]][name] = match
+    confirmed = set[str]()
+    for files in downloads.values():
+        # `a.f100.mp4` and `a.f200.mp4` are a numbered series: a download would have its audio in .m4a or .webm.
+        if len(files) > 1 and not all(map(_is_numbered_mp4, files.values())):
+            confirmed.update(files)
+    return suspects & confirmed
+
+
+def _is_numbered_mp4(name: re.Match[str]) -> bool:
+    return name["stage"] not in (None, "temp") and name["suffix"] == ".mp4" and not name["partial"]
 
 
 def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
@@ -196,16 +229,21 @@ class SkippedEntries:
         if not is_folder and is_system_file(path.name):  # even if a pattern asks for hidden files
             return True
         rule = find_rule(path.name, is_folder=is_folder, pattern=self._pattern)
+        if rule is INTERMEDIATES:  # `note_names` decides
+            return False
         if rule is not None and (rule is not HIDDEN or is_folder or path.suffix.lower() in VIDEO_SUFFIXES):
             self._paths[rule].add(path)
         return rule is not None
 
-    def note_names(self, folder: Path, names: Iterable[str]) -> None:
+    def note_names(self, folder: PurePath, names: Sequence[str]) -> None:
         """Note the files of a folder that mark another one as unfinished."""
+        for name in _find_intermediates(names):
+            if find_rule(name, is_folder=False, pattern=self._pattern):
+                self._unfinished.add(folder / name)
         for name in names:
             if name.endswith(".aria2"):  # aria2 writes to the final name, beside this control file
                 self._unfinished.add(folder / name.removesuffix(".aria2"))
-            elif name.endswith(".part"):  # Firefox reserves the final name with an empty file
+            elif name.endswith(".part") and isinstance(folder, Path):  # Firefox reserves the name with an empty file
                 path = folder / name.removesuffix(".part")
                 if _is_empty(path) and not _is_empty(folder / name):
                     self._unfinished.add(path)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
@@ -208,11 +209,15 @@ def _glob_remote(url_pattern: str) -> list[Video]:
     depth = len(PurePosixPath(folder).parts)
     skipped = SkippedEntries(PurePosixPath(url_pattern).parts[depth:])
     urls = {}
+    names_by_folder = defaultdict[PurePosixPath, list[str]](list)
     for url in glob_urls(url_pattern, error=SettingsError):
         path = PurePosixPath(*PurePosixPath(url).parts[depth:])
+        names_by_folder[path.parent].append(path.name)
         is_in_skipped_folder = any(skipped.add_if_skipped(parent, is_folder=True) for parent in reversed(path.parents))
         if not is_in_skipped_folder and not skipped.add_if_skipped(path, is_folder=False):
             urls[path] = url
+    for parent, names in names_by_folder.items():
+        skipped.note_names(parent, names)
     footage = skipped.select_footage(list(urls))
     skipped.report(folder)
     return [Video(urls[path]) for path in footage]
