@@ -108,6 +108,17 @@ def test_rerun_gets_past_videos_that_are_too_large(
     assert [outcome.status for outcome in again] == ["failed"] * 10 + ["done"] * 10
 
 
+def test_videos_with_nan_features_do_not_stop_a_run(
+    videos: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def spoil_the_first_ten(rgb: Any) -> Any:
+        return colour.mean_and_size(rgb) * (np.nan if rgb[0, 0, 0] < 60 else 1)
+
+    outcomes = start(videos, tmp_path / "out", monkeypatch, preprocess=spoil_the_first_ten)
+    assert [outcome.status for outcome in outcomes] == ["failed"] * 10 + ["done"] * 10
+    assert caplog.text.count("failed on each of the first 8 videos") == 1
+
+
 def test_damaged_videos_do_not_stop_a_run(videos: list[Path], tmp_path: Path) -> None:
     for k, video in enumerate(videos[:19]):
         video.write_text(f"not video number {k}")

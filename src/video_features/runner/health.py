@@ -5,15 +5,18 @@ Within a run, `engines/retries.py` moves videos away from a sick worker. This mo
 
 from __future__ import annotations
 
+import logging
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
-from ..errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable
+from ..errors import TRACEBACK_HINT, MediaError, VideoFeaturesError, escape_unprintable
 from ..inputs.videos import Task
 from ..outputs.provenance import Provenance
 from ..outputs.run_log import LoggedOutcome, RunLog
 from ..results import Outcome
 from .engines.retries import MAX_STRIKES, describe_cause, may_be_workers_fault
+
+log = logging.getLogger(__name__)
 
 MAX_FAILED_STARTS = 8  # videos that a model may fail on before it has run once
 MAX_WATCHED_FAILURES = 16  # videos that are looked up in the log after each further failure
@@ -34,6 +37,7 @@ class RunHealth:
         self._shares_videos = shares_videos
         self._has_run: set[str] = set()  # extractor names, like the keys below
         self._failed_starts: Counter[str] = Counter()
+        self._rejected_starts: Counter[str] = Counter()
         # The first failed tasks since the last success, each with what the log had for it until then.
         self._failed: defaultdict[str, list[tuple[Task, LoggedOutcome | None]]] = defaultdict(list)
         self._stop_reason: str | None = None
@@ -46,7 +50,10 @@ class RunHealth:
                 self._has_run.add(name)
                 self._failed.pop(name, None)
             if outcome.fault == "model" and name not in self._has_run:
-                self._add_failed_start(task, outcome)
+                if outcome.error == MediaError.__name__:
+                    self._add_rejected_start(outcome)
+                else:
+                    self._add_failed_start(task, outcome)
             if may_be_workers_fault(outcome) and self._shares_videos:
                 self._compare_with_other_runs(task, outcome)
 
@@ -54,6 +61,14 @@ class RunHealth:
         """Raise VideoFeaturesError if the run should stop."""
         if self._stop_reason is not None:
             raise VideoFeaturesError(self._stop_reason)
+
+    def _add_rejected_start(self, outcome: Outcome) -> None:
+        """A result such as NaN shows that the model runs. Black or silent videos may cause it, so the run continues."""
+        name = outcome.extractor_name
+        self._rejected_starts[name] += 1
+        if self._rejected_starts[name] == MAX_FAILED_STARTS:
+            text = "%s failed on each of the first %d videos, and continues with the others (%s)"
+            log.warning(text, escape_unprintable(name), MAX_FAILED_STARTS, describe_cause(outcome))
 
     def _add_failed_start(self, task: Task, outcome: Outcome) -> None:
         name = outcome.extractor_name
