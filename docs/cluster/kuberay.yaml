@@ -8,11 +8,13 @@ kind: RayJob
 metadata:
   generateName: video-features-
 spec:
-  # Exit status 1 means that some videos failed. The job still succeeds: a new cluster would not change that, and finished
-  # videos stay finished. Without `sh -c '…'`, the part from `||` on would run in the pod that submits the job.
+  # The job succeeds if the run reaches its summary, even if some videos failed: a new cluster would not change that.
+  # The exit status cannot decide this, because it is also 1 for a missing list or a run that stopped early.
+  # Without `sh -c '…'`, the part from `|` on would run in the pod that submits the job.
   entrypoint: >-
     sh -c 'video-features extract clip "s3://bucket/videos/*.mp4" --fps 1 -o s3://bucket/features
-    --engine ray --address auto --workers 80 --gpus-per-worker 1 --cpus-per-worker 7 --log-json || test $? -eq 1'
+    --engine ray --address auto --workers 80 --gpus-per-worker 1 --cpus-per-worker 7 --log-json 2>&1
+    | tee "${TMPDIR:-/tmp}/run.jsonl"; grep -q "^{.event.: .summary" "${TMPDIR:-/tmp}/run.jsonl"'
   shutdownAfterJobFinishes: true
   rayClusterSpec:
     rayVersion: "2.61.0"  # that of the image

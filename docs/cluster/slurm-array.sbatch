@@ -6,6 +6,7 @@
 #SBATCH --job-name=video-features
 #SBATCH --array=1-16
 #SBATCH --cpus-per-task=8
+#SBATCH --mem=32G
 #SBATCH --gpus-per-node=1
 #SBATCH --time=24:00:00
 #SBATCH --requeue
@@ -14,7 +15,14 @@
 #SBATCH --signal=B:TERM@120
 set -eu
 source .venv/bin/activate
-# Object storage has no claims. There, add --shard "$SLURM_ARRAY_TASK_ID/16": shards count from 1, like this array,
-# and the list must not change until all of them are done.
+# Object storage has no claims. There, submit with `SHARDED=1 sbatch …`, which gives each task a fixed share of the
+# videos, whatever the size of the array. The list must not change until all tasks are done.
+if [ "${SHARDED:-0}" = 1 ]; then
+    if [ $((SLURM_ARRAY_TASK_MAX - SLURM_ARRAY_TASK_MIN + 1)) -ne "$SLURM_ARRAY_TASK_COUNT" ]; then
+        echo "SHARDED=1 needs an array without gaps, such as --array=1-4" >&2
+        exit 2
+    fi
+    set -- "$@" --shard "$((SLURM_ARRAY_TASK_ID - SLURM_ARRAY_TASK_MIN + 1))/$SLURM_ARRAY_TASK_COUNT"
+fi
 # With `exec`, the command itself gets Slurm's SIGTERM. It then releases its videos and leaves no partial files.
 exec video-features extract "$@"

@@ -6,6 +6,7 @@
 #SBATCH --nodes=4
 #SBATCH --ntasks-per-node=1
 #SBATCH --cpus-per-task=32
+#SBATCH --mem=128G
 #SBATCH --gpus-per-task=4
 #SBATCH --time=24:00:00
 #SBATCH --signal=B:TERM@120

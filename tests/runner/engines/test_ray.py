@@ -394,13 +394,17 @@ def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
         submit = f"{Path(sys.executable).parent}/ray job submit --address {address} --no-wait -- {entrypoint} ;"
         subprocess.run(["bash", "-ce", submit], env={**os.environ, **RAY}, check=True)
     program = tmp_path / "video-features"
-    program.write_text("#!/bin/sh\n[ \"$3\" = 's3://bucket/videos/*.mp4' ] && exit $STATUS\n")
+    local_run = f"{sys.executable} -m video_features extract shots $INPUTS -o out --log-json"
+    program.write_text(f"#!/bin/sh\n[ \"$3\" = 's3://bucket/videos/*.mp4' ] && exec {local_run}\n")
     program.chmod(0o755)
-    path = f"{tmp_path}:{os.environ['PATH']}"
+    write_video(tmp_path / "a.mp4", gray_frames(3))
+    (tmp_path / "damaged.mp4").write_text("no video")
+    env = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
     results = [
-        subprocess.run(submitted[0], shell=True, env={"PATH": path, "STATUS": str(k)}).returncode for k in range(3)
+        subprocess.run(submitted[0], shell=True, cwd=tmp_path, env={**env, "INPUTS": inputs}).returncode
+        for inputs in ("a.mp4", "a.mp4 damaged.mp4", "--from-list missing.txt", "--no-such-option")
     ]
-    assert results == [0, 0, 1], "failed videos must not fail the job, but an error must"
+    assert results == [0, 0, 1, 1], "failed videos must not fail the job, but an error must"
 
 
 @pytest.mark.slow
