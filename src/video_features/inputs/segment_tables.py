@@ -18,6 +18,7 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from pathlib import PurePath
 from typing import Any
 
@@ -207,6 +208,26 @@ class SegmentFile:
                     names.update(self._names_by_stem.get(stem, ()))
         return VideoNames(files).match_all(sorted(names))
 
+    def _match_source(self, source: MediaSource) -> dict[str, Match]:
+        """Match a video by its own path or, if the table lacks that, by the other paths that lead to the same file."""
+        address = display_location(source.identity.address)
+        matches = self._match([describe_file(address, source.location)])
+        target = describe_file(canonical_location(address))
+        if not any(match.videos for match in matches.values()):
+            matches = self._match([target])
+        if any(match.videos and not match.is_foreign for match in matches.values()):
+            return matches
+        links = self._names_by_target.get(target.path, [])
+        return {name: Match([target]) for name in links} or matches
+
+    @cached_property
+    def _names_by_target(self) -> dict[str, list[str]]:
+        names = defaultdict[str, list[str]](list)
+        for name in self._segments:
+            if path_exists(name):
+                names[canonical_location(name)].append(name)
+        return names
+
     def get_segments(self, source: MediaSource) -> list[Segment]:
         """Return a video's segments. Raises MediaError if the file has none for it, or is ambiguous."""
         path = PurePath(source.location)
@@ -217,10 +238,7 @@ class SegmentFile:
                 f"{source.location}: segments={self._file} names no video, so among several it applies only to the one "
                 "with the same stem; give this video alone, or use a table with a path column"
             )
-        address = display_location(source.identity.address)
-        matches = self._match([describe_file(address, source.location)])
-        if not any(match.videos for match in matches.values()):  # the table may have the target of a link
-            matches = self._match([describe_file(canonical_location(address))])
+        matches = self._match_source(source)
         names = [name for name, match in matches.items() if match.videos]
         foreign = [display_location(name) for name in names if matches[name].is_foreign]
         if len(foreign) > 1:
