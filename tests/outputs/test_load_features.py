@@ -486,7 +486,8 @@ def test_video_is_found_without_listing_the_folder(name: str, tmp_path: Path, mo
     monkeypatch.setattr(LocalStorage, "read", lambda self, file: tried.add(file) or read(self, file))
     assert load_features(tmp_path, video=name).source == f"/videos/{name.removesuffix('.mp4')}.mp4"
     assert not [file for file in seen if file.endswith(".json")]
-    assert len([file for file in tried if file.endswith(".json") and (tmp_path / file).exists()]) == 1
+    num_sidecars = len([file for file in tried if file.endswith(".json") and (tmp_path / file).exists()])
+    assert num_sidecars == (2 if name in ("v3", "v3.mp4") else 1), "a bare name also reads that of its namesake"
 
 
 def test_dataset_video_is_loaded_in_its_latest_version(tmp_path: Path, installed_families: None) -> None:

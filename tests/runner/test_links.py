@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from PIL import Image
 
 from plugins import colour
 from support.changing_archive import encode, to_content
@@ -151,3 +152,54 @@ def test_class_folders_of_links(extracted: str) -> None:
     labels = read_labels("v", index, label_column="label", group_column=None, video_root=None, source_fps=None)
     found = {to_content(index.load(video).embeddings[0]): ranges[0].label for video, ranges in labels.ranges.items()}
     assert found == {1: "cat", 2: "dog"}
+
+
+@pytest.mark.parametrize("given", ["raw/1.avi", "v/a.avi", "w/b.avi", "shortcut/1.avi"])
+@pytest.mark.parametrize("in_table", ["raw/1.avi", "v/a.avi", "shortcut/1.avi"])
+def test_segment_table_may_have_any_path_to_a_video(in_table: str, given: str) -> None:
+    link("v/a.avi", "raw/1.avi", 1)
+    link("w/b.avi", "raw/1.avi")
+    link("shortcut", "raw")
+    Path("parts.csv").write_text(f"path,start_seconds,end_seconds\n{in_table},0,0.01\n")
+    assert run(given, segments="parts.csv") == [("done", "new")]
+    assert len(load_features("out")) == 1
+
+
+def link_frames(path: str, target: str, red: int) -> None:
+    Path(target).mkdir(parents=True)
+    for number in range(2):
+        Image.new("RGB", (16, 16), (red, 0, 0)).save(f"{target}/{number}.png")
+    link(path, target)
+
+
+def run_frames(*paths: str, **settings: Any) -> list[str]:
+    return [status for status, _ in run(paths, **{"recursive": False, "source_fps": 5, **settings})]
+
+
+def reds_by_name() -> dict[str, int]:
+    index = open_index("out")
+    return {video.name: round(index.load(video).embeddings[0, 0]) for video in index.videos}
+
+
+@pytest.mark.parametrize("recursive", [False, True])
+def test_linked_frames_keep_outputs_that_are_named_after_the_target(recursive: bool) -> None:
+    link_frames("v/walk", "raw/clip1", 10)
+    link_frames("v/jump", "raw/clip2", 20)
+    run_frames("raw/clip1")  # gives the name and the path that legacy outputs of the link have
+    assert run_frames("v", pattern="*/", recursive=recursive) == ["done", "skipped"]
+    assert run_frames("v", pattern="*/", recursive=recursive, prune=True) == ["skipped", "skipped"]
+    assert reds_by_name() == {"clip1": 10, "jump": 20}
+    assert [(report.done, report.left) for report in status("out")] == [(2, 0)]
+
+
+@pytest.mark.parametrize(
+    ("runs", "first_name"),
+    [(["a/frames b/frames"], "clip1"), (["a/frames", "b/frames"], "frames")],
+)
+def test_linked_frames_of_one_name_do_not_collide(runs: list[str], first_name: str) -> None:
+    link_frames("a/frames", "raw/clip1", 10)
+    link_frames("b/frames", "raw/clip2", 20)
+    for paths in runs:
+        assert set(run_frames(*paths.split())) == {"done"}
+    assert run_frames("b/frames", "a/frames") + run_frames("b/frames") == ["skipped"] * 3
+    assert reds_by_name() == {first_name: 10, "clip2": 20}

@@ -176,11 +176,11 @@ class Job:
             self._processor.load(devices[0])  # fail early if a checkpoint does not match its model
 
     def _starts_with_extraction(self) -> bool:
-        first = next(self._iter_tasks(), None)
+        first = next(self._iter_tasks(warns=False), None)
         return first is not None and self._decider.decide(first).has(Verb.EXTRACT)
 
-    def _iter_tasks(self) -> Iterator[Task]:
-        return iter_named_tasks(self.videos, self._request, self._folders, self._decider.known)
+    def _iter_tasks(self, *, warns: bool = True) -> Iterator[Task]:
+        return iter_named_tasks(self.videos, self._request, self._folders, self._decider.known, warns=warns)
 
     def outcomes(self, observer: Observer | None = None) -> Iterator[Outcome]:
         """Yield each video's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable.
@@ -381,12 +381,17 @@ def collect_request_videos(request: Request, folders: Sequence[Location]) -> lis
 
 
 def iter_named_tasks(
-    videos: Iterable[Video], request: Request, folders: Sequence[Location], known: KnownVideos | None
+    videos: Iterable[Video],
+    request: Request,
+    folders: Sequence[Location],
+    known: KnownVideos | None,
+    *,
+    warns: bool = True,
 ) -> Iterator[Task]:
     """Yield a run's tasks, with names that no other video in the output folder has."""
     if known is None:
         return iter_tasks(videos, request.run, folders=folders)
-    names = OutputNames(known, request.run, folders, is_list=request.list_file is not None)
+    names = OutputNames(known, request.run, folders, videos, is_list=request.list_file is not None, warns=warns)
     return iter_tasks(videos, request.run, names.choose_name, folders)
 
 

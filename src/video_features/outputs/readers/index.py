@@ -147,15 +147,24 @@ class OutputIndex:
         return first
 
     def match(self, name: str) -> Match:
-        """Return all videos that a path or an ID may mean."""
+        """Return all videos that a path or an ID may mean. Warns if an output name fits other videos too."""
+        match = self._match(name)
+        _warn_about_namesakes({name: match})
+        return match
+
+    def _match(self, name: str) -> Match:
         match = self._get_names_near(name).match(name)
         return self._names.match(name) if match.is_foreign else match  # the folders of other videos may rule it out
 
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
         """Like `match`, for the names of one table."""
-        names = list(names)
+        matches = self._match_all(list(names))
+        _warn_about_namesakes(matches)
+        return matches
+
+    def _match_all(self, names: list[str]) -> dict[str, Match]:
         if len(names) <= MAX_SINGLE_LOOKUPS and not self.listing.is_complete:
-            matches = {name: self.match(name) for name in names}
+            matches = {name: self._match(name) for name in names}
             if not any(match.is_foreign for match in matches.values()):
                 return matches
         return self._names.match_all(names)
@@ -328,12 +337,23 @@ def warn_if_changed(output: SavedOutput) -> None:
     """Warn if the path of an output's video holds other content now, once: a program may load it in every epoch."""
     metadata = output.stored_metadata
     if metadata is not None and get_file_state(metadata.source.path, metadata.source) is FileState.REPLACED:
-        _warn_about_changed_path(metadata.source.path)
+        _warn_once(CHANGED_WARNING % metadata.source.path)
+
+
+def _warn_about_namesakes(matches: dict[str, Match]) -> None:
+    shared = [(name, match.videos[0], match.namesake) for name, match in matches.items() if match.namesake]
+    if shared:
+        name, video, namesake = shared[0]
+        others = f" (like {pluralize(len(shared) - 1, 'other name')})" if len(shared) > 1 else ""
+        _warn_once(
+            f"{name!r} fits several videos{others}: using {video.path}, which has this output name, and not "
+            f"{namesake.path}; give a path to choose one"
+        )
 
 
 @lru_cache(maxsize=4096)
-def _warn_about_changed_path(path: str) -> None:
-    log.warning(CHANGED_WARNING, escape_unprintable(path))
+def _warn_once(message: str) -> None:
+    log.warning("%s", escape_unprintable(message))
 
 
 def prefer_entire_videos(videos: Sequence[SavedVideo]) -> list[SavedVideo]:

@@ -29,6 +29,7 @@ from .discovery import (
     list_outputs_of_file,
 )
 from .index import OutputIndex, open_index, prefer_entire_videos, warn_if_changed
+from .namesakes import find_namesake
 from .saved_videos import SavedVideo, drop_copies
 from .video_names import list_likely_output_names
 
@@ -101,7 +102,12 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
         match = OutputIndex(location, [output for output in outputs if output.matches(feature)]).match(video)
         # Other outputs may fit better than an inexact match, or than one whose path another file has taken.
         if match.is_exact and not any(saved_video.looks_changed for saved_video in match.videos):
-            return _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
+            found = _list_fitting_outputs(prefer_entire_videos(match.videos), video, feature)
+            if len(found) == 1 and match.namesake is None and PurePath(video).name == video:
+                namesake = find_namesake(found[0])
+                if namesake is not None:
+                    OutputIndex(location, [*found, namesake]).match(video)  # warns
+            return found
     return _select_outputs(location, list_outputs(location), video, feature)
 
 

@@ -54,11 +54,13 @@ class Match:
     Attributes:
         is_exact: Whether the name is their path or output name, so that no other output of the folder matches better.
         is_foreign: Whether the name is a path that shares only its end with theirs.
+        namesake: Another video whose path also ends with the name, and which only has a different output name.
     """
 
     videos: list[SavedVideo]
     is_exact: bool = False
     is_foreign: bool = False
+    namesake: SavedVideo | None = None
 
     def check_unambiguous(self, name: str) -> None:
         """Raise SettingsError if the videos are not all of one file."""
@@ -120,9 +122,19 @@ class VideoNames:
                 if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
                     break
                 videos = [video for video in videos if not _has_better_file(video, name)]
+            if videos and match.is_exact and file is None:
+                return Match(videos, is_exact=True, namesake=self._find_namesake(name, videos))
             if videos:
-                return Match(videos, match.is_exact and file is None, match.is_foreign)
+                return Match(videos, is_foreign=match.is_foreign)
         return Match([])
+
+    def _find_namesake(self, name: str, videos: list[SavedVideo]) -> SavedVideo | None:
+        parts = _split_name(name)
+        fitting = self._get_endings(len(parts), is_former=False).get("/".join(parts), [])
+        if len(fitting) < 2 or videos[0] not in fitting:  # an ID that the user chose is not a file name
+            return None
+        paths = {video.path for video in videos}
+        return next((video for video in fitting if video.path not in paths), None)
 
     def _find_links(self, file: Fingerprint) -> list[SavedVideo]:
         """Return the videos at the first path that is a link to a file, or to the same target."""

@@ -1,15 +1,19 @@
-"""`OutputNames`: gives the videos of a folder tree or a list output names that no other video has."""
+"""`OutputNames`: gives output names that no other video has to the videos of a tree or a list, and to links."""
 
 from __future__ import annotations
 
+import logging
 import posixpath
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 
-from ...inputs.videos import Task
+from ...errors import escape_unprintable
+from ...inputs.videos import Task, get_output_name
 from ...media.fingerprint import is_same_content
+from ...media.video_spec import Video
 from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names
 from ...outputs.readers.saved_videos import SavedSource
 from ...settings import RunSettings
@@ -17,28 +21,43 @@ from ...storage.atomic_write import short_hash
 from ...storage.locations import Location, canonical_location, is_http_url, relative_parent, split_location
 from .known_videos import KnownVideos
 
+log = logging.getLogger(__name__)
+
 
 class OutputNames:
     """Proposes names from a listing of the output folder. The update decision checks them against the files.
 
     Args:
         folders: The folders among the run's inputs.
+        videos: The run's videos. An iterator is not consumed.
         is_list: Whether the videos come from a list file, in which file names may repeat across folders.
+        warns: Whether to report the first listed video whose name a previous run gave to another.
     """
 
     def __init__(
-        self, known: KnownVideos, run: RunSettings, folders: Sequence[Location], *, is_list: bool = False
+        self,
+        known: KnownVideos,
+        run: RunSettings,
+        folders: Sequence[Location],
+        videos: Iterable[Video] = (),
+        *,
+        is_list: bool = False,
+        warns: bool = False,
     ) -> None:
         self._known = known
         self._run = run
         self._folders = folders
+        self._videos = videos if isinstance(videos, Sequence) else ()
+        self._warns = warns
         self._is_list = is_list and not run.streams_list and run.input_root is None
         self._assigned_names = set[str]()
 
     def choose_name(self, task: Task) -> Task:
-        """Give a video of a list or, with `recursive`, of a folder an output name that no other video has."""
-        if not (self._run.recursive or self._is_list) or task.identity is None or task.video.id is not None:
+        """Return the task with the name that its outputs already have or, if it has a choice, with a free one."""
+        if task.identity is None or task.video.id is not None:
             return task
+        if task.identity.is_stills and task.is_local:
+            task = self._choose_link_or_target(task)
         candidates = self._list_candidate_names(task)
         if not candidates:
             return task
@@ -48,9 +67,54 @@ class OutputNames:
         else:
             free_names = (name for name in candidates if self._is_free(name, task))
             name = self._find_legacy_link_name(task, candidates) or next(free_names, candidates[-1])
+            if self._is_list and name != candidates[0]:
+                self._warn_about_taken_name(task, candidates[0], name)
         self._assigned_names.add(name.casefold())
         later = candidates[candidates.index(name) + 1 :] if name in candidates else candidates
         return replace(task, name=name, spare_names=tuple(later))
+
+    def _warn_about_taken_name(self, task: Task, taken: str, name: str) -> None:
+        if not self._warns or taken.casefold() in self._assigned_names:  # one list may well repeat a file name
+            return
+        holders = self._known.list_holders(taken)
+        if holders:
+            self._warns = False
+            _, holder = holders[0]
+            text = (
+                f"{task.location} is saved as {name}, because {taken} is the name of {holder.path}, whose outputs are "
+                "kept; load videos that share a file name by their paths"
+            )
+            log.warning("%s", escape_unprintable(text))
+
+    def _choose_link_or_target(self, task: Task) -> Task:
+        """Name a linked folder of frames after its target if legacy outputs do, or if the link's name is not unique."""
+        assert task.identity is not None
+        target = Path(canonical_location(task.identity.address))
+        if target.name == task.identity.name or not target.is_dir():
+            return task
+        name = get_output_name(task.video, replace(task.identity, name=target.name), self._run.input_root)
+        named_after_target = replace(task, name=name)
+        for option in (task, named_after_target):
+            if self._has_outputs_of(option, target):
+                return option
+        if self._run.input_root is not None or self._list_candidate_names(task):  # its folders make the name unique
+            return task
+        if self._file_name_counts[task.identity.name] > 1 and task.name not in self._list_names_at_path(task):
+            return named_after_target
+        return replace(task, spare_names=(name,))
+
+    def _has_outputs_of(self, task: Task, target: Path) -> bool:
+        """Return whether the outputs under one of a task's names are those of a folder, or of a link to it."""
+        for name in self._list_candidate_names(task) or [task.name]:
+            for held, source in self._known.list_holders(name):
+                if held == name and canonical_location(source.path) == str(target):
+                    return True
+        return False
+
+    @cached_property
+    def _file_name_counts(self) -> Counter[str]:
+        paths = {Path(video.path) for video in self._videos}
+        return Counter(path.name for path in paths)
 
     def _list_names_at_path(self, task: Task) -> list[str]:
         """Return the output names of the file that is or was at a task's path, preferably of one that still exists."""
@@ -71,8 +135,10 @@ class OutputNames:
         return None
 
     def _list_candidate_names(self, task: Task) -> list[str]:
-        """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path."""
+        """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path, or [] if there is no choice."""
         assert task.identity is not None
+        if not self._run.recursive and not self._is_list:
+            return []
         for folder in self._folders:
             parent = relative_parent(folder, task.video.path)
             if parent is None:

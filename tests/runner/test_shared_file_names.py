@@ -1,0 +1,63 @@
+"""Videos of one file name in several folders keep their own outputs, and nobody gets the wrong one silently."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from support.changing_archive import encode, to_content
+from video_features import load_features, open_index
+from video_features.cli.main import cli
+
+pytestmark = pytest.mark.usefixtures("installed_families")
+
+
+@pytest.fixture(autouse=True)
+def videos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for content, path in enumerate(map(Path, ["run1/a.avi", "run2/a.avi", "run1/b.avi"]), start=1):
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(encode(content))
+
+
+def extract_list(*rows: str, format: str = "npy", header: str = "path") -> None:
+    Path("list.csv").write_text("\n".join([header, *rows]))
+    line = f"extract colour --from-list list.csv -o out --format {format} --overwrite --device cpu"
+    result = CliRunner().invoke(cli, line.split())
+    assert result.exit_code == 0, result.output
+
+
+def test_run_reports_once_that_a_name_is_taken(caplog: pytest.LogCaptureFixture) -> None:
+    for path in ("run1/a.avi", "run2/a.avi", "run2/a.avi"):
+        extract_list(path)
+    (warning,) = [message for message in caplog.messages if "is saved as" in message]
+    assert "as run2/a," in warning and str(Path("run1/a.avi")) in warning
+
+
+@pytest.mark.parametrize("format", ["npy", "parquet"])
+@pytest.mark.parametrize("through_index", [False, True])
+def test_name_that_fits_several_videos_warns(
+    format: str, through_index: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    def load(name: str) -> int:
+        features = open_index("out").load(name) if through_index else load_features("out", video=name)
+        return to_content(features.embeddings[0])
+
+    extract_list("run1/a.avi", "run1/b.avi", format=format)
+    assert load("a") == 1
+    extract_list("run2/a.avi", format=format)
+    assert [load(name) for name in ("run1/a.avi", "run1/a", "run2/a", "b")] == [1, 1, 2, 3]
+    assert "several videos" not in caplog.text
+    for name in ("a", "a.avi"):
+        caplog.clear()
+        assert [load(name), load(name)] == [1, 1]
+        (warning,) = caplog.messages
+        assert "several videos" in warning and str(Path("run2/a.avi")) in warning
+
+
+def test_same_id_replaces_the_outputs() -> None:
+    extract_list("run1/a.avi")
+    extract_list("run2/a.avi,a", header="path,id")
+    assert to_content(load_features("out").embeddings[0]) == 2
