@@ -85,7 +85,8 @@ def find_command(words: str) -> click.Command:
 
 
 def iter_visible_options(words: str) -> Iterator[click.Option]:
-    return (param for param in find_command(words).params if isinstance(param, click.Option) and not param.hidden)
+    options = (param for param in find_command(words).params if isinstance(param, click.Option))
+    return (option for option in options if not option.hidden and option.opts not in (["-h"], ["--help"]))
 
 
 def list_long_names(option: click.Option) -> list[str]:

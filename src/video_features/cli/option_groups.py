@@ -1,6 +1,8 @@
-"""Groups the options in the help of `video-features extract FEATURE`."""
+"""Groups the options in the help of `video-features extract FEATURE`: `-h` has the common ones, `--help` all."""
 
 from __future__ import annotations
+
+from typing import Any
 
 import click
 
@@ -23,10 +25,19 @@ GROUPS = {
     "video_stream audio_stream channels",
 }
 POSITIONS = {name: (title, index) for title, names in GROUPS.items() for index, name in enumerate(names.split())}
+SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
 
 
 class GroupedCommand(click.Command):
     """A command whose help lists the options under the titles of `GROUPS`."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.add_help_option = False
+        for flag, help in (("-h", "Show the common options."), ("--help", "Show all options.")):
+            self.params.append(
+                click.Option([flag], is_flag=True, is_eager=True, expose_value=False, callback=_show_help, help=help)
+            )
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         groups: dict[str, list[tuple[str, str]]] = {title: [] for title in GROUPS}
@@ -35,15 +46,24 @@ class GroupedCommand(click.Command):
             if record:
                 title, _ = _position(option)
                 groups[title].append(record)
+        if ctx.meta.get(SHORT_HELP_KEY):
+            groups = {COMMON_GROUP: groups[COMMON_GROUP]}
         for title, records in groups.items():
             if records:
                 with formatter.section(title):
                     formatter.write_dl(records)
 
 
+def _show_help(context: click.Context, option: click.Parameter, is_given: bool) -> None:
+    if is_given and not context.resilient_parsing:
+        context.meta[SHORT_HELP_KEY] = "-h" in option.opts
+        click.echo(context.get_help(), color=context.color)
+        context.exit()
+
+
 def _position(option: click.Parameter) -> tuple[str, int]:
     """Return the title of an option's group, and its rank there. Unlisted options come last."""
-    if "--help" in option.opts:
+    if option.callback is _show_help:
         return COMMON_GROUP, len(POSITIONS)
     setting = (option.name or "").rpartition(".")[2]  # without the name of `--NAME.SETTING`
     return POSITIONS.get(setting, (MODEL_GROUP, len(POSITIONS)))
