@@ -106,9 +106,14 @@ class Message(str):
         return Message.from_parts(self.parts)
 
     @property
+    def setting_names(self) -> set[str]:
+        """The settings that the cause names."""
+        return {part.name for part in self.parts if isinstance(part, Setting)}
+
+    @property
     def is_plain(self) -> bool:
         """Whether the string holds all there is to know: there are no hints and no settings."""
-        return not self.hints and all(isinstance(part, str) for part in self.parts)
+        return not self.hints and not self.setting_names
 
     def spell(self, speller: Speller) -> str:
         """Return the text for one interface, without the hints that its users cannot follow."""

@@ -43,6 +43,18 @@ def test_help_shows_first_steps_and_every_feature() -> None:
     assert "--fps FPS" in settings and "default: ViT-B/32" in " ".join(settings.split())
 
 
+def test_short_help_has_only_the_common_options() -> None:
+    short, full = (invoke("extract", "clip", flag).output for flag in ("-h", "--help"))
+    assert len(short.splitlines()) <= 45
+    assert all(option in short for option in ("--model", "--fps", "--output", "--help"))
+    assert "--tone-map" in full and "--tone-map" not in short
+
+
+def test_help_texts_name_options_and_config_templates_name_keys() -> None:
+    assert "With --fps," in " ".join(invoke("extract", "clip", "--help").output.split())
+    assert "With extraction_fps," in " ".join(invoke("config", "clip").output.replace("#", "").split())
+
+
 def test_settings_may_be_written_with_dashes_or_underscores(video: Path, tmp_path: Path) -> None:
     for k, options in enumerate((["--model-name", "--extraction-fps"], ["--model_name", "--extraction_fps"])):
         name, fps = options
@@ -100,8 +112,8 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnet", "a.mp4", "--model-name", "resnet181"], "unknown resnet model_name 'resnet181': did you"),
         (["extract", "clip", "a.mp4", "--model-name", "vit-b/32"], "did you mean ViT-B/32"),
         (["extract", "timm", "a.mp4"], "timm needs a model_name"),
-        (["extract", "resnet", "a.mp4", "--batch-size", "two"], "batch_size must be a whole number, got 'two'"),
-        (["extract", "resnet", "a.mp4", "--batch-size", "0"], "batch_size must be greater than 0, got 0"),
+        (["extract", "resnet", "a.mp4", "--batch-size", "two"], "--batch-size must be a whole number, got 'two'"),
+        (["extract", "resnet", "a.mp4", "--batch-size", "0"], "--batch-size must be greater than 0, got 0"),
         (["extract", "resnet", "a.mp4", "--extraction-fps", "1", "--extraction-total", "2"], "mutually exclusive"),
         (
             ["extract", "resnet", "a.mp4", "--on-extraction", "save"],
@@ -116,25 +128,25 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", ",", "a.mp4"], "unknown feature ''"),
         (["extract", "resnet", "a.mp4", "--gpu"], "use --device cuda"),
         (["extract", "resnet", "a.mp4", "extraction_fps=1"], "use the option --fps"),
-        (["extract", "resnet", "a.mp4", "--fps", "0"], "--fps: extraction_fps must be"),
+        (["extract", "resnet", "a.mp4", "--fps", "0"], "--fps must be"),
         (["extract", "resnet", "--from-list", "."], "is a folder"),
         (["models", "timm", "zzz"], "no timm model has 'zzz' in its name"),
         (["models", "tim"], "unknown feature 'tim': did you mean timm?"),
         # An unset shell variable: --output-path "$OUT".
-        (["extract", "resnet", "a.mp4", "--output-path", ""], "output_path is empty; was a shell variable unset?"),
+        (["extract", "resnet", "a.mp4", "--output-path", ""], "--output is empty; was a shell variable unset?"),
         (["status", ""], "folder: an empty path"),
         (["demo", "--output", ""], "--output is empty"),
         (
             ["extract", "resnet", "nowhere.mp4", "--extraction-fps", "1e-9"],
-            "extraction_fps must be at least 0.00001, got 1e-09 (from one frame a day to",
+            "--fps must be at least 0.00001, got 1e-09 (from one frame a day to",
         ),
         (
             ["extract", "resnet", "nowhere.mp4", "--extraction-total", "1000000000"],
-            "extraction_total must be at most 1000000, got 1000000000 (a million frames are 11 hours at 25 fps",
+            "--extraction-total must be at most 1000000, got 1000000000 (a million frames are 11 hours at 25 fps",
         ),
         (
             ["extract", "resnet", "a.mp4", "--memory-limit", "lots"],
-            "memory_limit must be a number of bytes, such as 4GB",
+            "--memory-limit must be a number of bytes, such as 4GB",
         ),
     ],
 )

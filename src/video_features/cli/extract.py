@@ -19,7 +19,7 @@ from click.shell_completion import CompletionItem
 from .._utils.hints import EXTRACT, render
 from .._utils.option_names import ALIASES, preferred_option, to_option
 from ..errors import SettingsError
-from ..messages import Message, Setting
+from ..messages import to_message
 from ..models import lookup, registry
 from ..runner.request import Request
 from ..runtimes.devices import assign_gpu_processes
@@ -278,10 +278,10 @@ def _run_extract(
         settings = drop_empty_values({key: value for key, value in options.items() if value is not None})
         list_file = settings.pop("file_with_video_paths", None)
         _check_inputs(names, paths, list_file)
-        setting_names = list(settings)
         parsed = ParsedConfig() if config is None else load_config_file(config, names)
+        config_keys = _strip_prefixes(parsed.settings) - _strip_prefixes(settings)
         settings = lookup.resolve_settings(selections, settings, parsed.settings)
-        with _prefix_errors_with_option(setting_names):
+        with _keep_spelling_of(config_keys):
             request = parsed.with_overrides(settings, paths, list_file, names).to_request(names, CLI_DEFAULTS)
         if not request.videos and not request.run.retry_failed:
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
@@ -310,16 +310,20 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | Non
         raise SettingsError(f"--from-list {list_file}: is a folder; to read the videos in it, remove --from-list")
 
 
+def _strip_prefixes(names: Iterable[str]) -> set[str]:
+    """Return `batch_size` for `clip.batch_size`."""
+    return {name.rpartition(".")[2] for name in names}
+
+
 @contextmanager
-def _prefix_errors_with_option(setting_names: list[str]) -> Iterator[None]:
-    """Start an error about a setting with its option, if that has another name: `--fps: extraction_fps must …`."""
+def _keep_spelling_of(config_keys: set[str]) -> Iterator[None]:
+    """Make an error about settings from the config file name their keys, not options that were never given."""
     try:
         yield
     except SettingsError as error:
-        for name in setting_names:
-            setting = name.rpartition(".")[2]  # without the prefix of `clip.fps`
-            if setting in ALIASES and setting in str(error) and preferred_option(setting) not in render(error):
-                raise SettingsError(Message("{}: {}", Setting(setting), error)) from error
+        named = to_message(error).setting_names
+        if named and named <= config_keys:
+            raise SettingsError(str(error)) from error
         raise
 
 

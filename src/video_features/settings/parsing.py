@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from ..errors import SettingsError, short_repr
+from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
 from .validation import literal_values, union_members, unknown_name_message
 from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
@@ -31,7 +32,7 @@ class ByteSize(int):
     """A number of bytes, which users may write as "4GB"."""
 
 
-def coerce(name: str, value: Any, annotation: Any) -> Any:
+def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
     """Convert the value of the setting `name` to its annotated type, or raise SettingsError.
 
     The type alone decides how a string is read: "5" is 5 for an int, "null" is None for an optional type, and "12:30"
@@ -41,7 +42,7 @@ def coerce(name: str, value: Any, annotation: Any) -> Any:
     if isinstance(value, str):
         check_not_empty(name, value)
         if "\0" in value:
-            raise SettingsError(f"{name} contains a NUL character: {short_repr(value)}")
+            raise SettingsError(Message("{} contains a NUL character: {}", name, short_repr(value)))
     if Path in options and str in options:
         target: Any = Location
     else:
@@ -50,23 +51,23 @@ def coerce(name: str, value: Any, annotation: Any) -> Any:
     if value is None or (isinstance(value, str) and value.strip().lower() in NULL_WORDS and not is_quoted):
         if type(None) in options:
             return None
-        raise SettingsError(f"{name} needs a value")
+        raise SettingsError(Message("{} needs a value", name))
     if target not in _CONVERTERS:
         supported = "int, float, bool, str, Path, a Literal, or tuple[X, ...] of int, float or str"
         raise SettingsError(f"{name} has the type {target}, which a setting cannot have: declare it as {supported}")
-    if target is float and name.endswith("_seconds"):
+    if target is float and str(name).endswith("_seconds"):
         value = _parse_time(value)
     try:
         return _CONVERTERS[target](value)
     # RuntimeError: an unknown user in `~name`, or a RecursionError from deeply nested brackets.
     except (ValueError, TypeError, LookupError, ArithmeticError, RuntimeError):
-        raise SettingsError(f"{name} must be {_DESCRIPTIONS[target]}, got {short_repr(value)}") from None
+        raise SettingsError(Message("{} must be {}, got {}", name, _DESCRIPTIONS[target], short_repr(value))) from None
 
 
-def check_not_empty(name: str, value: str) -> None:
+def check_not_empty(name: str | Setting, value: str) -> None:
     """Reject an empty string, which is more likely a mistake than a request for the default."""
     if not value.strip():
-        raise SettingsError(f"{name} is empty; was a shell variable unset? (null means: not set)")
+        raise SettingsError(Message("{} is empty; was a shell variable unset? (null means: not set)", name))
 
 
 def drop_empty_values(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -80,8 +81,8 @@ def drop_empty_values(settings: Mapping[str, Any]) -> dict[str, Any]:
             kept[name] = value
             continue
         if name == "output_path":
-            check_not_empty(name, value)
-        log.warning("%s is empty and counts as not set; is a shell variable unset?", name)
+            check_not_empty(Setting(name), value)
+        log.warning(Message("{} is empty and counts as not set; is a shell variable unset?", Setting(name)))
     return kept
 
 
@@ -292,16 +293,20 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
             raise SettingsError(unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see))
         field, _, part = name.partition(".")
         if field not in main_parts:
-            parsed[field] = coerce(name, value, hints[field])
+            parsed[field] = coerce(Setting(name), value, hints[field])
             continue
-        path = coerce(name, value, Path | None)
+        path = coerce(Setting(name), value, Path | None)
         if path is None:
             continue
         files = parsed.setdefault(field, {})
         part = part or main_parts[field]  # "" stands for one file that holds all parts
         if part in files or (files and "" in (part, *files)):
             other = part or next(iter(files)) or "PART"
-            raise SettingsError(f"{field} and {field}.{other} are mutually exclusive: give each file once")
+            raise SettingsError(
+                Message(
+                    "{} and {} are mutually exclusive: give each file once", Setting(field), Setting(f"{field}.{other}")
+                )
+            )
         files[part] = path
     return cls(**parsed)
 

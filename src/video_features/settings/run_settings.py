@@ -7,6 +7,7 @@ import re
 from typing import Literal
 
 from ..errors import SettingsError, short_repr
+from ..messages import Hint, Message, Setting, join_messages
 from ..storage.locations import Location
 from .feature_settings import setting
 from .parsing import ByteSize
@@ -50,11 +51,13 @@ class RunSettings:
     )
     layout: Literal["flat", "mirror"] = setting(
         "flat",
-        "Layout of the output folder. flat: all outputs in one folder, named after the videos. mirror: reproduce the "
-        "folder structure below input_root.",
+        Message(
+            "Layout of the output folder. flat: all outputs in one folder, named after the videos. mirror: reproduce "
+            "the folder structure below {input_root}."
+        ),
     )
     input_root: Location | None = setting(
-        None, "With layout mirror: the folder or URL that contains all videos.", metavar="DIR"
+        None, Message("With {layout}: the folder or URL that contains all videos.", layout="mirror"), metavar="DIR"
     )
     show_pred: bool = setting(False, "Print the top-5 predictions for each time step, and save them as JSON lines.")
     overwrite: bool = setting(
@@ -88,10 +91,13 @@ class RunSettings:
     )
     isolate: bool = setting(False, "Decode in a subprocess, so that a decoder crash or hang fails only that video.")
     time_limit_seconds: float | None = setting(
-        None, "With isolate: timeout per video.", metavar="SECONDS", bounds=TIMEOUT_BOUNDS
+        None, Message("With {isolate}: timeout per video."), metavar="SECONDS", bounds=TIMEOUT_BOUNDS
     )
     stall_limit_seconds: float = setting(
-        600.0, "With isolate: timeout for the next frame of a video.", metavar="SECONDS", bounds=TIMEOUT_BOUNDS
+        600.0,
+        Message("With {isolate}: timeout for the next frame of a video."),
+        metavar="SECONDS",
+        bounds=TIMEOUT_BOUNDS,
     )
     claim_seconds: float = setting(
         60.0,
@@ -112,25 +118,36 @@ class RunSettings:
     )
     address: str | None = setting(
         None,
-        "With engine ray: auto (this machine's cluster), local (start a cluster here for the run) or "
-        "ray://HOST:PORT.  [default: auto if this machine is in a cluster, else local]",
+        Message(
+            "With {engine}: auto (this machine's cluster), local (start a cluster here for the run) or "
+            "ray://HOST:PORT.  [default: auto if this machine is in a cluster, else local]",
+            engine="ray",
+        ),
         metavar="ADDRESS",
     )
     workers: int | None = setting(
         None,
-        "With engine ray: maximum number of workers.  [default: scales with the cluster's resources]",
+        Message(
+            "With {engine}: maximum number of workers.  [default: scales with the cluster's resources]", engine="ray"
+        ),
         metavar="N",
         bounds=WORKER_COUNT_BOUNDS,
     )
     cpus_per_worker: float | None = setting(
         None,
-        "With engine ray: CPUs per worker.  [default: 4; with a GPU, an equal share of the machine's CPUs]",
+        Message(
+            "With {engine}: CPUs per worker.  [default: 4; with a GPU, an equal share of the machine's CPUs]",
+            engine="ray",
+        ),
         metavar="N",
         bounds=WORKER_RESOURCE_BOUNDS,
     )
     gpus_per_worker: float | None = setting(
         None,
-        "With engine ray: GPUs per worker; 0.5 puts two workers on one GPU.  [default: 1 if the cluster has GPUs]",
+        Message(
+            "With {engine}: GPUs per worker; 0.5 puts two workers on one GPU.  [default: 1 if the cluster has GPUs]",
+            engine="ray",
+        ),
         metavar="N",
         bounds=dataclasses.replace(WORKER_RESOURCE_BOUNDS, minimum=0),
     )
@@ -140,35 +157,44 @@ class RunSettings:
         check_bounds(self)
         self._check_engine()
         if (self.layout == "mirror") != (self.input_root is not None):
-            raise SettingsError(
-                "layout=mirror and input_root=DIR (--layout mirror --input-root DIR) must be given together"
-            )
+            raise SettingsError(Message("{layout} and {input_root} must be given together", layout="mirror"))
         if self.device is not None and self.devices is not None:
-            raise SettingsError("device and devices are mutually exclusive: give only one of them")
+            raise SettingsError(Message("{device} and {devices} are mutually exclusive: give only one of them"))
         if not self.device_names:
-            raise SettingsError("devices must name at least one device, such as cuda:0,cuda:1")
+            raise SettingsError(Message("{devices} must name at least one device, such as cuda:0,cuda:1"))
         if len(self.device_names) > MAX_DEVICES:
             raise SettingsError(
-                f"devices must name at most {MAX_DEVICES} devices, each with a process of its own, "
-                f"got {len(self.device_names)}"
+                Message(
+                    "{devices} must name at most {} devices, each with a process of its own, got {}",
+                    MAX_DEVICES,
+                    len(self.device_names),
+                )
             )
         if self.prune and (self.shard is not None or self.retry_failed):
-            raise SettingsError("prune (--prune) needs a run over all videos, without shard and retry_failed")
+            raise SettingsError(Message("{prune} needs a run over all videos, without {shard} and {retry_failed}"))
         _ = self.part  # raises SettingsError if shard is invalid
 
     def _check_engine(self) -> None:
         if self.engine == "ray" and self.devices is not None:
             raise SettingsError(
-                "devices applies to this machine only: with engine=ray, give workers, cpus_per_worker and "
-                "gpus_per_worker instead"
+                Message("{devices} applies to this machine only"),
+                hints=[
+                    Hint("with {engine}, give {workers}, {cpus_per_worker} and {gpus_per_worker} instead", engine="ray")
+                ],
             )
-        ray_only = [name for name in RAY_SETTINGS if getattr(self, name) is not None]
+        ray_only = [Setting(name) for name in RAY_SETTINGS if getattr(self, name) is not None]
         if self.engine != "ray" and ray_only:
-            raise SettingsError(f"{' and '.join(ray_only)} can only be given with engine=ray (--engine ray)")
+            raise SettingsError(
+                Message("{} can only be given with {engine}", join_messages(" and ", ray_only), engine="ray")
+            )
         for name in ("cpus_per_worker", "gpus_per_worker"):
             amount = getattr(self, name) or 0
             if amount > 1 and amount % 1:
-                raise SettingsError(f"{name} must be a whole number if greater than 1, as Ray requires, got {amount:g}")
+                raise SettingsError(
+                    Message(
+                        "{} must be a whole number if greater than 1, as Ray requires, got {:g}", Setting(name), amount
+                    )
+                )
 
     @property
     def streams_list(self) -> bool:
@@ -200,4 +226,4 @@ class RunSettings:
         match = re.fullmatch(r"\s*([0-9]{1,9})/([0-9]{1,9})\s*", self.shard)
         if match is not None and 1 <= int(match[1]) <= int(match[2]):
             return int(match[1]) - 1, int(match[2])
-        raise SettingsError(f"shard must be one of 1/n to n/n, such as 1/4, got {short_repr(self.shard)}")
+        raise SettingsError(Message("{shard} must be one of 1/n to n/n, such as 1/4, got {}", short_repr(self.shard)))

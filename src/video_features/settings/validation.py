@@ -21,6 +21,7 @@ from typing import Any, Literal, Union, get_args, get_origin
 
 from .._utils.option_names import ALIASES, to_option
 from ..errors import SettingsError, short_repr
+from ..messages import Message, Setting, to_message
 
 # A plug-in that redeclares one of these as `str` has choices of its own, or means something else by the name.
 REDEFINABLE_SETTINGS = ("per", "tail", "tone_map")
@@ -72,12 +73,16 @@ def check_bounds(settings: Any) -> None:
         if value is None or bounds is None or bounds.minimum <= value <= bounds.maximum:
             continue
         if value <= 0 and bounds.minimum == 1:
-            raise SettingsError(f"{field.name} must be greater than 0, got {short_repr(value)}")
+            raise SettingsError(Message("{} must be greater than 0, got {}", Setting(field.name), short_repr(value)))
         if value <= 0 and bounds.minimum == 0:
-            raise SettingsError(f"{field.name} must be at least 0, got {short_repr(value)}")
+            raise SettingsError(Message("{} must be at least 0, got {}", Setting(field.name), short_repr(value)))
         side, limit = ("most", bounds.maximum) if value > bounds.maximum else ("least", bounds.minimum)
         decimal = f"{limit:f}".rstrip("0").rstrip(".")
-        raise SettingsError(f"{field.name} must be at {side} {decimal}, got {short_repr(value)} ({bounds.why})")
+        raise SettingsError(
+            Message(
+                "{} must be at {} {}, got {} ({})", Setting(field.name), side, decimal, short_repr(value), bounds.why
+            )
+        )
 
 
 def check_number(
@@ -93,7 +98,7 @@ def check_number(
         expected += f" from {minimum:g} to {maximum:g}"
     elif minimum > -math.inf:
         expected += f" of at least {minimum:g}"
-    raise SettingsError(f"{name} must be {expected}, got {short_repr(value)}")
+    raise SettingsError(Message("{} must be {}, got {}", Setting(name), expected, short_repr(value)))
 
 
 def union_members(annotation: Any) -> tuple[Any, ...]:
@@ -148,8 +153,10 @@ def check_known(settings: Any, **known: Iterable[Any]) -> None:
         if value in values:
             continue
         if any(isinstance(choice, int) for choice in values):
-            raise SettingsError(f"{name} must be one of {', '.join(map(str, values))}, got {value}")
-        raise SettingsError(unknown_name_message(name, value, [choice for choice in values if choice]))
+            raise SettingsError(
+                Message("{} must be one of {}, got {}", Setting(name), ", ".join(map(str, values)), value)
+            )
+        raise SettingsError(unknown_name_message(Setting(name), value, [choice for choice in values if choice]))
 
 
 def check_tail(settings: Any) -> None:
@@ -167,7 +174,7 @@ def check_tail(settings: Any) -> None:
         check_known(settings, tail=settings.__dataclass_fields__["tail"].metadata["metavar"].split("|"))
 
 
-def unknown_name_message(kind: str, given: object, known: Iterable[str], *, see: str = "") -> str:
+def unknown_name_message(kind: str | Setting, given: object, known: Iterable[str], *, see: str = "") -> str:
     """Return an error message such as "unknown feature 'resnett': did you mean resnet?".
 
     Args:
@@ -177,12 +184,12 @@ def unknown_name_message(kind: str, given: object, known: Iterable[str], *, see:
         see: A command that lists the valid names, for when there are too many to show.
     """
     names = list(known)
-    message = f"unknown {kind} {short_repr(str(given))}"
+    message = Message("unknown {} {}", kind, short_repr(str(given)))
     if close := find_close_names(str(given), names):
-        return f"{message}: did you mean {' or '.join(close)}?"
+        return Message("{}: did you mean {}?", message, " or ".join(close))
     if len(names) <= MAX_LISTED_NAMES or (not see and len(names) <= 2 * MAX_LISTED_NAMES):
-        return f"{message}: available: {', '.join(names)}"
-    return f"{message}; see `{see}`" if see else message
+        return Message("{}: available: {}", message, ", ".join(names))
+    return to_message(message, hints=[f"see `{see}`"]) if see else message
 
 
 def find_close_names(given: str, names: Sequence[str]) -> list[str]:

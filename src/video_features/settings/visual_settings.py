@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
+from ..messages import Hint, Message, Setting
 from .feature_settings import FeatureSettings, check_stream_selector, processing_setting, setting
 from .validation import EXTRACTION_TOTAL_BOUNDS, FPS_BOUNDS, STACK_SIZE_BOUNDS, STEP_SIZE_BOUNDS, Bounds, check_tail
 
@@ -16,7 +17,9 @@ MAX_SMALL_CLIP_FRAMES = 64
 FRAME_SKIPPING_SETTINGS = ("keyframes", "min_gap_seconds", "max_gap_seconds", "min_change")
 DEFAULT_MIN_GAP_SECONDS = 1.0
 DEFAULT_MAX_GAP_SECONDS = 10.0
-RATE_AND_TOTAL_MESSAGE = "extraction_fps and extraction_total are mutually exclusive: give only one of them"
+RATE_AND_TOTAL_MESSAGE = Message(
+    "{extraction_fps} and {extraction_total} are mutually exclusive: give only one of them"
+)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -85,9 +88,12 @@ class VisualSettings(FeatureSettings):
     )
     decoder: Literal["cpu", "nvdec"] = processing_setting(
         "cpu",
-        "Video decoder: cpu, or nvdec on the NVIDIA GPU that runs the model. Results are identical, except that nvdec "
-        "conceals bitstream errors differently and without a warning. Unsupported formats, and damaged=drop or fail, "
-        "fall back to the CPU.",
+        Message(
+            "Video decoder: cpu, or nvdec on the NVIDIA GPU that runs the model. Results are identical, except that "
+            "nvdec conceals bitstream errors differently and without a warning. Unsupported formats, and {damaged} or "
+            "fail, fall back to the CPU.",
+            damaged="drop",
+        ),
     )
 
     def __post_init__(self) -> None:
@@ -110,7 +116,9 @@ def check_background(color: str) -> None:
         channels = ImageColor.getrgb(color)
         if len(channels) == 3 and max(channels) <= 255:
             return
-    raise SettingsError(f"background must be an opaque color, such as white or '#808080', got {short_repr(color)}")
+    raise SettingsError(
+        Message("{background} must be an opaque color, such as white or '#808080', got {}", short_repr(color))
+    )
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -141,7 +149,10 @@ class SizeSettings(CropSettings):
         super().__post_init__()
         if self.resize is not None and not re.fullmatch(r"[1-9]\d{0,3}(x[1-9]\d{0,3})?", self.resize):
             raise SettingsError(
-                f"resize must be a side, such as 256, or a width and height, 340x256, got {short_repr(self.resize)}"
+                Message(
+                    "{resize} must be a side, such as 256, or a width and height, 340x256, got {}",
+                    short_repr(self.resize),
+                )
             )
 
     @property
@@ -156,8 +167,10 @@ class ResizeSettings(SizeSettings):
 
     crop_size: int | None = setting(
         None,
-        "Side of the square crop that is fed to the model, in pixels. Unless resize is given, frames are resized "
-        "to at least this side.  [default: the model's training resolution]",
+        Message(
+            "Side of the square crop that is fed to the model, in pixels. Unless {resize} is given, frames are "
+            "resized to at least this side.  [default: the model's training resolution]"
+        ),
         metavar="PIXELS",
         bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
     )
@@ -197,8 +210,8 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
     if not covers:
         size = "x".join(map(str, reversed(resize)))
         raise SettingsError(
-            f"resize={size}: smaller than the crop of {crop[1]}x{crop[0]} pixels; give a larger resize "
-            f"(--resize {larger})"
+            Message("{resize}: smaller than the crop of {}x{} pixels", crop[1], crop[0], resize=size),
+            hints=[Hint("give a larger size, such as {resize}", resize=larger)],
         )
 
 
@@ -215,20 +228,26 @@ class FrameSettings(VisualSettings):
     )
     keyframes: bool = processing_setting(
         False,
-        "Decode only keyframes; each embedding lasts until the next. With extraction_fps, at most that many per "
-        "second.",
+        Message(
+            "Decode only keyframes; each embedding lasts until the next. With {extraction_fps}, at most that many per "
+            "second."
+        ),
     )
     min_gap_seconds: float | None = processing_setting(
         None,
-        "With keyframes: skip those that follow the last selected frame sooner than this.  [default: 1, or as "
-        "extraction_fps implies; at most half of max_gap_seconds]",
+        Message(
+            "With {keyframes}: skip those that follow the last selected frame sooner than this.  [default: 1, or as "
+            "{extraction_fps} implies; at most half of {max_gap_seconds}]"
+        ),
         metavar="SECONDS",
         bounds=Bounds(0, 1_000_000, "that is one frame in eleven days"),
     )
     max_gap_seconds: float | None = processing_setting(
         None,
-        "With keyframes: add frames where they are further apart than this.  [default: 10; at least twice "
-        "min_gap_seconds]",
+        Message(
+            "With {keyframes}: add frames where they are further apart than this.  [default: 10; at least twice "
+            "{min_gap_seconds}]"
+        ),
         metavar="SECONDS",
         bounds=Bounds(0.001, 2_000_000, "from one frame a millisecond to one in three weeks"),
     )
@@ -249,10 +268,15 @@ class FrameSettings(VisualSettings):
         if gaps is None:
             for name in ("min_gap_seconds", "max_gap_seconds"):
                 if _get_frame_setting(self, name) is not None:
-                    raise SettingsError(f"{name} applies only to keyframes: add keyframes (--keyframes), or remove it")
+                    raise SettingsError(
+                        Message("{} applies only to keyframes", Setting(name)),
+                        hints=[Hint("add {keyframes}, or remove it", keyframes=True)],
+                    )
             return
         if self.extraction_total is not None:
-            raise SettingsError("keyframes and extraction_total are mutually exclusive: give only one of them")
+            raise SettingsError(
+                Message("{keyframes} and {extraction_total} are mutually exclusive: give only one of them")
+            )
         # Record the gaps in effect, so that giving a default explicitly changes nothing.
         for name, seconds in zip(("min_gap_seconds", "max_gap_seconds"), gaps, strict=True):
             if _is_frame_setting(self, name):
@@ -265,17 +289,20 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
         return None
     shortest = _get_frame_setting(settings, "min_gap_seconds")
     longest = _get_frame_setting(settings, "max_gap_seconds")
-    cause = f"min_gap_seconds={shortest or 0:g}"
+    cause = Message("{min_gap_seconds}", min_gap_seconds=shortest or 0)
     fps = getattr(settings, "extraction_fps", None)
     if fps is not None and 1 / fps > (shortest or 0):
         shortest = 1 / fps
-        cause = f"the {1 / fps:g} s between frames at extraction_fps={fps:g}"
+        cause = Message("the {:g} s between frames at {extraction_fps}", 1 / fps, extraction_fps=fps)
     if shortest is None:
         shortest = min(DEFAULT_MIN_GAP_SECONDS, (longest or DEFAULT_MAX_GAP_SECONDS) / 2)
     if longest is None:
         longest = max(DEFAULT_MAX_GAP_SECONDS, 2 * shortest)
     if longest < shortest:
-        raise SettingsError(f"max_gap_seconds={longest:g} is less than {cause}; raise it or remove it")
+        raise SettingsError(
+            Message("{max_gap_seconds} is less than {}", cause, max_gap_seconds=longest),
+            hints=["raise it or remove it"],
+        )
     return float(shortest), float(longest)
 
 
@@ -287,7 +314,12 @@ def get_min_change(settings: FeatureSettings) -> float | None:
 
 def explain_per_frame_setting(name: str, feature: str) -> str:
     """Return the error message for one of `FRAME_SKIPPING_SETTINGS` on a clip, flow or audio model."""
-    return f"{name} applies only to models that embed single frames, such as clip, and not to {feature}; remove it"
+    return Message(
+        "{} applies only to models that embed single frames, such as clip, and not to {}",
+        Setting(name),
+        feature,
+        hints=["remove it"],
+    )
 
 
 def _get_frame_setting(settings: FeatureSettings, name: str) -> Any:
@@ -323,8 +355,10 @@ class ClipSettings(VisualSettings):
     )
     extraction_total: int | None = processing_setting(
         None,
-        "Number of frames to sample, evenly spaced over the video or segment, in place of a frame rate. As many as "
-        "stack_size give one clip.",
+        Message(
+            "Number of frames to sample, evenly spaced over the video or segment, in place of a frame rate. As many "
+            "as {stack_size} give one clip."
+        ),
         metavar="N",
         bounds=EXTRACTION_TOTAL_BOUNDS,
     )

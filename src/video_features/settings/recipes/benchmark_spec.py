@@ -10,6 +10,7 @@ from string import Formatter
 from typing import Any, Literal
 
 from ...errors import SettingsError, short_repr
+from ...messages import Message
 from ..parsing import parse_settings
 from ..validation import check_choices, unknown_name_message
 
@@ -133,7 +134,12 @@ class BenchmarkFile:
                     raise SettingsError(f"needs {key} of {feature}, and these settings give only {available}")
                 if crops < needed:
                     raise SettingsError(
-                        f"needs at least {needed} crops of {feature}, and these settings give crops={crops}"
+                        Message(
+                            "needs at least {} crops of {}, and these settings give {crops}",
+                            needed,
+                            feature,
+                            crops=crops,
+                        )
                     )
                 counts.add(len(array.crops) or crops)
         if self.has_crops and len(counts) > 1:

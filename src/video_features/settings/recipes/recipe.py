@@ -19,6 +19,7 @@ from typing import Any
 
 from ..._utils.plugins import warn_shadowed_builtin
 from ...errors import SettingsError, one_line_message, short_repr
+from ...messages import Hint, Message
 from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config, split_setting_name
 from ..validation import unknown_name_message
 from .benchmark_spec import BenchmarkFile
@@ -83,8 +84,10 @@ class Recipe:
                 file.check(outputs)
             except SettingsError as error:
                 raise SettingsError(
-                    f"the file {file.path} of the recipe {self.name} {error}: change the settings, or the files in a "
-                    "recipe of your own (--recipe FILE.yaml)"
+                    Message("the file {} of the recipe {} {}", file.path, self.name, error),
+                    hints=[
+                        Hint("change the settings, or the files in a recipe of your own ({recipe})", recipe="FILE.yaml")
+                    ],
                 ) from None
 
 
@@ -96,7 +99,7 @@ def list_recipes() -> list[str]:
 def find_recipe(recipe: str | PathLike[str]) -> Recipe:
     """Load a recipe by name or from a YAML file, or raise SettingsError."""
     if not isinstance(recipe, (str, PathLike)):
-        raise SettingsError(f"recipe must be a name, or the path of a YAML file, got {short_repr(recipe)}")
+        raise SettingsError(Message("{recipe} must be a name, or the path of a YAML file, got {}", short_repr(recipe)))
     name = fspath(recipe)
     if name.lower().endswith(YAML_SUFFIXES):
         return _read_recipe(Path(name).expanduser())
