@@ -13,7 +13,6 @@ from typing import Any
 import numpy as np
 
 from video_features import SettingsError, plan
-from video_features._utils.hints import EXTRACT, render
 from video_features.cli.demo import packaged_video
 from video_features.extraction import Extractor, Stream
 from video_features.extraction.preprocessing.image_transform import ImageTransform
@@ -134,7 +133,7 @@ class FamilyInfo:
 
 
 def describe_setting(field: dataclasses.Field[Any]) -> Setting:
-    help, _, documented = render(field.metadata["help"], EXTRACT).partition("[default: ")
+    help, _, documented = field.metadata["help"].partition("[default: ")
     default = documented.rstrip("] ") or format_value(field.default)
     return Setting(field.name, default, help.strip())
 

@@ -20,7 +20,10 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Setting:
-    """A setting or keyword argument that a message names, with or without a value."""
+    """A setting or keyword argument that a message names, with or without a value.
+
+    The name may have a prefix, as in `clip.batch_size` or `weights.rgb`.
+    """
 
     name: str
     value: Any = None
@@ -31,9 +34,13 @@ class Setting:
     def __str__(self) -> str:
         if self.value is None:
             return self.name
-        if isinstance(self.value, str):
-            return f'{self.name}="{self.value}"'
-        return f"{self.name}={self.value}"
+        value = f'"{self.value}"' if isinstance(self.value, str) else self.value
+        prefix, _, name = self.name.rpartition(".")
+        if not prefix:
+            return f"{name}={value}"
+        if prefix.isidentifier():
+            return f'{prefix}={{"{name}": {value}}}'
+        return f'**{{"{self.name}": {value}}}'
 
 
 Parts = tuple[str | Setting, ...]

@@ -115,7 +115,7 @@ def test_pooled_clips_are_saved_resumed_and_searched(format: str, tmp_path: Path
 
 
 def test_per_video_is_refused_with_shots() -> None:
-    with pytest.raises(SettingsError, match="per=video cannot be combined with segments=shots"):
+    with pytest.raises(SettingsError, match='per="video" cannot be combined with segments="shots"'):
         run("colour", per="video", segments="shots")
 
 

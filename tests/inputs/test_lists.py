@@ -305,7 +305,7 @@ def test_relative_parent(root: Location, location: str, folder: str | None) -> N
 
 @pytest.mark.parametrize("settings", [{"layout": "mirror"}, {"input_root": Path("in")}])
 def test_mirror_needs_its_root(settings: dict[str, object]) -> None:
-    with pytest.raises(SettingsError, match=r"layout=mirror and input_root=DIR .* must be given together"):
+    with pytest.raises(SettingsError, match='layout="mirror" and input_root must be given together'):
         RunSettings(**settings)  # type: ignore[arg-type]
 
 

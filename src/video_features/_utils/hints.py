@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from ..messages import Setting, to_message
-from .option_names import preferred_option, to_option
+from .option_names import ALIASES, preferred_option, to_option
 
 # Quoted text, and command lines of this or another program up to the end of their hint.
 QUOTED = re.compile(r"""`[^`]*`|"[^"]*"|(?<!\w)'[^']*'|\b(video-features|ffmpeg|pip install|nvidia-smi) [^;\n]*""")
@@ -49,10 +49,10 @@ class CommandOptions:
 
     def spell(self, setting: Setting) -> str | None:
         """Return `--tail pad`, `--overwrite` or `--no-audio`, or None if the command has no such option."""
-        candidates = [preferred_option(setting.name), to_option(setting.name)]
-        if setting.value is False:
-            candidates = [to_option(f"no_{setting.name}")]
-        option = next((name for name in candidates if self is EXTRACT or name in self.options), None)
+        prefix, dot, name = setting.name.rpartition(".")
+        start = f"--no-{prefix}{dot}" if setting.value is False else f"--{prefix}{dot}"
+        candidates = [start + word.replace("_", "-") for word in (ALIASES.get(name, name), name)]
+        option = next((shell_quote(option) for option in candidates if self is EXTRACT or option in self.options), None)
         if option is None or setting.value is None or isinstance(setting.value, bool):
             return option
         return f"{option} {shell_quote(str(setting.value))}"

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Literal, cast, get_args
 
 from .._compat.decorators import legacy_keywords
 from ..errors import SettingsError, short_repr
+from ..messages import Hint, Message, Setting
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 Precision = Literal["fp32", "bf16", "fp16"]
@@ -125,9 +126,11 @@ class FeatureSettings:
     )
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = processing_setting(
         None,
-        "Keep one embedding per shot or segment: the mean (shot) or the middle one (shot-middle). sentence and "
-        "sentence-middle do the same with --segments sentences. video keeps the mean of each video or listed time "
-        "range.",
+        Message(
+            "Keep one embedding per shot or segment: the mean (shot) or the middle one (shot-middle). sentence and "
+            "sentence-middle do the same with {segments}. video keeps the mean of each video or listed time range.",
+            segments="sentences",
+        ),
     )
 
     def __post_init__(self) -> None:
@@ -135,11 +138,19 @@ class FeatureSettings:
         check_choices(self)
         segments, per = get_segmentation_settings(self)
         if per and str(self.per).startswith("sentence") and segments != "sentences":
-            raise SettingsError(f"per={self.per} cannot be combined with segments={segments}; use per={per}")
+            raise SettingsError(
+                Message("{per} cannot be combined with {segments}", per=self.per, segments=segments),
+                hints=[Hint("use {per}", per=per)],
+            )
         if per and self.per == "video" and segments in ("shots", "sentences"):
-            raise SettingsError(f"per=video cannot be combined with segments={segments}; use per=shot")
+            raise SettingsError(
+                Message("{per} cannot be combined with {segments}", per="video", segments=segments),
+                hints=[Hint("use {per}", per="shot")],
+            )
         if (segments or per) and getattr(self, "preview", False):
-            raise SettingsError("preview shows a whole video, so it cannot be combined with segments or per")
+            raise SettingsError(
+                Message("{preview} shows a whole video, so it cannot be combined with {segments} or {per}")
+            )
 
     @property
     def is_small(self) -> bool:
@@ -225,11 +236,15 @@ def check_positive(settings: Any, *names: str) -> None:
     for name in names:
         value = getattr(settings, name)
         if value is not None and not 0 < value < float("inf"):
-            raise SettingsError(f"{name} must be greater than 0, got {short_repr(value)}")
+            raise SettingsError(Message("{} must be greater than 0, got {}", Setting(name), short_repr(value)))
 
 
 def check_stream_selector(settings: Any, name: str) -> None:
     """Raise SettingsError unless the named setting is a stream index, a language tag or None."""
     value = getattr(settings, name)
     if value is not None and not re.fullmatch(r"\d{1,6}|[A-Za-z]{2,8}(-[A-Za-z0-9]{1,8})*", value):
-        raise SettingsError(f"{name} must be the index of a stream (1) or its language (eng), got {short_repr(value)}")
+        raise SettingsError(
+            Message(
+                "{} must be the index of a stream (1) or its language (eng), got {}", Setting(name), short_repr(value)
+            )
+        )

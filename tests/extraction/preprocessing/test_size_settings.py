@@ -49,7 +49,7 @@ def test_non_square_crop_matches_torchvision(base: Any, settings: Any, resize: A
 
 
 def test_crop_must_fit_along_each_axis() -> None:
-    with pytest.raises(SettingsError, match="--resize 288x300"):
+    with pytest.raises(SettingsError, match=r"resize=.288x300"):
         build_plugin_transform(WIDE, resize="250x300")
     with pytest.raises(MediaError, match="--resize 288"):
         build_plugin_transform(WIDE, resize="240")(RGB.swapaxes(0, 1))
@@ -77,5 +77,5 @@ def test_frames_grow_to_fit_a_large_crop(feature: str, model: str) -> None:
     white = build()(np.full_like(RGB, 255))
     assert white.shape == (3, 384, 384) and np.ptp(white, axis=(1, 2)).max() < 1e-5
     assert np.array_equal(build()(RGB), build(resize="384")(RGB))
-    with pytest.raises(SettingsError, match=r"smaller than the crop of 384x384 .*--resize 384"):
+    with pytest.raises(SettingsError, match=r"smaller than the crop of 384x384 .*resize=.384"):
         build(resize="383")
