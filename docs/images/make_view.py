@@ -22,7 +22,7 @@ from video_features.cli.demo import MODEL
 from video_features.cli.demo.demo_videos import VIDEOS, packaged_video
 from video_features.viewer.serve import prepare_server
 
-SIZE = {"width": 1120, "height": 860}
+WIDTH, HEIGHT = 1120, 860
 HEADER = 56  # pixels, left out
 SECONDS = 4.9  # of the video that is shown
 
@@ -43,7 +43,7 @@ def main() -> None:
             thread.join()
 
 
-def save_screenshot(name: str, address: str) -> None:
+def save_screenshot(name: str, address: str, *, seconds: float = SECONDS, height: int = HEIGHT) -> None:
     """Save a screenshot of a page of the viewer."""
     path = Path(__file__).with_name(name)
     is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
@@ -51,15 +51,15 @@ def save_screenshot(name: str, address: str) -> None:
         browser = playwright.chromium.launch(
             executable_path=shutil.which("chromium"), args=["--no-sandbox"] if is_root else []
         )
-        page = browser.new_page(viewport=SIZE, device_scale_factor=1.5)
+        page = browser.new_page(viewport={"width": WIDTH, "height": height}, device_scale_factor=1.5)
         page.goto(address)
-        page.locator(".lane canvas, .classes td").first.wait_for()
+        page.locator(".lane canvas, .classes td, .duplicates video").first.wait_for()
         page.wait_for_timeout(12_000)  # for the thumbnails
         page.locator("video").evaluate_all(
-            "(all, at) => all.map(video => { video.pause(); video.currentTime = at })", SECONDS
+            "(all, at) => all.map(video => { video.pause(); video.currentTime = at })", seconds
         )
         page.wait_for_timeout(1000)
-        page.screenshot(path=path, clip={"x": 0, "y": HEADER, **SIZE, "height": SIZE["height"] - HEADER})
+        page.screenshot(path=path, clip={"x": 0, "y": HEADER, "width": WIDTH, "height": height - HEADER})
         browser.close()
     with Image.open(path) as image:
         image = in_256_colors(image.convert("RGB"))
