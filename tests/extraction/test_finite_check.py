@@ -137,8 +137,8 @@ def test_float16_overflow_is_reported(
 @pytest.mark.parametrize(
     ("precision", "hint"),
     [
-        ("fp16", "they may be too large for precision=fp16: use precision=fp32 (--precision fp32)"),
-        ("bf16", "they may come from the rounding of precision=bf16: use precision=fp32 (--precision fp32)"),
+        ("fp16", 'they may be too large for fp16: use precision="fp32"'),
+        ("bf16", 'they may come from the rounding of bf16: use precision="fp32"'),
     ],
 )
 def test_error_suggests_precision_as_a_cause(wrong: Wrong, video: Path, precision: str, hint: str) -> None:

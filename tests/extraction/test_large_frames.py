@@ -59,7 +59,7 @@ def test_frame_above_the_limit_fails_with_its_size(tmp_path: Path, change: Calla
     for source in (video, images, animation, frames):
         (outcome,) = extract(source, "colour", source_fps=25, memory_limit="1.9MB")
         assert (outcome.status, outcome.error) == ("failed", "MediaError")
-        assert "a frame of 400 × 300 pixels needs 1.92MB, more than memory_limit=1.9MB" in outcome.reason
+        assert "a frame of 400 × 300 pixels needs 1.92MB, more than the memory_limit of 1.9MB" in outcome.reason
         (outcome,) = extract(source, "colour", source_fps=25, memory_limit=FRAME_BYTES)
         assert outcome.status == "done"
 
@@ -141,7 +141,7 @@ def test_a_window_that_does_not_fit_fails_at_the_first_frame(
     assert outcome.status == status, outcome.reason
     if status == "failed" and tail == "pad":
         assert "stack_size does not fit in memory: one embedding of colour takes 30 frames of 0.36MB" in outcome.reason
-        assert "86.4MB, more than memory_limit=50MB" in outcome.reason
+        assert "86.4MB, more than the memory_limit of 50MB" in outcome.reason
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ def test_a_window_that_does_not_fit_fails_at_the_first_frame(
         (
             "r21d",
             {"stack_size": 5000},
-            r"one embedding of r21d takes 5000 frames of 0.151MB.* 6.02GB, more than .*=2GB",
+            r"one embedding of r21d takes 5000 frames of 0.151MB.* 6.02GB, more than .* 2GB",
         ),
         ("i3d", {"stack_size": 5000, "streams": "rgb"}, r"one embedding of rgb takes 5001 frames"),
         ("i3d", {"stack_size": 5000, "streams": "flow"}, r"one embedding of flow takes 5001 frames"),

@@ -148,7 +148,7 @@ def test_the_suggested_total_works_beside_a_per_frame_model(tmp_path: Path) -> N
     command = ["extract", "colour,levels", str(video), "-o", str(tmp_path / "out")]
     failed = CliRunner().invoke(cli, command)
     assert failed.exit_code == 1
-    (suggestion,) = set(re.findall(r"\((--\S*total \d+)\)", failed.output))
+    (suggestion,) = set(re.findall(r"--\S*total \d+", failed.output))
     assert CliRunner().invoke(cli, [*command, *suggestion.split()]).exit_code == 0
     assert len(load_features(tmp_path / "out", feature="levels")) == 1
     assert len(load_features(tmp_path / "out", feature="colour")) == 50

@@ -185,7 +185,7 @@ def test_gap_is_held_skipped_or_rejected(tmp_path: Path, codec: str) -> None:
     seconds = np.array([0, 1, 2, 3, 304, 305, 306, 307]) / 5  # at 0.8 + 60 s the frames go on
     assert left_out.features.start_seconds == pytest.approx(seconds, abs=0.21)
     refused = extracted(video, extraction_fps=5, gaps="fail")
-    assert "the video timestamps jump from 0.76 s to 60.8 s; gaps=skip" in refused.reason
+    assert 'the video timestamps jump from 0.76 s to 60.8 s; gaps="skip"' in refused.reason
 
 
 def test_extraction_total_includes_or_excludes_gaps(tmp_path: Path) -> None:
@@ -201,7 +201,7 @@ def test_extraction_total_includes_or_excludes_gaps(tmp_path: Path) -> None:
 def test_video_left_empty_by_skipped_gaps_is_explained(tmp_path: Path) -> None:
     video = jumping(tmp_path / "a.ts", seconds=20)
     reason = extracted(video, extraction_fps=0.2).reason
-    assert "20.04 s in timestamp gaps are skipped; gaps=hold repeats the frame before a gap" in reason
+    assert '20.04 s in timestamp gaps are skipped; gaps="hold" repeats the frame before a gap' in reason
     assert len(frame_indices(extracted(video, extraction_fps=0.2, gaps="hold"))) == 4
 
 

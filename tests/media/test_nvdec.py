@@ -179,7 +179,7 @@ def test_missing_gpu_is_logged_once(bikes: Path, caplog: pytest.LogCaptureFixtur
     ]
     assert len(embeddings[0]) and all(np.array_equal(embeddings[0], others) for others in embeddings)
     assert [record.getMessage() for record in caplog.records if "nvdec" in record.getMessage()] == [
-        "decoder=nvdec: the CPU decodes all videos, as no model runs on an NVIDIA GPU"
+        'decoder="nvdec": the CPU decodes all videos, as no model runs on an NVIDIA GPU'
     ]
 
 
@@ -195,4 +195,4 @@ def test_damage_detection_uses_the_cpu(
     extractor = load("colour", device="cpu", decoder="nvdec", damaged="fail").load_on(Device("cuda", GPU))
     with pytest.raises(MediaError, match="is damaged"):
         extractor.extract(FILES["damaged"](tmp_path))
-    assert not codecs and "the CPU decodes all videos, as damaged=fail has to detect" in caplog.text
+    assert not codecs and 'the CPU decodes all videos, as damaged="fail" has to detect' in caplog.text

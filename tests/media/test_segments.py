@@ -558,7 +558,7 @@ def test_segment_after_the_audio_or_array_ends_fails(video: Callable[[str], Path
 
 def test_segment_shorter_than_a_window_fails(video: Callable[[str], Path], folder: Path) -> None:
     clips = extractor(folder, ClipSettings(batch_size=1), window=Window(8, 8))
-    expected = r"too short for given: 5 frames from 1 s to 1\.2 s, and one embedding needs at least 8 frames; tail=pad"
+    expected = r'given: 5 frames from 1 s to 1\.2 s, and one embedding needs at least 8 frames; tail="pad"'
     with pytest.raises(MediaError, match=expected):
         extracted(video("h264.mp4"), Segment(Fraction(1), Fraction("1.2")), clips)
     with pytest.raises(

@@ -508,7 +508,7 @@ def test_tail_pad_is_suggested_only_if_it_helps(synthetic_checkpoint: Standin) -
         MediaError, match=r"1 frame, and one embedding needs at least 11 frames; extraction_total=11 [^;]*$"
     ):
         extractor.extract(moving_pattern(1), source_fps=25)
-    with pytest.raises(MediaError, match="2 frames, and one embedding needs at least 11 frames; tail=pad"):
+    with pytest.raises(MediaError, match='2 frames, and one embedding needs at least 11 frames; tail="pad"'):
         extractor.extract(moving_pattern(2), source_fps=25)
 
 

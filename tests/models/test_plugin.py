@@ -209,9 +209,7 @@ def test_minimum_frame_count_covers_both_streams(tmp_path: Path) -> None:
     short = write_video(tmp_path / "short.mkv", gray_frames(5), codec="ffv1", pix_fmt="bgr0")
     (outcome,) = extract(short, "motion", stack_size=5)
     assert outcome.status == "failed"
-    assert (
-        "too short for motion: 5 frames, and one embedding needs at least 6 frames; tail=pad (--tail" in outcome.reason
-    )
+    assert 'too short for motion: 5 frames, and one embedding needs at least 6 frames; tail="pad"' in outcome.reason
     long_enough = write_video(tmp_path / "long.mkv", gray_frames(6), codec="ffv1", pix_fmt="bgr0")
     assert len(load("motion", stack_size=5).extract(long_enough)) == 1
 

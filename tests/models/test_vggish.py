@@ -220,7 +220,7 @@ def test_too_short_audio_reports_minimum_duration(tmp_path: Path, small_vggish: 
         extractor.extract(short)
     assert str(error.value) == (
         f"{short}: too short for vggish: 0.9749 s of audio, and one embedding needs at least 0.975 s of audio; "
-        "tail=pad (--tail pad) fills the window with silence"
+        'tail="pad" fills the window with silence'
     )
     assert next(plan(short, "vggish")).reasons["vggish"] == str(error.value)
     click = write_audio(tmp_path / "click.wav", samples[:399])

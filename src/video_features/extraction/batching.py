@@ -15,6 +15,7 @@ import numpy as np
 
 from ..errors import MediaError
 from ..media import Frame
+from ..messages import Hint, Message, either
 from ..results import ClassScore
 from ..runtimes.base import Array, retained_bytes
 from ..runtimes.forward_lock import retry_on_oom
@@ -114,10 +115,14 @@ def estimate_frame_bytes(items: Sequence[InputItem]) -> int:
         height, width = item.size
         needed = height * width * BYTES_PER_PIXEL
         if needed > limit:
-            raise MediaError(
-                f"a frame of {width} × {height} pixels needs {format_gigabytes(needed)}, more than "
-                f"memory_limit={format_gigabytes(limit)}; raise memory_limit (--memory-limit) or downscale the video"
+            cause = Message(
+                "a frame of {} × {} pixels needs {}, more than the {memory_limit} of {}",
+                width,
+                height,
+                format_gigabytes(needed),
+                format_gigabytes(limit),
             )
+            raise MediaError(cause, hints=[either(Hint("raise {memory_limit}"), "downscale the video")])
         total += needed
     return total
 

@@ -24,6 +24,7 @@ from ..media.timeline.segments import Segment, make_segment
 from ..media.timeline.windows import AudioWindow
 from ..media.timestamps import FrameTimes
 from ..media.video_spec import Video
+from ..messages import Hint, Message, to_message
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, WeightsMetadata, get_library_versions, get_recorded_settings
@@ -199,8 +200,8 @@ class Extractor:
                 if not is_out_of_memory(error):
                     raise
                 fault = one_line_message(error)
-        text = "%s runs on the CPU, because it did not work on %s (%s); to skip this check, choose a device (--device)"
-        log.warning(text, self.name, device, fault)
+        cause = f"{self.name} runs on the CPU, because it did not work on {device} ({fault})"
+        log.warning(to_message(cause, hints=[Hint("to skip this check, set {device}")]))
         return self._load_models(CPU)
 
     def _find_device_fault(self, device: Device) -> str | None:
@@ -217,7 +218,7 @@ class Extractor:
     def _load_models(self, device: Device) -> Extractor:
         placement = self.placement(device)
         if is_fast(self.settings):
-            log.info("%s: %s", self.name, self.fast_choices.describe(device))
+            log.info(Message("{}: {}", self.name, self.fast_choices.describe(device)))
         if device.type != "cpu":
             use_all_cores()
         decoding_gpu = _choose_decoding_gpu(self.settings, device)
@@ -525,10 +526,12 @@ def _choose_decoding_gpu(settings: FeatureSettings, device: Device) -> int | Non
     if device.type != "cuda":
         reason = "no model runs on an NVIDIA GPU"
     elif settings.damaged != "keep":
-        reason = f"damaged={settings.damaged} has to detect damaged frames, which NVDEC does not report"
+        reason = Message(
+            "{damaged} has to detect damaged frames, which NVDEC does not report", damaged=settings.damaged
+        )
     else:
         return device.index
-    log_once(f"decoder=nvdec: the CPU decodes all videos, as {reason}")
+    log_once(Message("{decoder}: the CPU decodes all videos, as {}", reason, decoder="nvdec"))
     return None
 
 

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from ..messages import Message, Setting, join_messages
 from ..runtimes.devices import Device
 from ..runtimes.model_runner import has_native_bf16
 from ..settings.feature_settings import FastFlag, FeatureSettings
@@ -47,14 +48,14 @@ class FastChoices:
 
     def describe(self, device: Device) -> str:
         values = self.select_for(device)
-        choices = ", ".join(f"{name}={value}" for name, value in values.items())
-        text = f"fast uses {choices}" if choices else "fast changes nothing"
+        choices = join_messages(", ", (Setting(name, value) for name, value in values.items()))
+        text = Message("{fast} uses {}", choices) if choices else Message("{fast} changes nothing")
         if not self.tolerates_bf16:
-            return f"{text}; the model is not known to keep its accuracy in bf16"
+            return Message("{}; the model is not known to keep its accuracy in bf16", text)
         if "precision" not in self.values:
-            return f"{text}; the given precision is kept"
+            return Message("{}; the given precision is kept", text)
         if "precision" not in values:
-            return f"{text}; the device has no bf16"
+            return Message("{}; the device has no bf16", text)
         return text
 
     def find_replaced_defaults(self, settings: FeatureSettings, recorded: Mapping[str, Any]) -> dict[str, Any]:

@@ -21,6 +21,7 @@ import numpy as np
 
 from ..errors import MediaError, failure_reason
 from ..media import AudioChunk, Frame, FramePredicate, MediaSource, Track
+from ..messages import AnyHint, Hint, Setting
 from ..outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
 from ..outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
 from ..results import Features, LazyArrays, Prediction
@@ -207,9 +208,9 @@ class FeaturePipeline:
         too_short = sum(count_embeddings(streams, sampler, count) == 0 for count in counts)
         if too_short:
             drops_tail = self._provenance.settings.get("tail") == "drop"
-            hint = f"; tail=pad (--tail pad) {sampler.padding_hint}" if drops_tail else ""
-            hint += suggest_total(self._name, streams, sampler)
-            warn(f"too short for {self._name}: {too_short} of {total} segments{hint}")
+            hints = [sampler.padding_hint] if drops_tail else []
+            hints += suggest_total(self._name, streams, sampler)
+            warn(f"too short for {self._name}: {too_short} of {total} segments", hints=hints)
         too_late = total - len(counts)
         if too_late:
             warn(f"after the end of the {sampler.media_type}: {too_late} of {total} segments")
@@ -331,18 +332,19 @@ class FiniteCheck:
         noun = "time steps" if len(self._bad) > 1 else "time step"
         return MediaError(
             f"NaN or infinity in the output of {self._stream.key}, {noun} {steps}{more} "
-            f"(counted from 0), at {seconds} s; {self._hint()}"
+            f"(counted from 0), at {seconds} s",
+            hints=[self._hint()],
         )
 
-    def _hint(self) -> str:
+    def _hint(self) -> AnyHint:
         dtype = np.dtype(self._stream.dtype)
         if self._is_overflow:
             name = "flow_dtype" if "flow_dtype" in self._settings else "dtype"
-            return f"the values are too large for {dtype}: use {name}=float32 (--{name.replace('_', '-')} float32)"
+            return Hint("the values are too large for {}: use {}", str(dtype), Setting(name, "float32"))
         precision = self._settings.get("precision", "fp32")
         if precision != "fp32":  # bf16 has the range of fp32, so it cannot overflow
             cause = "be too large for" if precision == "fp16" else "come from the rounding of"
-            return f"they may {cause} precision={precision}: use precision=fp32 (--precision fp32)"
+            return Hint("they may {} {}: use {precision}", cause, precision, precision="fp32")
         return f"{self._stream.model} cannot compute this video with these weights: check them, or omit the video"
 
 

@@ -21,6 +21,7 @@ from ..media import AudioChunk, Frame, MediaSource
 from ..media.timeline.segments import Segment
 from ..media.timeline.shot_boundaries import ShotTracker
 from ..media.video.video_track import VideoFileTrack
+from ..messages import Hint, Message
 from ..results import Features
 from ..results.vectors import SHOTS
 from ..runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
@@ -142,9 +143,8 @@ def _get_holdable_track(detector: FeaturePipeline) -> VideoFileTrack | None:
     pixels = track.stream.codec_context.width * track.stream.codec_context.height
     needed = MAX_HELD_FRAMES * pixels * BYTES_PER_PIXEL
     if needed > get_memory_budget().limit:
-        log.info(
-            "Decoding twice, for shots and for features: one pass needs a memory_limit (--memory-limit) of %s",
-            format_gigabytes(needed * 1.01),  # so that rounding cannot suggest too little
-        )
+        limit = format_gigabytes(needed * 1.01)  # so that rounding cannot suggest too little
+        hint = Hint("one pass needs a {memory_limit} of {}", limit)
+        log.info(Message("Decoding twice, for shots and for features", hints=[hint]))
         return None
     return track

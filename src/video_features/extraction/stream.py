@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
 import numpy as np
 
 from .._compat.decorators import legacy_fields, legacy_keywords
-from .._utils.hints import shell_quote
 from ..errors import MediaError, SettingsError
 from ..media import Frame
 from ..media.timeline.segments import Segment
 from ..media.timeline.windows import Window
+from ..messages import Hint, Message, Setting, either
 from ..runtimes.base import Array, Session
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..weights import Weights
@@ -198,7 +198,9 @@ class Stream:
                 f"{self.key}: only the last stream of a chain may pad its tail; set tail='drop' for {self.over.key}"
             )
         if self.crops > 1 and self.steps is not None:
-            raise SettingsError(f"crops={self.crops} cannot be combined with one embedding per time step")
+            raise SettingsError(
+                Message("{crops} cannot be combined with one embedding per time step", crops=self.crops)
+            )
 
     @legacy_keywords(RENAMED_FIELDS, removed=REMOVED_FIELDS, adapter="contract:change_stream")
     def changed(self, **fields: Unpack[StreamFields]) -> Stream:
@@ -293,11 +295,17 @@ class Stream:
         needed = int(frames * frame_bytes * self._memory_factor)
         limit = get_memory_budget().limit
         if frames > 2 and needed > limit:  # no setting could shrink a pair of frames, as for flow
+            usage = (
+                f"one embedding of {self.key} takes {frames} frames of {format_gigabytes(frame_bytes)} "
+                f"and about {self._memory_factor:.2g} times their memory, {format_gigabytes(needed)}"
+            )
             raise SettingsError(
-                f"stack_size does not fit in memory: one embedding of {self.key} takes {frames} frames of "
-                f"{format_gigabytes(frame_bytes)} and about {self._memory_factor:.2g} times their memory, "
-                f"{format_gigabytes(needed)}, more than memory_limit={format_gigabytes(limit)}; "
-                "lower stack_size or raise memory_limit"
+                Message(
+                    "{stack_size} does not fit in memory: {}, more than the {memory_limit} of {}",
+                    usage,
+                    format_gigabytes(limit),
+                ),
+                hints=[either(Hint("lower {stack_size}"), Hint("raise {memory_limit}"))],
             )
 
     def check_memory_before_reading(self) -> None:
@@ -375,13 +383,13 @@ def count_dropped_frames(streams: Sequence[Stream], sampler: Sampler, count: int
     return max(0, count - last_start - max(size, step))  # a gap between clips is intended
 
 
-def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> str:
+def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> list[Hint]:
     """Return the hint that names `extraction_total` for an input that is too short, if the feature supports it."""
     if not sampler.can_spread_clip or len(sampler.tracks) > 1:  # audio needs a fixed frame rate
-        return ""
+        return []
     total = max(stream.required_items() for stream in streams)
-    option = shell_quote(f"--{name}.extraction-total")  # without the name, a per-frame model of the run would get it
-    return f"; extraction_total={total} for {name} ({option} {total}), in place of a frame rate, gives one clip"
+    setting = Setting(f"{name}.extraction_total", total)  # without the name, a per-frame model of the run would get it
+    return [Hint("{}, in place of a frame rate, gives one clip", setting)]
 
 
 def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, count: int, where: str = "") -> None:
@@ -393,14 +401,15 @@ def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, 
         items = max(stream.required_items(padded=padded and sampler.can_pad_windows) for stream in streams)
         return sampler.min_samples(items, padded=padded)
 
-    hint = f"; {sampler.rate_hint}" if sampler.rate_hint else ""
+    hints = [sampler.rate_hint] if sampler.rate_hint else []
     if count >= min_count(padded=True):
-        hint = f"; tail=pad (--tail pad) {sampler.padding_hint}"
+        hints = [sampler.padding_hint]
     if count:
-        hint += suggest_total(feature, streams, sampler)
+        hints += suggest_total(feature, streams, sampler)
     if not where and sampler.segment != Segment():
         where = f" {sampler.segment.describe()}"
     raise MediaError(
         f"too short for {feature}: {sampler.describe(count)}{where}, "
-        f"and one embedding needs at least {sampler.describe(min_count(padded=False))}{hint}"
+        f"and one embedding needs at least {sampler.describe(min_count(padded=False))}",
+        hints=hints,
     )

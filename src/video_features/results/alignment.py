@@ -19,6 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ..errors import SettingsError, short_repr
+from ..messages import Message
 from .features import Features, Outcome
 from .lazy_arrays import LazyArrays
 from .selectors import matches_selector
@@ -202,7 +203,7 @@ def _get_features(item: Any) -> Features:
     if not isinstance(item, Outcome):
         raise SettingsError(f"align takes Features or outcomes, which have timestamps, got {type(item).__name__}")
     if item.features is None:
-        raise SettingsError(f"{item.extractor_name} cannot be aligned, because it failed: {item.reason}")
+        raise SettingsError(Message("{} cannot be aligned, because it failed: {}", item.extractor_name, item.reason))
     return item.features
 
 

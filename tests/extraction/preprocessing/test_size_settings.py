@@ -51,9 +51,9 @@ def test_non_square_crop_matches_torchvision(base: Any, settings: Any, resize: A
 def test_crop_must_fit_along_each_axis() -> None:
     with pytest.raises(SettingsError, match=r"resize=.288x300"):
         build_plugin_transform(WIDE, resize="250x300")
-    with pytest.raises(MediaError, match="--resize 288"):
+    with pytest.raises(MediaError, match="resize=288"):
         build_plugin_transform(WIDE, resize="240")(RGB.swapaxes(0, 1))
-    with pytest.raises(MediaError, match="--resize 400"):
+    with pytest.raises(MediaError, match="resize=400"):
         build_plugin_transform(ImageTransform(crop=(224, 224)), crop_size=400)(RGB)
 
 

@@ -13,6 +13,7 @@ import PIL.Image
 
 from ...errors import MediaError, SettingsError
 from ...media import RGB
+from ...messages import Hint, Message
 from ...settings import CropSettings, ResizeSettings, SizeSettings, check_covers
 from .array_ops import Size, center_offset, channels_first, crop_region, get_array_module, take_crops, to_same_device
 from .resizing import ResizeBackend, resize_region
@@ -63,7 +64,8 @@ class ImageTransform:
 
     def __post_init__(self) -> None:
         if self.crops > 1 and not self.crop:
-            raise SettingsError(f"crops={self.crops}: this model takes full frames and does not crop; remove crops")
+            cause = Message("{crops}: this model takes full frames and does not crop", crops=self.crops)
+            raise SettingsError(cause, hints=[Hint("remove {crops}")])
 
     def __call__(self, rgb: RGB) -> npt.NDArray[Any]:
         result: npt.NDArray[Any] = self.prepared(channels_first(rgb))
@@ -166,8 +168,8 @@ class ImageTransform:
         if padded != size:
             if not self.fill:
                 raise MediaError(
-                    f"the resized frames are smaller than the crop of {width}x{height} pixels; give a larger resize "
-                    f"(--resize {max(self.crop)})"
+                    f"the resized frames are smaller than the crop of {width}x{height} pixels",
+                    hints=[Hint("give a larger size, such as {resize}", resize=max(self.crop))],
                 )
             top, left = (padded[0] - size[0]) // 2, (padded[1] - size[1]) // 2
             canvas = to_same_device(images, library.empty((*images.shape[:-2], *padded), dtype=images.dtype))

@@ -14,6 +14,7 @@ from ...media.audio.resampling import MonoResampler
 from ...media.timeline.frame_rates import round_half_away
 from ...media.timeline.segments import Segment
 from ...media.timeline.windows import AudioWindow
+from ...messages import Hint
 from ...settings import FeatureSettings
 from .base import AudioExcerpt, Sampler
 
@@ -26,7 +27,7 @@ class AudioSampler(Sampler):
     """
 
     media_type = "audio"
-    padding_hint = "fills the window with silence"
+    padding_hint = Hint("{tail} fills the window with silence", tail="pad")
     track: AudioTrack
 
     def __init__(

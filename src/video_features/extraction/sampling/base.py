@@ -13,6 +13,7 @@ import numpy.typing as npt
 from ...errors import MediaError
 from ...media import Frame, Track
 from ...media.timeline.segments import Segment, format_seconds
+from ...messages import AnyHint, Hint
 
 
 @dataclass(frozen=True)
@@ -40,8 +41,8 @@ class Sampler:
     has_uneven_steps = False  # whether an item may stand for many others, and lasts as long as all of them
     # Phrases for messages:
     media_type: ClassVar[str] = "video"
-    padding_hint: ClassVar[str] = "repeats the last frame to fill the window"  # what `tail=pad` does
-    rate_hint = ""  # which setting would select more
+    padding_hint: ClassVar[Hint] = Hint("{tail} repeats the last frame to fill the window", tail="pad")
+    rate_hint: AnyHint = ""  # which setting would select more
 
     def __init__(self, segment: Segment | None) -> None:
         self.segment = segment or Segment()

@@ -14,12 +14,14 @@ from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import ConstantRate, as_fraction, rate_for_total
 from ...media.timeline.segments import Segment, format_seconds
 from ...media.timestamps import FrameTimes, GapFinder, TimestampFaults
+from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.visual_settings import get_extraction_total, get_min_change, has_clip_total
 from .base import Sampler
 from .change_filter import ChangeFilter
 
 SPARSE_RATIO = 2  # with at least this many source frames per selected frame, the others are not decoded
+HOLD_HINT = Hint("{gaps} repeats the frame before it", gaps="hold")
 
 
 class FrameSampler(Sampler):
@@ -78,13 +80,15 @@ class FrameSampler(Sampler):
         return self.track.fps if self._rate is None else self._rate.fps
 
     @property
-    def rate_hint(self) -> str:  # type: ignore[override]
+    def rate_hint(self) -> AnyHint:  # type: ignore[override]
         if self._total is not None:
-            return "a higher extraction_total selects more frames"
+            return Hint("a higher {extraction_total} selects more frames")
         if self._gaps_found.count and self._gaps == "skip":
             skipped = format_seconds(self._gaps_found.total)
-            return f"{skipped} in timestamp gaps are skipped; gaps=hold repeats the frame before a gap"
-        return "" if self._requested_fps in (None, self.track.fps) else "a higher extraction_fps selects more frames"
+            return Hint("{} in timestamp gaps are skipped; {gaps} repeats the frame before a gap", skipped, gaps="hold")
+        if self._requested_fps in (None, self.track.fps):
+            return ""
+        return Hint("a higher {extraction_fps} selects more frames")
 
     @property
     def has_rate(self) -> bool:
@@ -285,12 +289,12 @@ class FrameSampler(Sampler):
     def warnings(self) -> Iterator[str]:
         if not self._gaps_found.count:
             return
-        repair = "it gets no embeddings (with gaps=hold, the frame before it is repeated)"
         if self._rate is None:
-            repair = "extraction continues after it"
+            yield self._gaps_found.describe("video", "extraction continues after it")
         elif self._gaps == "hold":
-            repair = "the frame before it is repeated"
-        yield self._gaps_found.describe("video", repair)
+            yield self._gaps_found.describe("video", "the frame before it is repeated")
+        else:
+            yield to_message(self._gaps_found.describe("video", "it gets no embeddings"), hints=[HOLD_HINT])
 
     def _effective_end(self, frame: Frame) -> Fraction:
         """Return the time until which a frame is repeated. Raises MediaError if a gap follows and gaps=fail."""
@@ -302,8 +306,8 @@ class FrameSampler(Sampler):
         if self._gaps == "fail":
             before, after = format_seconds(frame.seconds), format_seconds(frame.end_seconds)
             raise MediaError(
-                f"the video timestamps jump from {before} to {after}; "
-                "gaps=skip computes no embeddings for such a gap, and gaps=hold repeats the frame before it"
+                f"the video timestamps jump from {before} to {after}",
+                hints=[Hint("{gaps} computes no embeddings for such a gap", gaps="skip"), HOLD_HINT],
             )
         self._gaps_found.add(frame.seconds, frame.end_seconds - frame.seconds)
         return frame.end_seconds if self._gaps == "hold" else end
