@@ -170,7 +170,6 @@ MOVED_MODULES = {
     "media.single_frame": "media.seeking.range_readers",
     "media.timeline.keyframe_selection": "extraction.sampling.keyframe_sampler",
     "media.video.h264_fields": "media.parsers.h264",
-    "models._text.portable_tokenizer": "models._text.text_encoder",
     "models._transformers.audio_processors": "models._transformers.processors",
     "models._transformers.image_processors": "models._transformers.processors",
     "models._transformers.modeling_text": "models._transformers.modeling_transformers",

@@ -113,7 +113,7 @@ def test_every_evaluation_transform_of_open_clip() -> None:
     for size, config, own in seen.values():
         library = image_transform_v2(PreprocessCfg(**own), is_train=False)
         assert_equal_to_the_last_bit(library, SIZES[1:5])
-        assert listed._describe_preprocessing(size, config)["transform"] == describe_transform(library)
+        assert listed.describe_clip(512, size, config, {})["transform"] == describe_transform(library)
 
 
 @pytest.mark.parametrize("mode", ["shortest", "longest", "squash"])

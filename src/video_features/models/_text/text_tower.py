@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from torch import Tensor, nn
 
 from ...extraction.zero_shot import Calibration
-from .text_encoder import PortableTokenizer, Tokens
+from .portable_tokenizer import PortableTokenizer, Tokens
 
 
 class TextTower(nn.Module, ABC):

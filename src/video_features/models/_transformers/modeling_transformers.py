@@ -27,7 +27,7 @@ from ..._utils.process import on_fork
 from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction.zero_shot import Calibration
 from ...weights import read_checkpoint
-from .._text.text_encoder import PortableTokenizer, Tokens, convert_transformers_tokenizer
+from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_transformers_tokenizer
 from .._text.text_tower import TextTower
 
 _loading_lock = threading.RLock()  # loading triggers lazy imports, and we change the library's logging meanwhile

@@ -21,7 +21,7 @@ from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_em
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...runtimes.base import Array
 from ...settings import setting
-from ...weights import Weights, disk_cached
+from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
 from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
@@ -31,12 +31,13 @@ from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import FrameModel
 from .open_clip_catalog import (
     OPENAI_ARCHITECTURES,
+    ClipInfo,
     build_open_clip_transform,
     check_text_library,
+    describe_clip,
     get_repository_license,
     get_weights_location,
     inspect_open_clip_model,
-    inspect_openai_checkpoint,
     list_alternative_models,
     list_open_clip_models,
     split_model_name,
@@ -126,6 +127,7 @@ class Clip(FrameModel):
     accepts_unlisted_models = True
     returns_logits = True
     Settings = Settings
+    info: ClipInfo
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
@@ -133,7 +135,7 @@ class Clip(FrameModel):
         self.is_custom = settings.weights is not None
         weights = self.select_checkpoint()
         if name == CUSTOM:  # the architecture is inferred from the tensor shapes
-            self.info = inspect_openai_checkpoint(resolve_weights(weights, model=name))
+            self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name))
         else:
             self.info = inspect_open_clip_model(name)
             check_text_library(name, self.info, predict=False)
@@ -240,6 +242,20 @@ class ClipTextEncoder(TextEncoder):
             ends = ids.argmax(axis=1)  # the end-of-text token has the highest ID
             results += [tokens[: end + 1] for tokens, end in zip(features, ends, strict=True)]
         return results
+
+
+def _inspect_openai_checkpoint(weights: LocalWeights) -> ClipInfo:
+    @disk_cached("open_clip_torch", "torchvision", "torch")
+    def inspect_checkpoint(sha256: str) -> ClipInfo:
+        from open_clip import get_pretrained_cfg
+
+        from .modeling_clip import load_openai
+
+        clip = load_openai(weights.path)
+        pretrained = get_pretrained_cfg(OPENAI_ARCHITECTURES["ViT-B/32"], "openai")  # the same for all OpenAI models
+        return describe_clip(clip.text_projection.shape[1], clip.visual.image_size, pretrained, text_config={})
+
+    return inspect_checkpoint(weights.sha256)
 
 
 def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights) -> tuple[int, ...]:

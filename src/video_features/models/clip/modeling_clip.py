@@ -38,7 +38,7 @@ from ...weights import (
 )
 from ...weights.meta_init import build_without_init
 from .._patches.modeling_patches import PatchEncoder, infer_patch_output_shape
-from .._text.text_encoder import PortableTokenizer, Tokens, convert_open_clip_tokenizer
+from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_open_clip_tokenizer
 from .._text.text_tower import TextTower
 from .open_clip_catalog import get_text_config
 from .text_files import fetch_text_config

@@ -6,11 +6,12 @@ import importlib.util
 import sys
 from fnmatch import fnmatchcase
 from functools import cache
-from typing import Any
+from typing import Any, TypedDict
 
 from ...errors import SettingsError, missing_extra_message
+from ...runtimes.fallbacks import Conversion
 from ...settings import unknown_name_message
-from ...weights import LocalWeights, disk_cached
+from ...weights import disk_cached
 from .._library_transforms import describe_transform
 
 # OpenAI's model names → open_clip's architectures. open_clip tags the weights `openai`.
@@ -46,6 +47,16 @@ LICENSES = {
     "jienengchen/ViTamin-*": "mit",
     "visheratin/nllb-*": "cc-by-nc-4.0",
 }
+
+
+class ClipInfo(TypedDict):
+    """What a run needs to know before the model is built. It is cached as JSON."""
+
+    embedding_size: int
+    preprocessing: dict[str, Any]  # the fields of open_clip's `PreprocessCfg`
+    transform: Conversion  # the equivalent `ImageTransform`, if there is one
+    text_model: bool  # whether the text encoder comes from transformers
+    text_tokenizer: bool  # whether the tokenizer does
 
 
 @cache
@@ -120,45 +131,31 @@ def _get_pretrained_config(name: str) -> dict[str, Any]:
 
 
 @disk_cached("open_clip_torch", "torchvision")
-def inspect_open_clip_model(name: str) -> dict[str, Any]:
-    """Return the model's embedding size and preprocessing, and whether its text side comes from transformers."""
+def inspect_open_clip_model(name: str) -> ClipInfo:
     import open_clip
 
     pretrained = _get_pretrained_config(name)
-    config = open_clip.get_model_config(split_model_name(name)[0])
-    text = get_text_config(split_model_name(name)[0])
-    return {
-        "embedding_size": config["embed_dim"],
-        "text_model": "hf_model_name" in text,
-        "text_tokenizer": "hf_tokenizer_name" in text,
-        **_describe_preprocessing(config["vision_cfg"]["image_size"], pretrained),
-    }
+    architecture, _ = split_model_name(name)
+    config = open_clip.get_model_config(architecture)
+    image_size = config["vision_cfg"]["image_size"]
+    return describe_clip(config["embed_dim"], image_size, pretrained, get_text_config(architecture))
 
 
-def inspect_openai_checkpoint(weights: LocalWeights) -> dict[str, Any]:
-    """Return the embedding size and preprocessing of a checkpoint in OpenAI's format."""
-
-    @disk_cached("open_clip_torch", "torchvision", "torch")
-    def inspect_checkpoint(sha256: str) -> dict[str, Any]:
-        from open_clip import get_pretrained_cfg
-
-        from .modeling_clip import load_openai
-
-        clip = load_openai(weights.path)
-        pretrained = get_pretrained_cfg(OPENAI_ARCHITECTURES["ViT-B/32"], "openai")  # the same for all OpenAI models
-        preprocessing = _describe_preprocessing(clip.visual.image_size, pretrained)
-        return {"embedding_size": clip.text_projection.shape[1], **preprocessing}
-
-    return inspect_checkpoint(weights.sha256)
-
-
-def _describe_preprocessing(image_size: int | tuple[int, int], pretrained: dict[str, Any]) -> dict[str, Any]:
-    """Return open_clip's preprocessing config and, if there is one, the equivalent `ImageTransform`."""
+def describe_clip(
+    embedding_size: int, image_size: int | tuple[int, int], pretrained: dict[str, Any], text_config: dict[str, Any]
+) -> ClipInfo:
+    """`pretrained` is open_clip's entry for the weights, which may override the default preprocessing."""
     from open_clip.transform import PreprocessCfg, merge_preprocess_dict
 
     size = (image_size, image_size) if isinstance(image_size, int) else tuple(image_size)
     preprocessing = merge_preprocess_dict(PreprocessCfg(size=size), pretrained)
-    return {"preprocessing": preprocessing, "transform": describe_transform(build_open_clip_transform(preprocessing))}
+    return ClipInfo(
+        embedding_size=embedding_size,
+        preprocessing=preprocessing,
+        transform=describe_transform(build_open_clip_transform(preprocessing)),
+        text_model="hf_model_name" in text_config,
+        text_tokenizer="hf_tokenizer_name" in text_config,
+    )
 
 
 def build_open_clip_transform(preprocessing: dict[str, Any]) -> Any:
@@ -167,7 +164,7 @@ def build_open_clip_transform(preprocessing: dict[str, Any]) -> Any:
     return image_transform_v2(PreprocessCfg(**preprocessing), is_train=False)
 
 
-def check_text_library(name: str, info: dict[str, Any], *, predict: bool) -> None:
+def check_text_library(name: str, info: ClipInfo, *, predict: bool) -> None:
     """Raise SettingsError if the model's text encoder or tokenizer needs transformers, and it is not installed."""
     needed = info["text_model"] or (predict and info["text_tokenizer"])
     if needed and importlib.util.find_spec("transformers") is None:

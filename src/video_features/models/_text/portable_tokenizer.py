@@ -1,0 +1,160 @@
+"""Converts the tokenizers of transformers and open_clip, which import PyTorch, to a `PortableTokenizer`."""
+
+from __future__ import annotations
+
+import base64
+import html
+import string
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
+from functools import cached_property
+from typing import Any, Literal
+
+from ...errors import one_line_message
+from ...runtimes.fallbacks import ConversionError, cacheable_conversion
+
+Tokens = list[list[int]]  # the token IDs of one text, followed by their attention mask if the model takes one
+
+# A converted tokenizer must match the original on these.
+PROBE_TEXTS = (
+    "A dog jumps over a fence.",
+    "  it's 12:30,\tand/or <b>snake_case</b> &amp; MORE?!\n",
+    "Ünïcödé ﬁne “café” – 猫と犬 🐕",
+    "long enough to be truncated, " * 2000,
+)
+
+# By the name of open_clip's cleaning function.
+OPEN_CLIP_CLEANING = {
+    "_clean_lower": ("encoding", "whitespace", "lowercase"),
+    "_clean_whitespace": ("encoding", "whitespace"),
+    "_clean_whitespace_underscore": ("encoding", "underscores", "whitespace"),
+    "_clean_canonicalize": ("encoding", "underscores", "punctuation", "lowercase", "whitespace"),
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class PortableTokenizer:
+    """A tokenizer whose fields are JSON values.
+
+    Attributes:
+        library: The package that runs it.
+        model: For tokenizers, its JSON, which includes truncation and padding. For sentencepiece, its model in Base64.
+        cleaning: The keys of the `CLEANING_STEPS` to apply first, in order.
+        prompt: Text to prepend.
+        length: For sentencepiece, the fixed number of tokens. The end-of-text token fills the rest.
+        has_mask: Whether to return the attention mask too.
+    """
+
+    library: Literal["tokenizers", "sentencepiece"] = "tokenizers"
+    model: str
+    cleaning: Sequence[str] = ()
+    prompt: str = ""
+    length: int = 0
+    has_mask: bool = False
+
+    def tokenize(self, text: str) -> Tokens:
+        text = self._clean(text)
+        if self.library == "sentencepiece":
+            ids = self._backend.encode(text)[: self.length - 1]
+            return [ids + [self._backend.eos_id()] * (self.length - len(ids))]
+        encoding = self._backend.encode(text)
+        return [encoding.ids, encoding.attention_mask] if self.has_mask else [encoding.ids]
+
+    def is_truncated(self, text: str) -> bool:
+        """Return whether the text has more tokens than `tokenize` returns."""
+        text = self._clean(text)
+        if self.library == "sentencepiece":
+            return len(self._backend.encode(text)) + 1 > self.length
+        limit = self._backend.truncation["max_length"]
+        is_full = sum(self._backend.encode(text).attention_mask) == limit
+        return is_full and len(self._unlimited_backend.encode(text).ids) > limit
+
+    def _clean(self, text: str) -> str:
+        text = self.prompt + text
+        for step in self.cleaning:
+            text = CLEANING_STEPS[step](text)
+        return text
+
+    @cached_property
+    def _unlimited_backend(self) -> Any:
+        """A second copy, since another thread may be using the first. Large vocabularies take a second to load."""
+        from tokenizers import Tokenizer
+
+        backend = Tokenizer.from_str(self.model)
+        backend.no_truncation()
+        return backend
+
+    @cached_property
+    def _backend(self) -> Any:
+        if self.library == "sentencepiece":
+            from sentencepiece import SentencePieceProcessor
+
+            return SentencePieceProcessor(model_proto=base64.b64decode(self.model))
+        from tokenizers import Tokenizer
+
+        return Tokenizer.from_str(self.model)
+
+
+@cacheable_conversion
+def describe_tokenizer(convert: Callable[[], PortableTokenizer], original: Callable[[str], Tokens]) -> dict[str, Any]:
+    """Return the fields of the converted tokenizer if it matches `original` on test texts."""
+    try:
+        converted = convert()
+    except (AttributeError, LookupError) as error:
+        raise ConversionError(f"its tokenizer is not supported ({one_line_message(error)})") from error
+    if any(converted.tokenize(text) != original(text) for text in PROBE_TEXTS):
+        raise ConversionError("its tokenizer could not be reproduced on test texts")
+    return asdict(converted)
+
+
+def convert_transformers_tokenizer(
+    tokenizer: Any, length: int, *, pads: bool, cleaning: Sequence[str], has_mask: bool = False
+) -> PortableTokenizer:
+    """Convert a tokenizer that truncates to `length` tokens and, if it `pads`, fills up to that length."""
+    if type(tokenizer).__name__ == "SiglipTokenizer":  # its published tokenizer.json keeps "/", "<" and ">"
+        model = base64.b64encode(tokenizer.sp_model.serialized_model_proto()).decode()
+        steps = (*cleaning, "punctuation", "whitespace")
+        return PortableTokenizer(library="sentencepiece", model=model, cleaning=steps, length=length)
+    from tokenizers import Tokenizer
+
+    backend = Tokenizer.from_str(tokenizer.backend_tokenizer.to_str())
+    backend.enable_truncation(length, direction=tokenizer.truncation_side)
+    backend.no_padding()
+    if pads:
+        backend.enable_padding(direction=tokenizer.padding_side, pad_id=tokenizer.pad_token_id, length=length)
+    return PortableTokenizer(model=backend.to_str(), cleaning=cleaning, has_mask=has_mask)
+
+
+def convert_open_clip_tokenizer(tokenizer: Any) -> PortableTokenizer:
+    """Convert CLIP's byte-pair encoding, or open_clip's wrapper of a transformers tokenizer."""
+    length = tokenizer.context_length
+    cleaning = OPEN_CLIP_CLEANING[tokenizer.clean_fn.__name__]
+    if not hasattr(tokenizer, "bpe_ranks"):
+        return convert_transformers_tokenizer(tokenizer.tokenizer, length, pads=True, cleaning=cleaning)
+    from tokenizers import Regex, Tokenizer, models, pre_tokenizers, processors
+
+    backend = Tokenizer(models.BPE(tokenizer.encoder, list(tokenizer.bpe_ranks), end_of_word_suffix="</w>"))
+    words = pre_tokenizers.Split(Regex(tokenizer.pat.pattern), "removed", invert=True)
+    to_bytes = pre_tokenizers.ByteLevel(add_prefix_space=False, use_regex=False)
+    backend.pre_tokenizer = pre_tokenizers.Sequence([words, to_bytes])
+    backend.add_special_tokens([tokenizer.decoder[token] for token in tokenizer.all_special_ids])
+    markers = [("start", tokenizer.sot_token_id), ("end", tokenizer.eot_token_id)]
+    backend.post_processor = processors.TemplateProcessing(single="start $A end", special_tokens=markers)
+    backend.enable_truncation(length)
+    backend.enable_padding(pad_id=0, length=length)
+    return PortableTokenizer(model=backend.to_str(), cleaning=cleaning)
+
+
+def _fix_encoding(text: str) -> str:
+    import ftfy
+
+    return html.unescape(html.unescape(ftfy.fix_text(text))).strip()
+
+
+CLEANING_STEPS: dict[str, Callable[[str], str]] = {
+    "encoding": _fix_encoding,
+    "underscores": lambda text: text.replace("_", " "),
+    "punctuation": lambda text: text.translate(dict.fromkeys(map(ord, string.punctuation))),
+    "lowercase": str.lower,
+    "whitespace": lambda text: " ".join(text.split()),
+}
