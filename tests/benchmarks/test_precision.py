@@ -36,7 +36,7 @@ def test_errors_of_flow_are_in_pixels() -> None:
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_cpu_without_bf16_is_reported(runtime: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(openvino, "cpu_capabilities", lambda: ["FP32"])
-    with pytest.raises(SystemExit, match="lite0: precision=bf16 needs a CPU with bf16 instructions"):
+    with pytest.raises(SystemExit, match='lite0: precision="bf16" needs a CPU with bf16 instructions'):
         precision.measure(CASES["lite0"], tmp_path, repeats=1)
 
 

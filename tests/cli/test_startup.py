@@ -86,7 +86,7 @@ USAGE_ERRORS = {
     "extract resnet a.mp4 --modle-name x": "did you mean --model?",
     "extract resnet": "no videos",
     "extract resnet a.mp4 --batch-size two": "batch_size must be a whole number",
-    "extract s3d a.mp4 --stack-size 5": "s3d needs a stack_size of at least 13",
+    "extract s3d a.mp4 --stack-size 5": "s3d needs a --stack-size of at least 13",
     "extract i3d a.mp4 --flow-type rft --dry-run": "flow_type 'rft'",
     "extract raft a.mp4 --flow-dtype half": "unknown flow_dtype 'half'",
     "extract resnet a.mp4 --layout mirror": "must be given together",

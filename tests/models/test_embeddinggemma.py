@@ -143,9 +143,9 @@ def test_saved_frames_are_searchable(checkpoint: Path, video: Path, tmp_path: Pa
     ("settings", "message"),
     [
         ({"precision": "fp16"}, "overflow fp16; use bf16 or fp32"),
-        ({"stack_size": 4}, "stack_size does not apply to modality=frames"),
-        ({"modality": "video", "keyframes": True}, "keyframes does not apply to modality=video"),
-        ({"modality": "audio", "image_tokens": 70}, "image_tokens does not apply to modality=audio"),
+        ({"stack_size": 4}, 'stack_size does not apply to modality="frames"'),
+        ({"modality": "video", "keyframes": True}, 'keyframes does not apply to modality="video"'),
+        ({"modality": "audio", "image_tokens": 70}, 'image_tokens does not apply to modality="audio"'),
         ({"modality": "audio", "stack_size": 31}, "lasts 31 s, but the model takes 0.04 to 30 s"),
         ({"modality": "both", "extraction_fps": 3}, "does not divide the audio sample rate"),
         ({"modality": "video", "image_tokens": 1120}, "11222 tokens, but the model's context has 8192"),

@@ -316,7 +316,7 @@ def test_unused_weights_log_a_warning(synthetic_checkpoint: Standin, caplog: pyt
     weights = {"rgb": synthetic_checkpoint("i3d", "i3d_rgb"), "pwc": Path("nowhere.pt")}
     with caplog.at_level(logging.WARNING, "video_features"):
         load("i3d", streams="rgb", weights=weights, device="cpu")
-    assert "i3d does not use weights.pwc with streams=rgb and flow_type=raft" in caplog.text
+    assert 'i3d does not use weights.pwc with streams="rgb" and flow_type="raft"' in caplog.text
 
 
 @pytest.mark.slow
@@ -350,13 +350,13 @@ def test_tvl1_is_the_flow_to_the_next_frame() -> None:
 def test_tvl1_without_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch, installed: ModuleType | None) -> None:
     monkeypatch.setitem(sys.modules, "cv2", installed)
     monkeypatch.delitem(sys.modules, "cv2.optflow", raising=False)
-    with pytest.raises(SettingsError, match=r'^flow_type=tvl1 needs an extra: pip install "video_features\[tvl1\]"$'):
+    with pytest.raises(SettingsError, match=r'^flow_type="tvl1" needs an extra: pip install "video_features\[tvl1\]"$'):
         load("i3d", flow_type="tvl1", device="cpu")
 
 
 def test_tvl1_has_no_weights() -> None:
     assert "tvl1" not in i3d.I3D.list_models()
-    with pytest.raises(SettingsError, match=r"weights\.rgb=…, weights\.flow=…, instead of weights=all\.pt"):
+    with pytest.raises(SettingsError, match=r'weights\.rgb="FILE", weights\.flow="FILE", instead of weights="all\.pt"'):
         load("i3d", flow_type="tvl1", weights="all.pt")
 
 
@@ -424,7 +424,7 @@ def test_side_size_resizes_by_pil(
             400,
             {"side_size": 150, "resize_to_smaller_edge": False},
             "frames of 150×112 pixels with side_size=150 are too small for raft, which needs at least 121 pixels on "
-            "each side: set side_size=162 (--side-size 162) or more",
+            "each side; set side_size=162 or more",
         ),
     ],
 )
@@ -442,7 +442,7 @@ def test_frames_too_small_for_raft(
     assert str(error.value).startswith(f"array: {message}")
     (planned,) = plan(frames, "raft", source_fps=25, **settings)
     assert message in planned.reasons["raft"]
-    enough = int(str(error.value).rpartition("--side-size ")[2].partition(")")[0])
+    enough = int(str(error.value).rpartition("side_size=")[2].partition(" ")[0])
     (flow_field,) = extract_flow(*frames, extractor=quick_raft(**{**settings, "side_size": enough}))
     assert min(flow_field.shape[1:]) >= 121 and np.isfinite(flow_field).all()
     with pytest.raises(MediaError, match="too small"):
@@ -755,7 +755,7 @@ def test_a_preview_needs_a_folder(run: Callable[..., Outcome], synthetic_checkpo
 def test_show_pred_names_the_preview(run: Callable[..., Outcome], caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING, "video_features"):
         assert run(show_pred=True).status == "done"
-    assert "pwc has no classifier, so show_pred has no effect; preview=true (--preview) writes a video" in caplog.text
+    assert "pwc has no classifier, so show_pred has no effect; preview=True writes a video" in caplog.text
 
 
 # --- command lines and settings

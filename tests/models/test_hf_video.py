@@ -272,7 +272,7 @@ def test_mismatched_tensor_is_rejected(
         ("videomae_classifier", {"pool": "step", "show_pred": True}, "predictions are per clip"),
         ("vjepa2", {"pool": "embedding"}, "has no such output; give mean, step or tokens"),
         ("vjepa2", {"pool": "patches"}, "unknown pool 'patches'"),
-        ("vjepa2", {"pool": "step", "stack_size": 7}, "has steps of 2 frames: stack_size and step_size must be"),
+        ("vjepa2", {"pool": "step", "stack_size": 7}, "has steps of 2 frames; stack_size and step_size must be"),
         ("videomae", {"stack_size": 10}, "cannot take stack_size=10: it was trained on 8 frames"),
     ],
 )
@@ -288,7 +288,7 @@ def test_unknown_architecture_needs_extraction_fps(
 ) -> None:
     monkeypatch.setattr(hf_video, "ENCODER_TRAITS", {})
     folder = str(checkpoint("videomae"))
-    with pytest.raises(SettingsError, match=r"the frame rate for .* is not known: give extraction_fps"):
+    with pytest.raises(SettingsError, match=r"the frame rate for .* is not known; give extraction_fps"):
         load("hf_video", model_name=folder, device="cpu")
     extractor = load("hf_video", model_name=folder, extraction_fps=25, device="cpu")
     assert len(extractor.extract(frames, source_fps=25)) == 2
@@ -468,7 +468,7 @@ def test_zero_shot_clip_classification(checkpoint: Callable[[str], Path], frames
     scale = transformers.XCLIPModel.from_pretrained(folder).logit_scale.exp().item()
     logits = {entry.label: entry.logit for entry in prediction.classes}
     assert logits == pytest.approx(dict(zip(texts, scale * cosines, strict=True)), abs=1e-4)
-    with pytest.raises(SettingsError, match="is a zero-shot classifier: give pred_texts"):
+    with pytest.raises(SettingsError, match="is a zero-shot classifier; give pred_texts"):
         list(extract(frames[:8], "hf_video", show_pred=True, **settings))
 
 

@@ -103,10 +103,10 @@ def test_bf16_needs_cpu_support(runtime: str, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(openvino, "cpu_capabilities", lambda: ["FP32", "INT8", "BIN"])
     for name in ("auto", "openvino"):
         with pytest.raises(
-            SettingsError, match=r"precision=bf16 needs a CPU with bf16 instructions \(AVX-512 BF16 or AMX"
+            SettingsError, match=r'precision="bf16" needs a CPU with bf16 instructions \(AVX-512 BF16 or AMX'
         ):
             load("timm", **LITE0, runtime=name, precision="bf16", device="cpu")
-    with pytest.raises(SettingsError, match="precision=bf16 needs a CPU"):  # raised before any process starts
+    with pytest.raises(SettingsError, match='precision="bf16" needs a CPU'):  # raised before any process starts
         extract("a.mp4", "timm", **LITE0, precision="bf16", devices=["cpu", "cpu"])
     assert resolve_runtime(replace(bf16, runtime="torch")) == "torch"
 
@@ -151,17 +151,19 @@ def test_auto_takes_torch_where_openvino_is_not_installed() -> None:
     assert isinstance(create_runtime(spec(UnequalSides), CPU), TorchRuntime)
     with pytest.raises(SettingsError, match=r'needs an extra: pip install "video_features\[openvino\]"'):
         load("timm", **LITE0, runtime="openvino")
-    with pytest.raises(SettingsError, match="runtime=openvino needs an extra"):  # raised before any process starts
+    with pytest.raises(SettingsError, match='runtime="openvino" needs an extra'):  # raised before any process starts
         extract("a.mp4", "timm", **LITE0, runtime="openvino", devices=["cpu", "cpu"])
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_openvino_rejects_unsupported_placements(runtime: str) -> None:
-    with pytest.raises(SettingsError, match="computes in fp32 or bf16; precision=fp16 needs runtime=torch"):
+    with pytest.raises(SettingsError, match='computes in fp32 or bf16; precision="fp16" needs runtime="torch"'):
         load("timm", **LITE0, runtime="openvino", precision="fp16")
     with pytest.raises(SettingsError, match="unknown runtime 'openvin': did you mean openvino"):
         load("timm", **LITE0, runtime="openvin")
-    with pytest.raises(SettingsError, match="runtime=openvino is for the CPU, and the device is mps: use device=cpu"):
+    with pytest.raises(
+        SettingsError, match='runtime="openvino" is for the CPU, and the device is mps; use device="cpu"'
+    ):
         resolve_runtime(Placement(Device("mps"), "openvino"))
 
 

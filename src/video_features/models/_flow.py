@@ -8,6 +8,7 @@ from typing import Any, ClassVar, Literal
 import numpy as np
 
 from ..extraction import ImageTransform, StreamFields, Window
+from ..messages import Message
 from ..settings import Bounds, FrameSettings, setting
 from .base import ModelFamily
 
@@ -25,7 +26,9 @@ class FlowSettings(FrameSettings):
         metavar="PIXELS",
         bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
     )
-    resize_to_smaller_edge: bool = setting(True, "Apply side_size to the shorter side. If false, to the longer side.")
+    resize_to_smaller_edge: bool = setting(
+        True, Message("Apply {side_size} to the shorter side. If false, to the longer side.")
+    )
     batch_size: int = setting(
         1,
         "Frame pairs per forward pass. Memory use grows with batch and frame size.",

@@ -14,6 +14,7 @@ import numpy.typing as npt
 
 from ..errors import SettingsError, one_line_message
 from ..extraction import RGB, ImageTransform, from_pil
+from ..messages import Setting
 from ..runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 from ..settings import ResizeSettings
 
@@ -41,7 +42,9 @@ def build_image_transform(
         for name in ("crops", "resize", "crop_size"):
             value = None if settings is None else getattr(settings, name)
             if value not in (None, 1):  # the defaults
-                raise SettingsError(f"{name}={value}: the preprocessing of this model cannot be changed") from error
+                raise SettingsError(
+                    f"{Setting(name, value)}: the preprocessing of this model cannot be changed"
+                ) from error
         report_fallback(f"{error}; preprocessing with PyTorch, which takes seconds to import")
         return build_fallback()
     transform = ImageTransform(**{name: _lists_to_tuples(value) for name, value in fields.items()})

@@ -21,6 +21,7 @@ from ..errors import SettingsError
 from ..extraction import AudioWindow, ModelCard, Paper, Stream, StreamFields, TimeSteps, Window
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
+from ..messages import Hint, Message
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
 from ..weights import Weights
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
@@ -137,7 +138,7 @@ class Settings(AudioSettings):
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
-        'With show_pred and CLAP: zero-shot prompts, such as "[rain, applause]".',
+        Message('With {show_pred} and CLAP: zero-shot prompts, such as "[rain, applause]".'),
         metavar="TEXTS",
         changes_model=False,
     )
@@ -167,12 +168,18 @@ class HfAudio(TransformersModel, AudioModel):
             raise SettingsError(unknown_name_message("audio encoder type", info["type"], WINDOW_BUILDERS))
         has_steps = "step" in info
         if layer is not None and not has_steps:
-            raise SettingsError(f"layer={layer}: {name} only outputs its final embedding; leave layer out")
+            raise SettingsError(
+                Message("{layer}: {} only outputs its final embedding", name, layer=layer),
+                hints=[Hint("leave {layer} out")],
+            )
         if layer is not None and layer > info["layers"]:
-            raise SettingsError(f"layer={layer}: the layers of {name} are 0 to {info['layers']}")
+            raise SettingsError(Message("{layer}: the layers of {} are 0 to {}", name, info["layers"], layer=layer))
         if has_steps and (settings.hop_seconds is not None or settings.tail == "all"):
             raise SettingsError(
-                f"hop_seconds and tail=all are for CLAP and AST, and {name} outputs every time step: leave them out"
+                Message(
+                    "{hop_seconds} and {tail} are for CLAP and AST, and {} outputs every time step", name, tail="all"
+                ),
+                hints=["leave them out"],
             )
         self.dimension = info["width"]
         self.has_text_encoder = self.is_normalized = info["type"] == "clap"

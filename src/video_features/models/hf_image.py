@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields
+from ..messages import Message
 from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
@@ -88,7 +89,7 @@ class Settings(PatchSettings):
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
-        'With show_pred and an image-text model: zero-shot prompts, such as "[a dog, a cat]".',
+        Message('With {show_pred} and an image-text model: zero-shot prompts, such as "[a dog, a cat]".'),
         metavar="TEXTS",
         changes_model=False,
     )
@@ -121,7 +122,9 @@ class HfImage(TransformersModel, FrameModel):
             self.grid, has_class_token = _infer_grid(shape[0], size, info["patch"])
             self.pool = settings.pool or ("cls" if has_class_token else "mean")
             if self.pool == "cls" and not has_class_token:
-                raise SettingsError(f"pool=cls: {name} has no class token; give mean or tokens")
+                raise SettingsError(
+                    Message("{pool}: {} has no class token", name, pool="cls"), hints=["give mean or tokens"]
+                )
         self.dimension = (*self.grid, shape[-1]) if self.pool == "tokens" else shape[-1]
         self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.pool is None and settings.layer is None
         return settings

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
+from ..messages import Hint, Message
 from ..settings import Bounds, ClipSettings, ResizeSettings, setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
@@ -159,7 +160,10 @@ class Settings(ResizeSettings, ClipSettings):
     )
     layer: int | None = setting(
         None,
-        "The layer to take tokens from, starting at 1; not with pool=embedding.  [default: the encoder's final output]",
+        Message(
+            "The layer to take tokens from, starting at 1; not with {pool}.  [default: the encoder's final output]",
+            pool="embedding",
+        ),
         metavar="N",
         bounds=Bounds(1, 1000, "no model has more layers"),
     )
@@ -171,7 +175,7 @@ class Settings(ResizeSettings, ClipSettings):
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
-        'With show_pred and X-CLIP or VideoPrism LVT: zero-shot prompts, such as "[a dog, a cat]".',
+        Message('With {show_pred} and X-CLIP or VideoPrism LVT: zero-shot prompts, such as "[a dog, a cat]".'),
         metavar="TEXTS",
         changes_model=False,
     )
@@ -203,7 +207,10 @@ class HfVideo(TransformersModel, ClipModel):
         if pool != "embedding":
             self.grid, has_class_token = _infer_grid(shape[0], max(1, frames // tubelet), size)
         if pool == "cls" and not has_class_token:
-            raise SettingsError(f"pool=cls: {checkpoint.name} has no class token; give mean, step or tokens")
+            raise SettingsError(
+                Message("{pool}: {} has no class token", checkpoint.name, pool="cls"),
+                hints=["give mean, step or tokens"],
+            )
         self.dimension = (*self.grid, shape[-1]) if pool == "tokens" else shape[-1]
         self.has_text_encoder = self.traits.has_text_encoder
         self.is_normalized = pool == "embedding" and info["is_normalized"]
@@ -216,7 +223,11 @@ class HfVideo(TransformersModel, ClipModel):
         fields = super().get_stream_fields()
         if self.settings.pool == "step":
             if self.predicts:
-                raise SettingsError("show_pred: predictions are per clip, so they cannot be combined with pool=step")
+                raise SettingsError(
+                    Message(
+                        "{show_pred}: predictions are per clip, so they cannot be combined with {pool}", pool="step"
+                    )
+                )
             fields["steps"] = TimeSteps(frames=self.info["frames_per_step"])
         return fields
 
@@ -231,12 +242,12 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
     size = settings.stack_size or declared_frames
     if size is None:
         raise SettingsError(
-            f"{name} does not declare a number of frames; if it is a video encoder, give stack_size (--stack-size N)"
+            f"{name} does not declare a number of frames", hints=[Hint("if it is a video encoder, give {stack_size}")]
         )
     fps = settings.extraction_fps
     if fps is None and settings.extraction_total is None:
         if traits.fps is None:
-            raise SettingsError(f"the frame rate for {name} is not known: give extraction_fps (--fps FPS)")
+            raise SettingsError(f"the frame rate for {name} is not known", hints=[Hint("give {extraction_fps}")])
         fps = traits.fps(max(2, size))  # TimeSformer's rate would be 0 for a single frame
     pool = settings.pool or ("embedding" if traits.has_text_encoder else "mean")
     return replace(settings, pool=pool, stack_size=size, step_size=settings.step_size or size, extraction_fps=fps)
@@ -247,21 +258,31 @@ def _check_pool(settings: Settings, traits: EncoderTraits, window: Window, tubel
     name, pool = settings.model_name, settings.pool
     if (pool == "embedding") != traits.has_text_encoder:
         others = "embedding" if traits.has_text_encoder else "mean, step or tokens"
-        raise SettingsError(f"pool={pool}: {name} has no such output; give {others}, or leave pool out")
+        raise SettingsError(
+            Message("{pool}: {} has no such output", name, pool=pool),
+            hints=[Hint("give {}, or leave {pool} out", others)],
+        )
     if pool == "embedding" and settings.layer is not None:
-        raise SettingsError(f"layer={settings.layer}: {name} only outputs its final embedding; leave layer out")
+        raise SettingsError(
+            Message("{layer}: {} only outputs its final embedding", name, layer=settings.layer),
+            hints=[Hint("leave {layer} out")],
+        )
     clips_overlap = window.step < window.size
     if pool == "step" and (window.size % tubelet or (clips_overlap and window.step % tubelet)):
         raise SettingsError(
-            f"pool=step: {name} has steps of {tubelet} frames: stack_size and step_size must be multiples of {tubelet}"
+            Message("{pool}: {} has steps of {} frames", name, tubelet, pool="step"),
+            hints=[Hint("{stack_size} and {step_size} must be multiples of {}", tubelet)],
         )
 
 
 def _explain_unsupported(frames: int, declared_frames: int | None, library_message: str) -> str:
     if declared_frames is None:
         return f"not a video encoder that transformers supports ({library_message})"
-    return (
-        f"the encoder cannot take stack_size={frames}: it was trained on {declared_frames} frames ({library_message})"
+    return Message(
+        "the encoder cannot take {stack_size}: it was trained on {} frames ({})",
+        declared_frames,
+        library_message,
+        stack_size=frames,
     )
 
 

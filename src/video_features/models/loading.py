@@ -19,6 +19,7 @@ from ..errors import OutputError, SettingsError
 from ..extraction.extractor import Extractor, Loader
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
+from ..messages import Hint, Message, Setting, join_messages
 from ..outputs.provenance import Provenance
 from ..outputs.readers.discovery import iter_outputs
 from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES, SENTENCES, SHOTS, SPEECH
@@ -147,8 +148,8 @@ def warn_without_classes(extractors: Iterable[Extractor]) -> None:
     for extractor in extractors:
         if not extractor.predicts and extractor.feature not in NON_EMBEDDING_FEATURES:
             can_preview = any(field.name == "preview" for field in fields(extractor.settings))
-            instead = "; preview=true (--preview) writes a video of the flow" if can_preview else ""
-            log.warning("%s has no classifier, so show_pred has no effect%s", extractor.name, instead)
+            hints = [Hint("{preview} writes a video of the flow", preview=True)] if can_preview else []
+            log.warning(Message("{} has no classifier, so {show_pred} has no effect", extractor.name, hints=hints))
 
 
 def get_label_files(extractors: Iterable[Extractor]) -> list[SegmentFile]:
@@ -270,8 +271,9 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
         if not recorded:  # new shots are detected in the same frames
             inherited |= rendering
         elif root and ignored:
-            text = "shots keep their saved settings, without %s; to apply it to them too, delete %s"
-            log.warning(text, " and ".join(ignored), display_location(join_location(root, SHOTS)))
+            without = join_messages(" and ", map(Setting, ignored))
+            hint = f"to apply it to them too, delete {display_location(join_location(root, SHOTS))}"
+            log.warning(Message("shots keep their saved settings, without {}", without, hints=[hint]))
     for stream in inherited.keys() & {"video_stream", "audio_stream"}:  # another stream has other cuts or words
         recorded.pop(stream, None)
     return settings_class(**(inherited | recorded))

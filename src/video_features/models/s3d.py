@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import SettingsError
 from ..extraction import ImageTransform, ModelCard, Paper
+from ..messages import Message
 from ..settings import ClipSettings, ResizeSettings, setting
 from ..weights import REFERENCE_WEIGHTS_URL, Weights
 from ._kinetics import get_kinetics_400_labels
@@ -90,9 +91,11 @@ class S3D(ClipModel):
         def __post_init__(self) -> None:
             super().__post_init__()
             if self.stack_size < MIN_FRAMES:
-                raise SettingsError(f"s3d needs a stack_size of at least {MIN_FRAMES}, got {self.stack_size}")
+                raise SettingsError(
+                    Message("s3d needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size)
+                )
             if self.crop_size is not None and self.crop_size < MIN_CROP:
-                raise SettingsError(f"s3d needs a crop_size of at least {MIN_CROP}, got {self.crop_size}")
+                raise SettingsError(Message("s3d needs a {crop_size} of at least {}, got {}", MIN_CROP, self.crop_size))
 
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError, one_line_message
 from ..extraction import ModelCard, Paper, from_pil
+from ..messages import Hint, Message
 from ..settings import ClipSettings, ResizeSettings, setting
 from ..weights import Weights, disk_cached, sha256_prefix_from_url
 from . import r21d, s3d
@@ -110,7 +111,8 @@ class TorchvisionVideo(ClipModel):
         info = _inspect_weights(self.model_name)
         if info["clip_len"] == "unknown":
             raise SettingsError(
-                f"torchvision does not document the clip length of {info['name']}: give stack_size and step_size"
+                f"torchvision does not document the clip length of {info['name']}",
+                hints=[Hint("give {stack_size} and {step_size}")],
             )
         return int(info["clip_len"])
 
@@ -194,6 +196,11 @@ def _infer_output_shape(model_name: str, frames: int) -> tuple[int, ...]:
         return infer_torchvision_output_shape(_get_architecture(model_name), (3, frames, *info["crop_size"]))
     except RuntimeError as error:
         raise SettingsError(
-            f"{model_name} cannot take stack_size={frames}: it was trained on {info['clip_len']} frames "
-            f"({one_line_message(error)})"
+            Message(
+                "{} cannot take {stack_size}: it was trained on {} frames ({})",
+                model_name,
+                info["clip_len"],
+                one_line_message(error),
+                stack_size=frames,
+            )
         ) from error

@@ -19,6 +19,7 @@ from .._utils.logs import log_and_ignore
 from .._utils.process import available_cpus, on_fork
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, iter_causes, pluralize
+from ..messages import Hint, Message
 from .memory_budget import format_gigabytes
 from .nvidia import EXCLUSIVE_PROCESS, explain_unusable, query_free_bytes, query_gpus
 from .thread_pools import CORES_PER_GPU_PROCESS, get_num_cores
@@ -67,7 +68,9 @@ def choose_device(requested: str | None) -> Device:
         log.debug("Using cpu, as requested")
         return CPU
     if requested is not None and "," in requested:
-        raise SettingsError(f"device takes one device; for several, use devices={requested} (--devices {requested})")
+        raise SettingsError(
+            Message("{device} takes one device"), hints=[Hint("for several, use {devices}", devices=requested)]
+        )
     available = {str(device): device for device in available_devices()}
     if requested is None:
         default = next(iter(available.values()))

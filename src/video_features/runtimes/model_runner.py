@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import numpy as np
 
 from ..errors import SettingsError, missing_extra_message
+from ..messages import Hint, Message, Setting, either
 from .base import Array, ModelSpec, Placement, Runtime, Session
 from .cache_limit import get_cache_limit
 from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
@@ -202,20 +203,36 @@ def resolve_runtime(placement: Placement) -> str:
         name = "openvino" if can_use_openvino and has_openvino() else "torch"
     if name == "openvino":
         if device.type != "cpu":
-            raise SettingsError(f"runtime=openvino is for the CPU, and the device is {device}: use device=cpu")
+            raise SettingsError(
+                Message("{runtime} is for the CPU, and the device is {}", device, runtime="openvino"),
+                hints=[Hint("use {device}", device="cpu")],
+            )
         if precision == "fp16":
-            raise SettingsError("runtime=openvino computes in fp32 or bf16; precision=fp16 needs runtime=torch")
+            raise SettingsError(
+                Message("{runtime} computes in fp32 or bf16", runtime="openvino"),
+                hints=[Hint("{precision} needs {runtime}", precision="fp16", runtime="torch")],
+            )
         if not has_openvino():
-            raise SettingsError(missing_extra_message("runtime=openvino", "openvino"))
+            raise SettingsError(missing_extra_message(Setting("runtime", "openvino"), "openvino"))
         if is_openvino_inherited():
             raise SettingsError(
-                "runtime=openvino cannot run in a process that was forked after OpenVINO was used: leave out "
-                f"runtime, so that the workers use PyTorch, or {SPAWN_ADVICE}"
+                Message(
+                    "{runtime} cannot run in a process that was forked after OpenVINO was used", runtime="openvino"
+                ),
+                hints=[either(Hint("leave out {runtime}, so that the workers use PyTorch"), SPAWN_ADVICE)],
             )
         if precision == "bf16" and not has_native_bf16(device):
             raise SettingsError(
-                "precision=bf16 needs a CPU with bf16 instructions (AVX-512 BF16 or AMX), and this one has none: use "
-                "precision=fp32, or runtime=torch, which emulates bf16"
+                Message(
+                    "{precision} needs a CPU with bf16 instructions (AVX-512 BF16 or AMX), and this one has none",
+                    precision="bf16",
+                ),
+                hints=[
+                    either(
+                        Hint("use {precision}", precision="fp32"),
+                        Hint("{runtime}, which emulates bf16", runtime="torch"),
+                    )
+                ],
             )
         get_cache_limit()  # report an invalid limit before any work is done
     return name

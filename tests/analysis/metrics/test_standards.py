@@ -157,7 +157,7 @@ def test_incompatible_weights_and_settings_are_rejected(tmp_path: Path) -> None:
     torch.save(state, tmp_path / "i3d.pt")
     with pytest.raises(WeightsError, match=r"missing: Mixed_4b\.b1a\.bn\.running_var$"):
         load("i3d", streams="rgb", weights=tmp_path / "i3d.pt")
-    with pytest.raises(SettingsError, match="preprocessing=torch is for the rgb stream alone"):
+    with pytest.raises(SettingsError, match='preprocessing="torch" is for the rgb stream alone'):
         load("i3d", preprocessing="torch")
     with pytest.raises(SettingsError, match=r"the class names of \w+_ssv2 are not known"):
         list(extract("a.mp4", recipe="fvd-videomae", show_pred=True))

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ...errors import SettingsError
+from ...messages import Message
 from ...settings import Bounds, FrameSettings, ResizeSettings, setting
 
 PatchPool = Literal["mean", "cls", "tokens"]
@@ -20,7 +21,7 @@ class PatchSettings(ResizeSettings, FrameSettings):
     )
     layer: int | None = setting(
         None,
-        "With pool: the layer to take tokens from, starting at 1.  [default: the model's final output]",
+        Message("With {pool}: the layer to take tokens from, starting at 1.  [default: the model's final output]"),
         metavar="N",
         bounds=Bounds(1, 1000, "no model has more layers"),
     )
@@ -28,6 +29,10 @@ class PatchSettings(ResizeSettings, FrameSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.layer is not None and self.pool is None:
-            raise SettingsError(f"layer={self.layer} needs a pool: mean, cls, tokens")
+            raise SettingsError(Message("{layer} needs a {pool}: mean, cls, tokens", layer=self.layer))
         if self.crop_size is not None and self.pool == "tokens":
-            raise SettingsError(f"crop_size={self.crop_size}: pool=tokens needs the model's training resolution")
+            raise SettingsError(
+                Message(
+                    "{crop_size}: {pool} needs the model's training resolution", crop_size=self.crop_size, pool="tokens"
+                )
+            )

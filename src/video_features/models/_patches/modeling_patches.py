@@ -9,6 +9,7 @@ import torch
 from torch import Tensor, nn
 
 from ...errors import SettingsError
+from ...messages import Hint, Message
 
 # (model, images) → feature maps (B, D, h, w), and the prefix tokens (B, n, D) if the model has a class token
 FeatureMapReader = Callable[[Any, Tensor], tuple[Tensor, Tensor | None]]
@@ -29,7 +30,9 @@ class PatchEncoder(nn.Module):
         if self._pool == "mean":
             return maps.mean((2, 3))
         if prefix_tokens is None:
-            raise SettingsError("pool=cls: the model has no class token; give mean or tokens")
+            raise SettingsError(
+                Message("{pool}: the model has no class token", pool="cls"), hints=["give mean or tokens"]
+            )
         return prefix_tokens[:, 0]
 
 
@@ -40,6 +43,8 @@ def infer_patch_output_shape(encoder: PatchEncoder, input_shape: tuple[int, int,
         with device, torch.inference_mode():
             return tuple(encoder(torch.zeros(1, *input_shape, device=device)).shape[1:])
     except (AssertionError, IndexError) as error:
-        raise SettingsError("layer: the model has fewer layers") from error
+        raise SettingsError(Message("{layer}: the model has fewer layers")) from error
     except (AttributeError, TypeError) as error:
-        raise SettingsError("pool: the model does not expose its patch tokens; leave pool out") from error
+        raise SettingsError(
+            Message("{pool}: the model does not expose its patch tokens"), hints=[Hint("leave {pool} out")]
+        ) from error

@@ -16,6 +16,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import StreamFields, identity, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
+from ...messages import Hint, Message
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.hub_download import download_if_exists
@@ -72,8 +73,11 @@ class TransformersModel(ModelFamily):
     def published_weights(cls, model_name: str) -> Weights:
         if not model_name:
             raise SettingsError(
-                f"{cls.name} needs a model_name (--model), such as {next(iter(cls.weights))}; `video-features models "
-                f"{cls.name}` lists more, and similar checkpoints on the Hugging Face Hub work too"
+                Message("{} needs a {model_name}, such as {}", cls.name, next(iter(cls.weights))),
+                hints=[
+                    f"`video-features models {cls.name}` lists more, and similar checkpoints on the Hugging Face Hub "
+                    "work too"
+                ],
             )
         repository = model_name.partition("@")[0]
         return locate_weights(model_name, defaults=cls.weights.get(repository, Weights()))
@@ -119,12 +123,15 @@ class TransformersModel(ModelFamily):
         name = self.checkpoint.name
         if self.has_text_encoder and texts is None:
             raise SettingsError(
-                f'show_pred: {name} is a zero-shot classifier: give pred_texts (--pred-texts "[rain, applause]")'
+                Message("{show_pred}: {} is a zero-shot classifier", name),
+                hints=[Hint("give {pred_texts}", pred_texts="[rain, applause]")],
             )
         if not self.has_text_encoder and not self.get_labels():
-            raise SettingsError(f"show_pred: {name} has no classifier, so there is nothing to predict")
+            raise SettingsError(Message("{show_pred}: {} has no classifier, so there is nothing to predict", name))
         if not self.has_text_encoder and texts is not None:
-            raise SettingsError(f"pred_texts: {name} has a fixed set of classes; leave pred_texts out")
+            raise SettingsError(
+                Message("{pred_texts}: {} has a fixed set of classes", name), hints=[Hint("leave {pred_texts} out")]
+            )
 
 
 def locate_weights(name: str, defaults: Weights) -> Weights:

@@ -26,6 +26,7 @@ from ..._utils.log_once import only_errors_logged
 from ..._utils.process import on_fork
 from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction.zero_shot import Calibration
+from ...messages import Hint, Message
 from ...weights import read_checkpoint
 from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_transformers_tokenizer
 from .._text.text_tower import TextTower
@@ -336,10 +337,13 @@ def _compute_tokens(model: Any, pixels: Tensor, layer: int | None) -> Tensor:
     if layer is not None:
         num_layers = len(output.hidden_states or ()) - 1  # the first state is the input of the first layer
         if layer > num_layers:
-            raise SettingsError(f"layer={layer}: the model has {max(0, num_layers)} layers")
+            raise SettingsError(Message("{layer}: the model has {} layers", max(0, num_layers), layer=layer))
     tokens: Tensor = output.last_hidden_state if layer is None else output.hidden_states[layer]
     if len(tokens) != len(pixels):
-        raise SettingsError(f"layer={layer}: this layer processes single frames, not clips; leave layer out")
+        raise SettingsError(
+            Message("{layer}: this layer processes single frames, not clips", layer=layer),
+            hints=[Hint("leave {layer} out")],
+        )
     if layer is None and encoder.config.model_type == "clip_vision_model":
         tokens = encoder.post_layernorm(tokens)  # the library applies this to the class token only
     return tokens.flatten(2).transpose(1, 2) if tokens.dim() == 4 else tokens  # flatten feature maps (B, D, h', w')

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from ...errors import SettingsError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
+from ...messages import Message
 from ...runtimes.base import Array
 from ...settings import setting
 from ...weights import LocalWeights, Weights, disk_cached
@@ -83,15 +84,20 @@ CARD = ModelCard(
 class Settings(PatchSettings):
     model_name: str = setting(
         "ViT-B/32",
-        "Model: OpenAI's RN50, RN101, RN50x4, RN50x16, RN50x64, ViT-B/32, ViT-B/16, ViT-L/14 or ViT-L/14@336px; "
-        "open_clip's MODEL/PRETRAINED, such as ViT-B-32/laion2b_s34b_b79k; "
-        f"or {CUSTOM}, for a checkpoint in OpenAI's format given with --weights.",
+        Message(
+            "Model: OpenAI's RN50, RN101, RN50x4, RN50x16, RN50x64, ViT-B/32, ViT-B/16, ViT-L/14 or ViT-L/14@336px; "
+            "open_clip's MODEL/PRETRAINED, such as ViT-B-32/laion2b_s34b_b79k; "
+            "or {}, for a checkpoint in OpenAI's format given with {weights}.",
+            CUSTOM,
+        ),
         metavar="NAME",
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
-        'With show_pred: zero-shot prompts, such as "[a dog, a cat]".  [default: "a photo of CLASS" for each '
-        "Kinetics-400 class]",
+        Message(
+            'With {show_pred}: zero-shot prompts, such as "[a dog, a cat]".  [default: "a photo of CLASS" for each '
+            "Kinetics-400 class]"
+        ),
         metavar="TEXTS",
         changes_model=False,
     )
@@ -108,8 +114,11 @@ class Settings(PatchSettings):
         super().__post_init__()
         if self.preprocessing == HERO and (self.model_name not in HERO_SIDES or self.resize or self.crop_size):
             raise SettingsError(
-                f"preprocessing={HERO} needs model_name={' or '.join(HERO_SIDES)}, without resize and crop_size; got "
-                f"model_name={self.model_name}, resize={self.resize}, crop_size={self.crop_size}"
+                Message(
+                    "{preprocessing} needs the model {}, without {resize} and {crop_size}",
+                    " or ".join(HERO_SIDES),
+                    preprocessing=HERO,
+                )
             )
 
     @property
@@ -153,7 +162,9 @@ class Clip(FrameModel):
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
         if model_name == CUSTOM:
-            raise SettingsError(f"clip model_name={CUSTOM} needs weights=PATH (--weights PATH), in OpenAI's format")
+            raise SettingsError(
+                Message("clip {model_name} needs {weights}, in OpenAI's format", model_name=CUSTOM, weights="PATH")
+            )
         location = get_weights_location(model_name)
         tag = split_model_name(model_name)[1]
         paper = PAPER.url if tag == "openai" else ""

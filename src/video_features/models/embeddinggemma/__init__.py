@@ -21,6 +21,7 @@ from ...errors import SettingsError, WeightsError
 from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window, normalize_embeddings
 from ...extraction.preprocessing.array_ops import single_item
 from ...media.timeline.frame_rates import as_fraction
+from ...messages import Hint, Message, Setting, either
 from ...runtimes.base import Array
 from ...settings import AudioSettings, ClipSettings, FrameSettings, setting
 from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
@@ -79,7 +80,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         is_recorded_by_default=False,  # its absence marks embeddings of single frames
     )
     step_size: int | None = setting(
-        None, "Stride between clips, in frames.  [default: stack_size]", metavar="N", changes_model=False
+        None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N", changes_model=False
     )
     tail: Literal["drop", "pad"] = setting(
         "pad",
@@ -97,7 +98,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
-        'With show_pred: zero-shot prompts, such as "[a dog barks, applause]".',
+        Message('With {show_pred}: zero-shot prompts, such as "[a dog barks, applause]".'),
         metavar="TEXTS",
         changes_model=False,
     )
@@ -105,7 +106,10 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.precision == "fp16":
-            raise SettingsError("precision=fp16: the activations of EmbeddingGemma overflow fp16; use bf16 or fp32")
+            raise SettingsError(
+                Message("{precision}: the activations of EmbeddingGemma overflow fp16", precision="fp16"),
+                hints=["use bf16 or fp32"],
+            )
         if self.modality == "frames":
             unused = ["stack_size", "step_size"]
         else:
@@ -117,7 +121,8 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
             if value is not None and value is not False:
                 other = "video" if self.modality == "frames" else "frames"
                 raise SettingsError(
-                    f"{name} does not apply to modality={self.modality}; remove it, or give --modality {other}"
+                    Message("{} does not apply to {modality}", Setting(name), modality=self.modality),
+                    hints=[either("remove it", Hint("give {modality}", modality=other))],
                 )
 
 
@@ -190,15 +195,16 @@ def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) 
     rate = info["rate"]
     if settings.modality == "both" and (rate / fps).denominator != 1:
         raise SettingsError(
-            f"extraction_fps={float(fps):g} does not divide the audio sample rate, {rate} Hz; give a rate such as "
-            "0.5, 1, 2 or 5"
+            Message("{extraction_fps} does not divide the audio sample rate, {} Hz", rate, extraction_fps=float(fps)),
+            hints=["give a rate such as 0.5, 1, 2 or 5"],
         )
     seconds = window.size / fps
     token_samples = FRAMES_PER_AUDIO_TOKEN * info["spectrogram"]["hop_length"]
     if not token_samples <= seconds * rate <= MAX_AUDIO_SECONDS * rate:
         raise SettingsError(
-            f"a clip of {window.size} frames at {float(fps):g} fps lasts {float(seconds):g} s, but the model takes "
-            f"{token_samples / rate:g} to {MAX_AUDIO_SECONDS} s of audio; change stack_size or extraction_fps"
+            f"a clip of {window.size} frames at {float(fps):g} fps lasts {float(seconds):g} s, but the model "
+            f"takes {token_samples / rate:g} to {MAX_AUDIO_SECONDS} s of audio",
+            hints=[Hint("change {stack_size} or {extraction_fps}")],
         )
     tokens = round(seconds * rate / token_samples)
     token = Window(token_samples, token_samples)
@@ -215,8 +221,8 @@ def _check_context(settings: Settings, window: Window, audio: AudioWindow | None
         tokens += audio.frames + markers
     if tokens > CONTEXT_TOKENS:
         raise SettingsError(
-            f"a clip of {window.size} frames takes up to {tokens} tokens, but the model's context has "
-            f"{CONTEXT_TOKENS}; lower stack_size or image_tokens"
+            f"a clip of {window.size} frames takes up to {tokens} tokens, but the model's context has {CONTEXT_TOKENS}",
+            hints=[Hint("lower {stack_size} or {image_tokens}")],
         )
 
 

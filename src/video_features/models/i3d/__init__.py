@@ -29,6 +29,7 @@ from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Stream, Window, as_clip, identity, take_crops
 from ...extraction.preprocessing.image_transform import normalize_pixels
 from ...extraction.stream import flatten_streams
+from ...messages import Hint, Message, Setting, join_messages
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import Bounds, SizeSettings, setting
 from ...settings.visual_settings import FirstClipSettings
@@ -123,8 +124,12 @@ class Settings(SizeSettings, FirstClipSettings):
     )
     preprocessing: Literal["pil", "ffmpeg", "torch"] = setting(
         "pil",
-        "How frames are resized: pil, as in the reference tool; ffmpeg, as in its first version, which produced BMT's "
-        "ActivityNet Captions features; or torch, bilinear without antialiasing, as for FVD (only with streams=rgb).",
+        Message(
+            "How frames are resized: pil, as in the reference tool; ffmpeg, as in its first version, which produced "
+            "BMT's ActivityNet Captions features; or torch, bilinear without antialiasing, as for FVD (only with "
+            "{streams}).",
+            streams="rgb",
+        ),
         is_recorded_by_default=False,
     )
     stack_size: int = setting(64, f"Frames per clip, at least {MIN_FRAMES}. Flow needs one extra frame.", metavar="N")
@@ -139,17 +144,26 @@ class Settings(SizeSettings, FirstClipSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.preprocessing == "torch" and self.streams != "rgb":
-            raise SettingsError("preprocessing=torch is for the rgb stream alone: give streams=rgb (--streams rgb)")
+            raise SettingsError(
+                Message("{preprocessing} is for the rgb stream alone", preprocessing="torch"),
+                hints=[Hint("give {streams}", streams="rgb")],
+            )
         if self.preprocessing == "ffmpeg" and len(self.resized) == 2:
-            raise SettingsError(f"preprocessing=ffmpeg keeps the aspect ratio: give one side, not resize={self.resize}")
+            raise SettingsError(
+                Message("{preprocessing} keeps the aspect ratio", preprocessing="ffmpeg"),
+                hints=[Hint("give one side, not {resize}", resize=self.resize)],
+            )
         if self.stack_size < MIN_FRAMES:
-            raise SettingsError(f"i3d needs a stack_size of at least {MIN_FRAMES}, got {self.stack_size}")
+            raise SettingsError(Message("i3d needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size))
         preprocess_rgb.with_settings(self)  # checks `resize`, which the flow stream uses too
         if self.weights and "" in self.weights and self.streams != "rgb":  # "" is a plain `weights=FILE`
             parts = (*STREAMS, self.flow_type) if self.flow_type in FLOW_MODELS else STREAMS
-            files = ", ".join(f"weights.{part}=…" for part in parts)
+            files = join_messages(", ", [Setting(f"weights.{part}", "FILE") for part in parts])
             raise SettingsError(
-                f"i3d has several models: give a file for each, {files}, instead of weights={self.weights['']!s:.200}"
+                "i3d has several models",
+                hints=[
+                    Hint("give a file for each, {}, instead of {weights}", files, weights=f"{self.weights['']!s:.200}")
+                ],
             )
 
     @property
@@ -200,8 +214,8 @@ class I3D(ClipModel):
         used = {stream.weights_setting for stream in flatten_streams(streams)}
         for part in sorted(self.files):
             if part and f"weights.{part}" not in used:
-                message = "i3d does not use weights.%s with streams=%s and flow_type=%s"
-                log.warning(message, part, settings.streams or "null", settings.flow_type)
+                chosen = Setting("streams", settings.streams or "null"), Setting("flow_type", settings.flow_type)
+                log.warning(Message("i3d does not use {} with {} and {}", Setting(f"weights.{part}"), *chosen))
         return streams
 
     def build_model(self, checkpoint: Path, channels: int = 3) -> nn.Module:

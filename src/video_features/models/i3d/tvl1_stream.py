@@ -14,6 +14,7 @@ import numpy.typing as npt
 from ...errors import SettingsError, missing_extra_message
 from ...extraction import ImageTransform, Paper, Stream
 from ...media import RGB
+from ...messages import Setting
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...weights import Weights
 from .._flow import FRAME_PAIRS
@@ -41,7 +42,7 @@ def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
         import cv2
         from cv2 import optflow  # noqa: F401  # missing from the plain opencv-python package
     except ImportError:
-        raise SettingsError(missing_extra_message("flow_type=tvl1", "tvl1")) from None
+        raise SettingsError(missing_extra_message(Setting("flow_type", "tvl1"), "tvl1")) from None
     transform = ImageTransform(resize=resize, keeps_levels=True)
 
     @single_threaded_opencv()

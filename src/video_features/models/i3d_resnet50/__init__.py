@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
+from ...messages import Message
 from ...settings import ClipSettings, CropSettings, setting
 from ...weights import Weights
 from .. import i3d
@@ -71,7 +72,9 @@ class I3DResNet50(ClipModel):
         def __post_init__(self) -> None:
             super().__post_init__()
             if self.stack_size < MIN_FRAMES:
-                raise SettingsError(f"i3d_resnet50 needs a stack_size of at least {MIN_FRAMES}, got {self.stack_size}")
+                raise SettingsError(
+                    Message("i3d_resnet50 needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size)
+                )
 
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()

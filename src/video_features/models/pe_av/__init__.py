@@ -21,6 +21,7 @@ from ...errors import SettingsError
 from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
 from ...media.timeline.frame_rates import as_fraction
+from ...messages import Hint, Message, either
 from ...settings import AudioSettings, ClipSettings, setting
 from ...weights import Weights
 from .._text.text_encoder import TextEncoder
@@ -74,10 +75,12 @@ class Settings(ClipSettings, AudioSettings):
         changes_model=False,
     )
     stack_size: int | None = setting(16, "Frames per clip. Each clip yields one embedding.", metavar="N")
-    step_size: int | None = setting(None, "Stride between clips, in frames.  [default: stack_size]", metavar="N")
+    step_size: int | None = setting(
+        None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N"
+    )
     pred_texts: tuple[str, ...] | None = setting(
         None,
-        'With show_pred: zero-shot prompts, such as "[a dog barks, applause]".',
+        Message('With {show_pred}: zero-shot prompts, such as "[a dog barks, applause]".'),
         metavar="TEXTS",
         changes_model=False,
     )
@@ -98,7 +101,10 @@ class PeAudioVideo(TransformersModel):
     def configure(self, settings: Any) -> Any:
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
         if settings.extraction_total is not None and settings.modality != "video":
-            raise SettingsError("extraction_total does not apply to audio; remove it, or give --modality video")
+            raise SettingsError(
+                Message("{extraction_total} does not apply to audio"),
+                hints=[either("remove it", Hint("give {modality}", modality="video"))],
+            )
         size = settings.stack_size or 1
         fps = settings.extraction_fps or FPS
         self.window = Window(size, settings.step_size or size, settings.tail)
@@ -107,8 +113,10 @@ class PeAudioVideo(TransformersModel):
             settings = replace(settings, channels="mean")
         elif self.samples_per_frame.denominator != 1:
             raise SettingsError(
-                f"extraction_fps={fps:g} does not divide the audio sample rate, {info['rate']} Hz; "
-                "give a rate such as 1.6, 2, 5, 12.5 or 25"
+                Message(
+                    "{extraction_fps} does not divide the audio sample rate, {} Hz", info["rate"], extraction_fps=fps
+                ),
+                hints=["give a rate such as 1.6, 2, 5, 12.5 or 25"],
             )
         self.dimension = info["width"]
         self.transform, self.collate = _get_input_functions(self.checkpoint, info, settings.modality)

@@ -20,6 +20,7 @@ import numpy.typing as npt
 
 from ...errors import MediaError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
+from ...messages import Hint, Message
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
@@ -73,10 +74,12 @@ class RaftTransform(ImageTransform):
         min_side_size = MIN_SIDE
         if self.longest:  # side_size applies to the longer side
             min_side_size = math.ceil(MIN_SIDE * max(height, width) / min(height, width))
-        with_side_size = f" with side_size={self.resize[0]}" if self.resize else ""
+        frames = f"frames of {resized[1]}×{resized[0]} pixels"
+        if self.resize:
+            frames = Message("{} with {side_size}", frames, side_size=self.resize[0])
         raise MediaError(
-            f"frames of {resized[1]}×{resized[0]} pixels{with_side_size} are too small for raft, which needs at least "
-            f"{MIN_SIDE} pixels on each side: set side_size={min_side_size} (--side-size {min_side_size}) or more"
+            Message("{} are too small for raft, which needs at least {} pixels on each side", frames, MIN_SIDE),
+            hints=[Hint("set {side_size} or more", side_size=min_side_size)],
         )
 
 
@@ -84,9 +87,11 @@ class RaftTransform(ImageTransform):
 class Settings(FlowSettings):
     finetuned_on: str = setting(
         "sintel",
-        "Published weights: sintel, kitti or things (the authors'); sintel_v2, kitti_v2 or things_v2 (trained by "
-        "torchvision); raft_small or raft_small_v2 (the small model, trained on things). With --weights, this only "
-        "selects the large or the small model.",
+        Message(
+            "Published weights: sintel, kitti or things (the authors'); sintel_v2, kitti_v2 or things_v2 (trained by "
+            "torchvision); raft_small or raft_small_v2 (the small model, trained on things). With {weights}, this only "
+            "selects the large or the small model."
+        ),
         metavar="NAME",
         names_model=True,
     )

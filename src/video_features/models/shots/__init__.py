@@ -34,6 +34,7 @@ from ...media.timeline.shot_boundaries import (
     shots_from_transitions,
     split_long_shot,
 )
+from ...messages import Hint, Message
 from ...settings import Bounds, VisualSettings, setting
 from ...settings.feature_settings import processing_setting
 from ...weights import Weights
@@ -111,8 +112,12 @@ class Settings(VisualSettings):
         super().__post_init__()
         if self.min_seconds and self.max_seconds and self.max_seconds < 2 * self.min_seconds:
             raise SettingsError(
-                f"max_seconds={self.max_seconds:g} would give segments below min_seconds={self.min_seconds:g}: "
-                "it must be at least twice min_seconds"
+                Message(
+                    "{max_seconds} would give segments below {min_seconds}",
+                    max_seconds=self.max_seconds,
+                    min_seconds=self.min_seconds,
+                ),
+                hints=[Hint("it must be at least twice {min_seconds}")],
             )
 
 

@@ -24,6 +24,7 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields, as_clip
 from ...extraction.preprocessing.array_ops import repeat_last
+from ...messages import Hint, Message
 from ...settings import ClipSettings, CropSettings, setting
 from ...weights import Weights
 from .._hero import HERO
@@ -141,8 +142,13 @@ class SlowFastFamily(ClipModel):
         super().__init__(settings, predict=predict)
         if self.settings.stack_size > self.clip_length:
             raise SettingsError(
-                f"{self.model_name} takes at most {self.clip_length} frames, got stack_size={settings.stack_size}; "
-                "use step_size for clips that are further apart"
+                Message(
+                    "{} takes at most {} frames, got {stack_size}",
+                    self.model_name,
+                    self.clip_length,
+                    stack_size=settings.stack_size,
+                ),
+                hints=[Hint("use {step_size} for clips that are further apart")],
             )
 
     def get_stream_fields(self) -> StreamFields:

@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError
+from ...messages import Hint, either
 from ...runtimes.base import Session
 from .vocabulary import Vocabulary
 from .voice_activity import Floats
@@ -127,7 +128,8 @@ class BatchDecoder:
         logits, attention = (self._session.to_numpy(output)[: self._count] for output in (logits, attention))
         if not np.isfinite(logits).all():
             raise MediaError(
-                "NaN or infinity in the output of Whisper; use precision=fp32 (--precision fp32), or check the weights"
+                "NaN or infinity in the output of Whisper",
+                hints=[either(Hint("use {precision}", precision="fp32"), "check the weights")],
             )
         return logits, attention
 

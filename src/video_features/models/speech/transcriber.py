@@ -14,6 +14,7 @@ import numpy as np
 from ...errors import short_repr
 from ...extraction.sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
+from ...messages import Hint, to_message
 from ...runtimes.base import Session
 from .decoding import MIN_LOG_PROBABILITY, NO_SPEECH_PROBABILITY, BatchDecoder, Hypothesis
 from .languages import LanguageDetector, WindowLanguages
@@ -181,13 +182,11 @@ def _join_parts(span: EmbeddingSpan, parts: Sequence[TimedEmbedding]) -> TimedEm
 def _warn_doubtful_language(span: EmbeddingSpan, result: TimedEmbedding) -> None:
     steps = [step for step in result.steps if span.seconds <= step.seconds < span.end_seconds] or result.steps
     if steps:
-        log.warning(
-            "speech: the language at %.1f-%.1f s is unclear, so %s may be translated or incomplete; "
-            "to correct it, extract the time range of each language with its own --language",
-            span.seconds,
-            span.end_seconds,
-            short_repr("".join(step.text for step in steps).strip()),
-        )
+        times = f"{float(span.seconds):.1f}-{float(span.end_seconds):.1f} s"
+        text = short_repr("".join(step.text for step in steps).strip())
+        cause = f"speech: the language at {times} is unclear, so {text} may be translated or incomplete"
+        hint = Hint("to correct it, extract the time range of each language with its own {language}")
+        log.warning(to_message(cause, hints=[hint]))
 
 
 def _warn_incomplete(result: TimedEmbedding) -> None:

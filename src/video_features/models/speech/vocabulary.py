@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from ...errors import SettingsError, WeightsError, short_repr
+from ...messages import Hint, Message, to_message
 from ...runtimes.fallbacks import ConversionError, unwrap_conversion
 from ...settings.validation import find_close_names, unknown_name_message
 from .._transformers.checkpoint import CONFIG_FILE, TransformersCheckpoint
@@ -100,17 +101,19 @@ def choose_task(
     """
     if _is_english_only(vocabulary, defaults, model):
         if language not in (None, "en"):
-            raise SettingsError(f"language={short_repr(language)}: {model} is English-only; use a multilingual model")
+            raise SettingsError(
+                Message("{language}: {} is English-only", model, language=language), hints=["use a multilingual model"]
+            )
         if translate:
-            raise SettingsError(f"translate: {model} is English-only; use a multilingual model")
+            raise SettingsError(Message("{translate}: {} is English-only", model), hints=["use a multilingual model"])
         return vocabulary.languages.get("en"), False
     if language or translate or defaults.language or defaults.task:
         code = language or _resolve_declared_language(vocabulary, defaults, model)
         return vocabulary.languages.get(code or ""), translate or defaults.task == "translate"
     token = next((token for token in defaults.forced_tokens if token in vocabulary.languages.values()), None)
     if token is not None and defaults.forced_by == CONFIG_FILE:  # often a leftover of OpenAI's, which has English
-        message = "%s: forced_decoder_ids in %s sets the language to %s; for another one, pass --language"
-        log.warning(message, model, CONFIG_FILE, vocabulary.get_language(token))
+        cause = f"{model}: forced_decoder_ids in {CONFIG_FILE} sets the language to {vocabulary.get_language(token)}"
+        log.warning(to_message(cause, hints=[Hint("for another one, pass {language}")]))
     return token, vocabulary.translate in defaults.forced_tokens
 
 
@@ -121,7 +124,8 @@ def _resolve_declared_language(vocabulary: Vocabulary, defaults: TaskDefaults, m
         return vocabulary.resolve_language(defaults.language)
     except SettingsError as error:
         raise WeightsError(
-            f"{model}: {GENERATION_CONFIG} has the unknown language {short_repr(defaults.language)}; pass --language"
+            f"{model}: {GENERATION_CONFIG} has the unknown language {short_repr(defaults.language)}",
+            hints=[Hint("pass {language}")],
         ) from error
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper
+from ...messages import Hint, Message
 from ...settings import ClipSettings, CropSettings, setting
 from ...weights import Weights
 from ..base import ClipModel
@@ -81,8 +82,12 @@ class Synchformer(ClipModel):
             super().__post_init__()
             if self.stack_size != FRAMES:
                 raise SettingsError(
-                    f"synchformer cannot take stack_size={self.stack_size}: it has position embeddings for "
-                    f"{FRAMES} frames; use step_size to change the distance between clips"
+                    Message(
+                        "synchformer cannot take {stack_size}: it has position embeddings for {} frames",
+                        FRAMES,
+                        stack_size=self.stack_size,
+                    ),
+                    hints=[Hint("use {step_size} to change the distance between clips")],
                 )
 
     def build_model(self, checkpoint: Path) -> nn.Module:

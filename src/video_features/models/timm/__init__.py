@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 from ...errors import SettingsError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil
+from ...messages import Message
 from ...settings import setting, unknown_name_message
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -108,8 +109,8 @@ class Timm(FrameModel):
     def published_weights(cls, model_name: str) -> Weights:
         if not model_name:
             raise SettingsError(
-                "timm needs a model_name (--model), such as resnet50.a1_in1k; `video-features models timm` lists all "
-                "models"
+                Message("timm needs a {model_name}, such as resnet50.a1_in1k"),
+                hints=["`video-features models timm` lists all models"],
             )
         if model_name.startswith(HUB_PREFIX):
             return _locate_hub_weights(model_name)
@@ -129,7 +130,9 @@ class Timm(FrameModel):
 
     def get_labels(self) -> list[str]:
         if not self.info["classes"]:
-            raise SettingsError(f"show_pred: {self.model_name} has no classifier, so there is nothing to predict")
+            raise SettingsError(
+                Message("{show_pred}: {} has no classifier, so there is nothing to predict", self.model_name)
+            )
         return _get_labels(self.timm_name)
 
     def get_stream_fields(self) -> StreamFields:
@@ -221,7 +224,7 @@ def _locate_hub_weights(model_name: str) -> Weights:
     name = model_name.removeprefix(HUB_PREFIX)
     if not is_hub_name(name):
         expected = f"{HUB_PREFIX}OWNER/NAME or {HUB_PREFIX}OWNER/NAME@REVISION"
-        raise SettingsError(f"timm model_name={model_name}: expected {expected}")
+        raise SettingsError(Message("timm {model_name}: expected {}", expected, model_name=model_name))
     repository, revision = split_revision(name)
     return Weights(repository=repository, revision=revision, filenames=WEIGHT_FILES, companions=(CONFIG_FILE,))
 

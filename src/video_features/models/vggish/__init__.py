@@ -25,6 +25,7 @@ import numpy.typing as npt
 
 from ...extraction import AudioWindow, ModelCard, Paper, Stream, Window
 from ...media.timeline.frame_rates import as_fraction
+from ...messages import Message
 from ...settings import AudioSettings, Bounds, setting
 from ...weights import Weights, select_weights, sha256_prefix_from_url
 from ..base import AudioModel
@@ -62,7 +63,10 @@ class Settings(AudioSettings):
     in_16_bits: ClassVar[bool] = True
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # two files with post_process
         None,
-        "Checkpoint to use instead of the published one, in the same format. weights.pca is the file for post_process.",
+        Message(
+            "Checkpoint to use instead of the published one, in the same format. {weights.pca} is the file for "
+            "{post_process}."
+        ),
         metavar="FILE",
         parts=("vggish", "pca"),
         main_part="vggish",
@@ -117,7 +121,7 @@ class VGGish(AudioModel):
         (embeddings,) = super().get_streams()
         if not self.settings.post_process:
             if "pca" in (self.settings.weights or {}):
-                log.warning("vggish does not use weights.pca without post_process")
+                log.warning(Message("vggish does not use {weights.pca} without {post_process}"))
             return [embeddings]
         quantized = Stream(
             key="vggish",

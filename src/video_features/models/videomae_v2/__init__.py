@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper
+from ...messages import Hint, Message
 from ...settings import setting
 from ...settings.visual_settings import FirstClipSettings
 from ...weights import Weights
@@ -82,7 +83,9 @@ class Settings(FirstClipSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.stack_size % 2:
-            raise SettingsError(f"videomae_v2 takes frames in pairs: stack_size must be even, got {self.stack_size}")
+            raise SettingsError(
+                Message("videomae_v2 takes frames in pairs: {stack_size} must be even, got {}", self.stack_size)
+            )
 
 
 class VideoMaeV2(ClipModel):
@@ -110,7 +113,10 @@ class VideoMaeV2(ClipModel):
 
     def get_labels(self) -> list[str]:
         if self.model_name.endswith(SSV2):
-            raise SettingsError(f"show_pred: the class names of {self.model_name} are not known; leave show_pred out")
+            raise SettingsError(
+                Message("{show_pred}: the class names of {} are not known", self.model_name),
+                hints=[Hint("leave {show_pred} out")],
+            )
         return get_kinetics_710_labels(self.name, self.model_name)
 
     def build_model(self, checkpoint: Path) -> nn.Module:

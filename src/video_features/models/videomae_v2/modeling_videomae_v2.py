@@ -18,6 +18,7 @@ from torch.nn.functional import linear, scaled_dot_product_attention
 
 from ...errors import WeightsError
 from ...extraction.heads import WithHead
+from ...messages import Hint
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 
@@ -38,7 +39,10 @@ def load(name: str, frames: int, path: Path, *, predict: bool = False) -> nn.Mod
     state = read_checkpoint(path)
     classes = state["head.bias"].numel() if "head.bias" in state else CLASSES
     if predict and classes != CLASSES:  # only the class names of Kinetics-710 are known
-        raise WeightsError(f"{path}: expected the {CLASSES} classes of Kinetics, found {classes}; leave show_pred out")
+        raise WeightsError(
+            f"{path}: expected the {CLASSES} classes of Kinetics, found {classes}",
+            hints=[Hint("leave {show_pred} out")],
+        )
     factories = {key: partial(VideoTransformer, frames=frames, classes=classes, **size) for key, size in SIZES.items()}
     model = build_without_init(factories[name])
     load_state_dict_strict(model, state, path, others=ModelVariants("model_name", factories))
