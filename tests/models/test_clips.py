@@ -180,7 +180,7 @@ def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
     [
         ("s3d", {"stack_size": 12}, "s3d needs a stack_size of at least 13, got 12"),
         ("i3d", {"streams": "rgb", "stack_size": 9}, "i3d needs a stack_size of at least 10, got 9"),
-        ("i3d", {"weights": "a.pt"}, 'several models; give a file for each, weights.rgb="FILE", weights.flow='),
+        ("i3d", {"weights": "a.pt"}, "several models; give a file for each, weights.rgb, weights.flow"),
         ("i3d", {"resize": "340x200"}, 'resize="340x200": smaller than the crop of 224x224 pixels'),
         ("i3d", {"flow_type": "rafd"}, "unknown flow_type 'rafd': did you mean raft?"),
         ("i3d", {"streams": "rbg"}, "unknown streams 'rbg': did you mean rgb?"),
@@ -198,7 +198,7 @@ def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
         ("r21d", {"model_name": "r2plus1d_18"}, "or did you mean r2plus1d_18_16_kinetics?"),
         ("r21d", {"tail": "padd"}, "unknown tail 'padd': did you mean pad?"),
         ("r21d", {"tail": "cycle"}, "unknown tail 'cycle': available: drop, pad"),
-        ("r21d", {"crop_size": 160}, "smaller than the crop of 160x160 pixels; give a larger resize"),
+        ("r21d", {"crop_size": 160}, "smaller than the crop of 160x160 pixels; give a larger size"),
         ("s3d", {"resize": "200"}, 'resize="200": smaller than the crop of 224x224 pixels'),
         ("s3d", {"crop_size": 208}, "s3d needs a crop_size of at least 209, got 208"),
         ("r21d", {"step_size": 0}, "step_size must be greater than 0, got 0"),

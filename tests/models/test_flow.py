@@ -356,7 +356,7 @@ def test_tvl1_without_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch, in
 
 def test_tvl1_has_no_weights() -> None:
     assert "tvl1" not in i3d.I3D.list_models()
-    with pytest.raises(SettingsError, match=r'weights\.rgb="FILE", weights\.flow="FILE", instead of weights="all\.pt"'):
+    with pytest.raises(SettingsError, match=r'weights\.rgb, weights\.flow, instead of weights="all\.pt"'):
         load("i3d", flow_type="tvl1", weights="all.pt")
 
 

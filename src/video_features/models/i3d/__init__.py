@@ -158,7 +158,7 @@ class Settings(SizeSettings, FirstClipSettings):
         preprocess_rgb.with_settings(self)  # checks `resize`, which the flow stream uses too
         if self.weights and "" in self.weights and self.streams != "rgb":  # "" is a plain `weights=FILE`
             parts = (*STREAMS, self.flow_type) if self.flow_type in FLOW_MODELS else STREAMS
-            files = join_messages(", ", [Setting(f"weights.{part}", "FILE") for part in parts])
+            files = join_messages(", ", [Setting(f"weights.{part}") for part in parts])
             raise SettingsError(
                 "i3d has several models",
                 hints=[
