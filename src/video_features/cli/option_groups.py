@@ -13,9 +13,9 @@ GROUPS = {
     COMMON_GROUP: "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths "
     "recursive overwrite prune dry_run",
     MODEL_GROUP: "weights pool layer normalize show_pred pred_texts",
-    "Sampling and preprocessing": "extraction_total keyframes min_gap_seconds max_gap_seconds min_change stack_size "
-    "step_size hop_seconds tail first_clip segments per resize crop_size crops side_size resize_to_smaller_edge "
-    "preprocessing",
+    "Sampling and preprocessing": "frame_step extraction_total sampling keyframes min_gap_seconds max_gap_seconds "
+    "min_change every steps window anchor stack_size step_size hop_seconds tail first_clip segments per resize "
+    "crop_size crops pad_to_square mean std side_size resize_to_smaller_edge preprocessing",
     "Input": "pattern video_root source_fps config recipe",
     "Output": "dtype flow_dtype preview layout input_root verify quiet verbose log_json profile",
     "Devices and speed": "devices batch_size precision tf32 runtime decoder batch_across_videos memory_limit",

@@ -143,12 +143,15 @@ class PendingWindow:
     items: Sequence[ItemRef]
     padding: int  # how many of the last items only fill the window
     first_chunk: Future[Sequence[Any]]  # identifies the video, and has the shape that all its items must have
+    allows_any_shape: bool = False  # the audio of time steps differs in length
 
     def check_shape(self, model: str) -> tuple[int, ...]:
         """Wait for preprocessing and return the items' shape. Raises MediaError if it changes within the video."""
         expected: tuple[int, ...] = self.first_chunk.result()[0].shape
         for item in self.items:
             actual = item.chunk.preprocessed.result()[item.position].shape
+            if self.allows_any_shape:
+                expected = actual
             if actual != expected:
                 before, after = (" × ".join(map(str, shape)) for shape in (expected, actual))
                 raise MediaError(

@@ -37,12 +37,21 @@ from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, is_fast
 from ..settings.parsing import get_model_name, parse_settings
-from ..settings.visual_settings import FirstClipSettings, explain_per_frame_setting, get_keyframe_gaps, get_min_change
+from ..settings.sampling_choices import SamplingChoices, list_unused_settings
+from ..settings.visual_settings import FirstClipSettings, get_keyframe_gaps
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command
 from .batching import Batcher
 from .device_check import find_device_fault
 from .fast_mode import FastChoices
+from .input_choices import (
+    apply_normalization,
+    check_input_choices,
+    choose_frame_sampler,
+    count_clip_frames,
+    create_audio_step_sampler,
+    takes_clips,
+)
 from .pipeline import FeaturePipeline, feed_pipelines
 from .sampling.adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
 from .sampling.audio_sampler import AudioSampler
@@ -50,6 +59,7 @@ from .sampling.audiovisual_sampler import AudioVisualSampler
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.keyframe_sampler import KeyframeSampler
+from .sampling.step_samplers import AudioVisualStepSampler, ClipStepSampler, FrameStepSampler
 from .segment_processor import Inference
 from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
@@ -136,7 +146,8 @@ class Extractor:
         self.name = self.name or self.feature
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
-        self._check_frame_skipping()
+        self.streams = apply_normalization(self.feature, self.settings, self.streams)
+        self._check_settings()
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         loader = self._models.loader
@@ -159,7 +170,7 @@ class Extractor:
         """
         extractor = copy_with(self, changes)
         extractor._models = replace(self._models, loader=None)  # it would restore the original
-        extractor._check_frame_skipping()
+        extractor._check_settings()
         return extractor
 
     def with_loader(self, loader: Loader) -> Extractor:
@@ -172,16 +183,11 @@ class Extractor:
         if models.placement is None and models.loader is not None:
             models.loader.load(self)
 
-    def _check_frame_skipping(self) -> None:
-        """Refuse `keyframes` and `min_change` for a plug-in that has `FrameSettings`, but is no per-frame model."""
-        uses_keyframes = get_keyframe_gaps(self.settings) is not None
-        if not uses_keyframes and get_min_change(self.settings) is None:
-            return
-        has_windows = any(stream.window.size > 1 or stream.window.step > 1 for stream in self.all_streams())
-        if has_windows or self.audio is not None or self.audio_rate is not None:
-            raise SettingsError(
-                explain_per_frame_setting("keyframes" if uses_keyframes else "min_change", self.feature)
-            )
+    def _check_settings(self) -> None:
+        has_audio = self.audio is not None or self.audio_rate is not None
+        check_input_choices(
+            self.feature, self.settings, self.streams, has_frames=self.audio is None, has_audio=has_audio
+        )
 
     def load_on(self, device: Device) -> Extractor:
         """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails.
@@ -384,6 +390,8 @@ class Extractor:
         """
         weights = (get_weights or Extractor.describe_weights)(self)
         settings = get_recorded_settings(self.settings)
+        for name in list_unused_settings(self.settings):
+            settings.pop(name, None)
         placement = self._models.placement
         if placement is not None and "precision" in settings:
             settings["precision"] = placement.precision
@@ -437,18 +445,34 @@ class Extractor:
         options = self._read_options
         if self.audio is not None and self.splitting is not None:
             return AdaptiveAudioSampler(self.splitting, self.audio, source.sound_track(options), segment, self.settings)
+        has_steps = SamplingChoices.from_settings(self.settings).has_steps
+        if self.audio is not None and has_steps:
+            return create_audio_step_sampler(self.audio, self.settings, source, options, segment, read_frame_times)
         if self.audio is not None:
             return AudioSampler(self.audio, source.sound_track(options), segment, self.settings)
         assert isinstance(self.settings, VisualSettings)
         track = source.frame_track(options)
         arguments = (self.settings, track, segment, partial(read_frame_times, options), has_own_grid)
+        sampler_class = choose_frame_sampler(self.settings)
+        if has_steps:
+            return self._create_step_sampler(source, sampler_class, *arguments)
         if isinstance(self.settings, FirstClipSettings) and self.settings.first_clip:
-            return FrameSampler(*arguments, limit=max(stream.frames_per_embedding for stream in self.streams))
+            return sampler_class(*arguments, limit=max(stream.frames_per_embedding for stream in self.streams))
         if get_keyframe_gaps(self.settings) is not None:
             return KeyframeSampler(*arguments)
         if self.audio_rate is None:
-            return FrameSampler(*arguments)
+            return sampler_class(*arguments)
         return AudioVisualSampler(source.sound_track(options), self.audio_rate, *arguments)
+
+    def _create_step_sampler(self, source: MediaSource, sampler_class: type[FrameSampler], *arguments: Any) -> Sampler:
+        """Return the sampler of a visual model with `every` or `steps`. The arguments are those of `FrameSampler`."""
+        size, extra = count_clip_frames(self.settings, self.streams)
+        if self.audio_rate is not None:
+            audio = source.sound_track(self._read_options)
+            return AudioVisualStepSampler(audio, self.audio_rate, *arguments, size=size, extra=extra)
+        if takes_clips(self.settings, self.streams):
+            return ClipStepSampler(*arguments, size=size, extra=extra)
+        return FrameStepSampler(sampler_class, *arguments)
 
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint path is not a file."""

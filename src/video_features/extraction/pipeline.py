@@ -28,12 +28,13 @@ from ..results import Features, LazyArrays, Prediction
 from ..runtimes.timing import add_timing
 from ..settings import FeatureSettings
 from ..settings.feature_settings import get_segmentation_settings
+from .pooling import SegmentPooler
 from .sampling.audiovisual_sampler import share_resamplers
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .sampling.keyframe_sampler import build_keyframe_filter
 from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
-from .segmentation import MultiSegmentProcessor, Segmentation, SegmentPooler, build_segmented_frame_filter
+from .segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
 from .stream import Stream, check_min_length, count_dropped_frames, count_embeddings, flatten_streams, suggest_total
 from .time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
 
@@ -90,7 +91,7 @@ class FeaturePipeline:
         self._declared_end = Fraction(0)  # of the pooled range
         _, per = get_segmentation_settings(settings)
         if per and segmentation is None:
-            self._declared_end = self._limit_to_range(sampler.track.end_seconds)
+            self._declared_end = self._limit_to_range(sampler.end_seconds)
             middle = (sampler.segment.start + self._declared_end) / 2
             for stream in streams:
                 self._poolers[stream.key] = SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
@@ -229,7 +230,9 @@ class FeaturePipeline:
 
     def _store_pooled(self) -> None:
         end = self._limit_to_range(self._last_end)
-        if self.is_done:  # the frames after the last sampled one were not decoded
+        if self.sampler.step_grid is not None:
+            end = self._declared_end
+        elif self.is_done:  # the frames after the last sampled one were not decoded
             end = max(end, self._declared_end)
         for key, pooler in self._poolers.items():
             pooled = pooler.result(self.sampler.segment.start, end)
@@ -242,7 +245,8 @@ class FeaturePipeline:
         return min((seconds for seconds in (end, segment.end) if seconds), default=segment.start)
 
     def _describe_source(self) -> SourceMetadata:
-        metadata = SourceMetadata.from_tracks(self._source, self.sampler.tracks, self._first_frame_size)
+        tracks = self.sampler.tracks or [self.sampler.track]  # silence is not decoded
+        metadata = SourceMetadata.from_tracks(self._source, tracks, self._first_frame_size)
         metadata = replace(metadata, transposed=self._is_transposed or None)
         if self.segmentation is not None:
             segments = [
@@ -260,6 +264,9 @@ class FeaturePipeline:
         steps = streams[0].steps
         fps = 1 / steps.seconds if steps is not None and steps.seconds else self._fps
         pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
+        if self.sampler.step_grid is not None:
+            fps = self.sampler.step_grid.steps_per_second
+            pads = False
         shapes = {key: list(array.shape) for key, array in values.items()}
         runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
         predictions = {stream.key: self._list_predictions(stream) for stream in streams if stream.labels is not None}

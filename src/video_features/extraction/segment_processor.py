@@ -14,27 +14,29 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from .._utils.signals import raise_if_stopped, wait_for_result
+from ..errors import SettingsError
 from ..media import AudioChunk, Frame
 from ..media.timeline.windows import Window
-from ..runtimes.memory_budget import get_memory_budget
+from ..messages import Hint, Message, either
+from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..runtimes.thread_pools import get_thread_pools
 from ..runtimes.timing import timed
 from .batching import Batch, Batcher, InputItem, ItemRef, PendingWindow, PreprocessingChunk, estimate_frame_bytes
+from .pooling import StepPooler
 from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.base import Sampler
 from .sampling.frame_sampler import build_frame_filter
 from .stream import Chain, Stream
 from .stream_model import StreamModel
-from .time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
+from .time_steps import EmbeddingSpan, OverlapJoiner, StepJoiner, TimedEmbedding
+from .window_planning import ClipPlanner, WindowPlanner
 
 CHUNKS_PER_MEMORY_LIMIT = 16  # at least this many chunks of frames fit within the memory limit
 
 KeyedEmbeddings = Iterator[tuple[str, TimedEmbedding]]  # (stream key, embedding)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -61,11 +63,14 @@ class SegmentProcessor:
     ) -> None:
         self.sampler = sampler
         self._chains: dict[str, Chain] = {
-            stream.key: stream.create_chain(sampler) or StreamChain(stream, inference) for stream in streams
+            stream.key: stream.create_chain(sampler) or StreamChain(stream, sampler, inference) for stream in streams
         }
-        self.joiners = {
-            stream.key: (stream.join or OverlapJoiner)() for stream in streams if stream.steps or stream.join
-        }
+        self.joiners: dict[str, StepJoiner] = {}
+        for stream in streams:
+            if sampler.step_grid is not None:
+                self.joiners[stream.key] = StepPooler(stream, sampler)
+            elif stream.steps or stream.join:
+                self.joiners[stream.key] = (stream.join or OverlapJoiner)()
         self._counts = dict.fromkeys(self._chains, 0)
         self._padded: dict[str, TimedEmbedding] = {}  # the latest embedding of each stream, if it is padded
         self._on_frame = on_frame
@@ -84,17 +89,12 @@ class SegmentProcessor:
 
     def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
         """Add the next sample of a track, and yield the embeddings that are ready."""
-        for item in self.sampler.push(sample):
-            if isinstance(item, Frame) and item.size != self._frame_size:
-                yield from self._push_items(self._items)
-                self._choose_chunk_size(item)
-            self._items.append(item)
-            if len(self._items) >= self._chunk_size:
-                yield from self._push_items(self._items)
+        return self._collect(self.sampler.push(sample))
 
     def end(self) -> KeyedEmbeddings:
         """Signal the end of the input. The remaining windows are then in flight, or wait in the batcher."""
-        return self._push_items([*self._items, *self.sampler.finish()], is_last=True)
+        yield from self._collect(self.sampler.finish())
+        yield from self._push_items(self._items, is_last=True)
 
     @property
     def is_ready(self) -> bool:
@@ -115,6 +115,16 @@ class SegmentProcessor:
     def cancel(self) -> None:
         for chain in self._chains.values():
             chain.cancel()
+
+    def _collect(self, items: Iterable[InputItem]) -> KeyedEmbeddings:
+        """Gather items into chunks, and pass each full chunk on."""
+        for item in items:
+            if isinstance(item, Frame) and item.size != self._frame_size:
+                yield from self._push_items(self._items)
+                self._choose_chunk_size(item)
+            self._items.append(item)
+            if len(self._items) >= self._chunk_size:
+                yield from self._push_items(self._items)
 
     def _choose_chunk_size(self, frame: Frame) -> None:
         """Use smaller chunks for large frames: a chunk is decoded before its memory is reserved."""
@@ -154,18 +164,28 @@ class StreamChain:
     """Runs a stream's model on one video. Used like `SegmentProcessor`.
 
     It yields embeddings in order, and holds at most one window of items and a few batches. With `Stream.over`, items
-    first pass through that stream's own chain, whose `consumer` this stream is.
+    first pass through that stream's own chain, whose `consumers` are this stream and any after it.
     """
 
-    def __init__(self, stream: Stream, inference: Inference, consumer: Stream | None = None) -> None:
+    def __init__(
+        self, stream: Stream, sampler: Sampler, inference: Inference, consumers: Sequence[Stream] = ()
+    ) -> None:
         self._stream = stream
-        self._upstream = None if stream.over is None else StreamChain(stream.over, inference, stream)
+        consumer = consumers[0] if consumers else None
+        self._upstream = (
+            None if stream.over is None else StreamChain(stream.over, sampler, inference, [stream, *consumers])
+        )
         window = stream.window
         if stream.over is not None:  # the items between windows are skipped upstream
             window = replace(window, step=min(window.step, window.size))
         # A consumer of single items does not constrain this model, which can then run in full batches.
         self._next_window = None if consumer is None or consumer.window == Window() else consumer.window
-        self._planner = WindowPlanner(window, self._next_window)
+        self._planner: WindowPlanner | ClipPlanner
+        if sampler.makes_clips:
+            self._planner = ClipPlanner(sampler, stream, output=consumers[-1] if consumers else stream)
+        else:
+            self._planner = WindowPlanner(window, self._next_window)
+        self._allows_any_shape = sampler.step_grid is not None and sampler.media_type == "audio"
         self._margin = stream.get_margin() if consumer is None else 0
         self._last: list[InputItem] = []  # the latest item, to repeat as the margin
         self._num_retained = 0  # how many of the latest items to keep for `_repeat`
@@ -178,6 +198,7 @@ class StreamChain:
         self._items: deque[ItemRef] = deque()  # from the oldest one that a window may still need
         self._first_chunk: Future[Sequence[Any]] | None = None
         self._is_memory_checked = False
+        self._item_bytes = 0  # after preprocessing; 0 until that is known
         self._pending_chunks: deque[Future[Sequence[Any]]] = deque()
         self._running: deque[tuple[Batch, int]] = deque()  # the batch and index of each window in flight
 
@@ -200,17 +221,11 @@ class StreamChain:
 
     def end(self, items: Sequence[InputItem]) -> Iterator[TimedEmbedding]:
         """Add the last items, and yield the embeddings that are ready."""
-        stream = self._stream
-        first = self._first
-        before = first._planner.num_offered
-        completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
-        if completes_window or stream.window.tail != "drop" or stream.window.spare:
+        planner = self._first._planner
+        if isinstance(planner, WindowPlanner):
+            yield from self._push_last(items, planner)
+        else:
             yield from self.push(items)
-        if self._last:
-            yield from self.push(self._last * self._margin)
-        count = stream.cycled(first._planner.num_offered)
-        if count:
-            first._repeat(count, stream.frames_per_embedding - count)
         self._drain_upstream()
         yield from self._pop_ready()
         self._submit_tail()
@@ -231,6 +246,19 @@ class StreamChain:
         for batch, index in self._running:
             batch.windows[index] = None
         self._running.clear()
+
+    def _push_last(self, items: Sequence[InputItem], planner: WindowPlanner) -> Iterator[TimedEmbedding]:
+        """Add the last items if a sliding window needs them, and then the repeats that follow them."""
+        stream = self._stream
+        before = planner.num_offered
+        completes_window = self._count_windows(before + len(items)) > self._count_windows(before)
+        if completes_window or stream.window.tail != "drop" or stream.window.spare:
+            yield from self.push(items)
+        if self._last:
+            yield from self.push(self._last * self._margin)
+        count = stream.cycled(planner.num_offered)
+        if count:
+            self._first._repeat(count, stream.frames_per_embedding - count)
 
     def _count_windows(self, items: int) -> int:
         """Return how many windows this model gets from this many frames or excerpts."""
@@ -318,17 +346,29 @@ class StreamChain:
         needed = max(self._planner.num_items - self._planner.oldest_needed, self._num_retained)
         while len(self._items) > needed:
             self._items.popleft()
+        if isinstance(self._planner, ClipPlanner):
+            self._check_buffered_frames()
 
-    def _submit(self, windows: Sequence[range]) -> None:
-        """Pad these windows, which are ranges of item indices, and hand them to the batcher."""
+    def _check_buffered_frames(self) -> None:
+        """Raise SettingsError if windows overlap so much that the frames of later clips do not fit in memory."""
+        limit = get_memory_budget().limit
+        if len(self._items) * self._item_bytes > limit:
+            cause = Message(
+                "the frames of overlapping windows exceed the {memory_limit} of {}", format_gigabytes(limit)
+            )
+            raise SettingsError(cause, hints=[either(Hint("shorten {window}"), Hint("raise {memory_limit}"))])
+
+    def _submit(self, windows: Sequence[Sequence[int]]) -> None:
+        """Pad these windows, which hold item indices, and hand them to the batcher."""
         assert self._first_chunk is not None
         first = self._planner.num_items - len(self._items)  # the index of the oldest buffered item
         size = self._stream.window.size
+        buffered = list(self._items)
         pending = []
         for window in windows:
-            items = list(islice(self._items, window.start - first, window.stop - first))
+            items = [buffered[index - first] for index in window]
             padded = items if len(items) == size else self._stream.pad(items, size)
-            pending.append(PendingWindow(padded, size - len(items), self._first_chunk))
+            pending.append(PendingWindow(padded, size - len(items), self._first_chunk, self._allows_any_shape))
         self._running += self._batcher.add(self._stream, self._runner.model, self._batch_size, pending)
 
     def _count_excess(self) -> int:
@@ -357,6 +397,7 @@ class StreamChain:
             first = self._first_chunk.result()[0]
         except Exception:  # the chunk's windows report the error
             return
+        self._item_bytes = first.nbytes
         window = self._stream.window
         next_window = self._next_window or Window()
         frames_per_embedding = (next_window.size - 1) * window.step + window.size
@@ -373,58 +414,3 @@ def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> Item
     span = EmbeddingSpan(item.seconds, item.end_seconds, getattr(item, "padding", 0))
     excerpt = item if isinstance(item, AdaptiveExcerpt) else None
     return ItemRef(span, chunk, position, excerpt)
-
-
-class WindowPlanner:
-    """Counts the items of a video, and returns each window as a range of item indices.
-
-    Items in the gaps between windows (step > size) are dropped by `select_needed`, and get no index.
-
-    `next_window` is the window of the next model in a chain, which consumes these windows' outputs. Windows are then
-    held back until they complete one of its windows, and those in its gaps are never computed.
-    """
-
-    def __init__(self, window: Window, next_window: Window | None = None) -> None:
-        self._requested = window
-        self._window = replace(window, step=min(window.step, window.size))
-        self._next_window = next_window
-        self._num_windows = 0
-        self._held_back: list[range] = []
-        self.num_offered = 0  # includes the items in gaps
-        self.num_items = 0
-
-    def select_needed(self, items: Sequence[T]) -> list[T]:
-        """Return those of the next items that lie in a window."""
-        first = self.num_offered
-        self.num_offered += len(items)
-        return [item for index, item in enumerate(items, first) if self._requested.holds(index)]
-
-    def add(self, count: int) -> list[range]:
-        """Count more items, and return the windows to compute now."""
-        self.num_items += count
-        complete: list[range] = []
-        for start in range(self._next_start, self.num_items - self._window.size + 1, self._window.step):
-            if self._next_window is None or self._next_window.holds(self._num_windows):
-                self._held_back.append(range(start, start + self._window.size))
-            if self._next_window is None or self._next_window.completes(self._num_windows):
-                complete += self._held_back
-                self._held_back = []
-            self._num_windows += 1
-        return complete
-
-    def end(self) -> list[range]:
-        """Return the remaining windows. One that needs padding is shorter than the others."""
-        if self._next_window is not None:
-            return self._held_back if self._next_window.tail == "pad" else []
-        is_padded = self._window.rows(self.num_items) > self._num_windows
-        return [range(self._next_start, self.num_items)] if is_padded else []
-
-    @property
-    def oldest_needed(self) -> int:
-        """The index of the first item that a window may still need."""
-        return self._held_back[0].start if self._held_back else self._next_start
-
-    @property
-    def _next_start(self) -> int:
-        """The index of the first item of the next window."""
-        return self._num_windows * self._window.step

@@ -14,22 +14,19 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 from itertools import accumulate
 
-import numpy as np
-
 from ..errors import MediaError
 from ..media import AudioChunk, Frame, FramePredicate, MediaSource, Track
-from ..media.timeline.frame_ranges import ROUNDING_SECONDS, intersect_segments
+from ..media.timeline.frame_ranges import intersect_segments
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import MAX_SECONDS, Segment, format_seconds
-from ..runtimes.base import Array
+from .pooling import SegmentPooler
 from .sampling.audio_sampler import AudioSampler
 from .sampling.audiovisual_sampler import MAX_FRAME_WAIT_SECONDS
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler, build_frame_filter
 from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from .stream import Stream
-from .time_steps import EmbeddingSpan, TimedEmbedding
-from .zero_shot import to_unit_length
+from .time_steps import TimedEmbedding
 
 MAX_PENDING_SEGMENTS = 8  # segments that have ended but still wait for their embeddings
 SEGMENT_MARGIN_SECONDS = 1  # far more than a boundary moves when it snaps to a frame
@@ -123,11 +120,7 @@ class MultiSegmentProcessor:
             self._latest = segments[self._num_started - 1]
             self._active[-1].shorten(self._latest)
         while self._num_started < len(segments) and _reaches(sample, segments[self._num_started]):
-            self._latest = segments[self._num_started]
-            self._num_started += 1
-            sampler = self._segmentation.create_sampler(self._latest)
-            processor = SegmentProcessor(self._streams, sampler, self._inference)
-            self._active.append(_ActiveSegment(processor, self._streams, self._segmentation.per))
+            self._start_next()
         for active in self._active:
             if not active.has_ended and not active.push(sample):
                 self._end(active)
@@ -144,6 +137,13 @@ class MultiSegmentProcessor:
         for active in self._active:
             if not active.has_ended:
                 self._end(active)
+        # Time steps continue after the end of the audio, as long as the video does.
+        for segment in self._segmentation.segments[self._num_started :]:
+            grid = self._segmentation.create_sampler(segment).step_grid
+            if grid is None or not grid.count:
+                break
+            self._start_next()
+            self._end(self._active[-1])
         return iter(())
 
     @property
@@ -157,6 +157,13 @@ class MultiSegmentProcessor:
     def cancel(self) -> None:
         for active in self._active:
             active.processor.cancel()
+
+    def _start_next(self) -> None:
+        self._latest = self._segmentation.segments[self._num_started]
+        self._num_started += 1
+        sampler = self._segmentation.create_sampler(self._latest)
+        processor = SegmentProcessor(self._streams, sampler, self._inference)
+        self._active.append(_ActiveSegment(processor, self._streams, self._segmentation.per))
 
     def _end(self, active: _ActiveSegment) -> None:
         active.end()
@@ -195,7 +202,7 @@ class _ActiveSegment:
         self._has_samples = False
         self._ended_types: set[type] = set()  # `Frame` or `AudioChunk`, once that track has passed the segment's end
         self._end = self.segment.start  # the end of the samples received so far
-        known_ends = [end for end in (self.segment.end, sampler.track.end_seconds) if end]
+        known_ends = [end for end in (self.segment.end, sampler.end_seconds) if end]
         middle = (self.segment.start + min(known_ends, default=0)) / 2
         self._poolers: dict[str, SegmentPooler] = {}
         if per:
@@ -224,7 +231,10 @@ class _ActiveSegment:
 
     def end(self) -> None:
         self.has_ended = True
-        if self._has_samples:
+        grid = self.processor.sampler.step_grid
+        if grid is not None:
+            self._end = grid.end
+        if self._has_samples or grid is not None:
             self._add(self.processor.end())
 
     def finish(self) -> None:
@@ -262,49 +272,3 @@ def _trim_audio(sample: AudioChunk, segment: Segment) -> AudioChunk | None:
         return None
     waveform = sample.waveform[within.start : within.stop]
     return AudioChunk(start, end, sample.rate, waveform=waveform, layout=sample.layout, warnings=sample.warnings)
-
-
-class SegmentPooler:
-    """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one.
-
-    If the time steps differ in length (`is_uneven`), the mean is weighted by the time that each step spends in the
-    segment, and the middle step is the one that covers its middle.
-    """
-
-    def __init__(self, stream: Stream, middle: Fraction, per: str, is_uneven: bool) -> None:
-        self._is_uneven = is_uneven
-        self._stream = stream
-        self._middle = middle
-        self._takes_mean = per == "shot"
-        self._nearest: TimedEmbedding | None = None
-        self._sum: Array = np.zeros(())
-        self._total_weight = 0.0
-        self._padding = 0
-
-    def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
-        self._nearest = min(self._nearest or embedding, embedding, key=self._distance_from_middle)
-        weight = 1.0
-        if self._is_uneven:
-            start, end = segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
-            weight = float(max(end - start, ROUNDING_SECONDS))
-        self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
-        self._total_weight += weight
-        self._padding += embedding.span.padding
-
-    def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
-        start, end = embedding.span.seconds, embedding.span.end_seconds
-        if self._is_uneven:
-            return max(start - self._middle, self._middle - end)  # negative for the step that covers it
-        return abs((start + end) / 2 - self._middle)
-
-    def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
-        if self._nearest is None:
-            return None
-        value = self._nearest.value
-        padding = self._nearest.span.padding
-        if self._takes_mean:
-            value = (self._sum / self._total_weight).astype(np.float32)
-            padding = self._padding
-            if self._stream.is_normalized:
-                value = to_unit_length(value)
-        return TimedEmbedding(EmbeddingSpan(start, end, padding, self._nearest.span.classes), value)

@@ -367,6 +367,8 @@ def flatten_streams(streams: Sequence[Stream]) -> list[Stream]:
 
 def count_embeddings(streams: Sequence[Stream], sampler: Sampler, count: int) -> int:
     """Return the number of embeddings per stream for `count` selected frames or audio samples."""
+    if sampler.step_grid is not None:
+        return sampler.step_grid.count if count else 0
     if isinstance(sampler, AudioSampler) and any(stream.steps or stream.is_autoregressive for stream in streams):
         return sampler.count_steps(count)
     return min(stream.count_embeddings(sampler.count_items(count)) for stream in streams)

@@ -21,6 +21,7 @@ from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
 from ..messages import Hint, Message
 from ..settings import Bounds, ClipSettings, ResizeSettings, setting
+from ..settings.sampling_choices import list_unused_settings
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
@@ -245,7 +246,7 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
             f"{name} does not declare a number of frames", hints=[Hint("if it is a video encoder, give {stack_size}")]
         )
     fps = settings.extraction_fps
-    if fps is None and settings.extraction_total is None:
+    if fps is None and settings.extraction_total is None and "extraction_fps" not in list_unused_settings(settings):
         if traits.fps is None:
             raise SettingsError(f"the frame rate for {name} is not known", hints=[Hint("give {extraction_fps}")])
         fps = traits.fps(max(2, size))  # TimeSformer's rate would be 0 for a single frame

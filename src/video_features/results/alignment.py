@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from numbers import Real
+from numbers import Integral, Real
 from typing import Any, Literal, get_args
 
 import numpy as np
@@ -28,12 +28,15 @@ from .time_ranges import NANOSECONDS, Times, check_timestamps, has_uneven_steps,
 Method = Literal["mean", "nearest"]
 Missing = Literal["error", "drop", "nan", "nearest"]
 MIN_STEP_SECONDS = 0.001
+MAX_STEPS = 1_000_000
+EDGE_TOLERANCE = 2  # nanoseconds; the edges of equal cells are rounded
 
 
 def align(
     features: Iterable[Features | Outcome] | Mapping[str, Features | Outcome],
     *,
     step_seconds: float | None = None,
+    steps: int | None = None,
     like: str | None = None,
     method: Method = "mean",
     missing: Missing = "error",
@@ -48,6 +51,8 @@ def align(
             to choose the names. They must have the same `source` or the same `name`.
         step_seconds: Use a regular grid: cells of this length, at multiples of it, from the earliest to the latest
             time step of any feature.
+        steps: Divide that time into this many equal cells, and pool as `extract` does with `steps`: the plain mean of
+            the time steps that start in a cell, or else the latest one that reaches into it.
         like: Use the time steps of this feature as the grid: its name here, or the name that was given to `extract`.
             Its embeddings and texts stay as they are.
         method: How to combine the time steps that overlap a cell. "mean" weights each by the duration of its overlap,
@@ -74,9 +79,11 @@ def align(
     _check_choice("missing", missing, get_args(Missing))
     named = _name_features(features)
     like = None if like is None else _resolve_like(named, like)
-    start_seconds, end_seconds, fps = _make_grid(named, step_seconds, like)
+    start_seconds, end_seconds, fps = _make_grid(named, step_seconds, steps, like)
     cells = to_nanosecond_ranges(start_seconds, end_seconds)
-    resamplers = {name: _Resampler(item, *cells) for name, item in named.items() if name != like}
+    resamplers = {
+        name: _Resampler(item, *cells, by_start=steps is not None) for name, item in named.items() if name != like
+    }
 
     keep = np.ones(len(start_seconds), bool)
     for name, resampler in resamplers.items():
@@ -117,10 +124,12 @@ def align(
 class _Resampler:
     """Computes a feature's embedding for each cell of a grid. Steps may overlap, leave gaps, and come in any order.
 
-    Times are in nanoseconds, and steps are sorted by their start.
+    Times are in nanoseconds, and steps are sorted by their start. With `by_start`, a mean takes the steps that start in
+    the cell, instead of weighting all by their overlap.
     """
 
-    def __init__(self, features: Features, cell_starts: Times, cell_ends: Times) -> None:
+    def __init__(self, features: Features, cell_starts: Times, cell_ends: Times, *, by_start: bool) -> None:
+        self._by_start = by_start
         starts, ends = to_nanosecond_ranges(features.start_seconds, features.end_seconds)
         self._order = np.argsort(starts, kind="stable")
         self._starts, self._ends = starts[self._order], ends[self._order]
@@ -149,10 +158,21 @@ class _Resampler:
                 if self._has_uneven_steps:  # measure from the edges, as the center of a long step may be far away
                     distances -= self._ends[steps] - self._starts[steps]
                 result[row] = array[self._order[steps[distances.argmin()]]]
+            elif self._by_start:
+                result[row] = array[self._order[self._find_starting(steps, start, end)]].mean(axis=0, dtype=np.float64)
             else:
                 overlaps = np.minimum(self._ends[steps], end) - np.maximum(self._starts[steps], start)
                 result[row] = np.einsum("n,n...->...", overlaps / overlaps.sum(), array[self._order[steps]])
         return result
+
+    def _find_starting(self, steps: npt.NDArray[np.intp], start: float, end: float) -> npt.NDArray[np.intp]:
+        """Return those of a cell's overlapping steps that start in it, or else the latest one that began before it."""
+        starts = self._starts[steps].clip(0) + EDGE_TOLERANCE
+        inside = steps[(start <= starts) & (starts < end)]
+        if len(inside):
+            return inside
+        latest = max(0, int(starts.searchsorted(start)) - 1)
+        return steps[latest : latest + 1]
 
     def _find_neighbor(self, cell: int) -> int:
         """Return the step with the shortest gap to a cell that no step overlaps."""
@@ -225,12 +245,16 @@ def _resolve_like(named: dict[str, Features], like: str) -> str:
     return names[0]
 
 
-def _make_grid(named: dict[str, Features], step_seconds: float | None, like: str | None) -> tuple[Times, Times, float]:
+def _make_grid(
+    named: dict[str, Features], step_seconds: float | None, steps: int | None, like: str | None
+) -> tuple[Times, Times, float]:
     """Return the starts and ends of the cells in seconds, and the `fps` of the result."""
-    if (step_seconds is None) == (like is None):
-        raise SettingsError(f"align needs exactly one grid: either step_seconds=1 or like={list(named)[-1]!r}")
+    if sum(grid is not None for grid in (step_seconds, steps, like)) != 1:
+        raise SettingsError(f"align needs exactly one grid: steps=32, step_seconds=1 or like={list(named)[-1]!r}")
     if like is not None:
         return named[like].start_seconds, named[like].end_seconds, named[like].fps
+    if steps is not None:
+        return _divide_equally(named, steps)
     if not isinstance(step_seconds, Real) or not MIN_STEP_SECONDS <= float(step_seconds) < math.inf:
         raise SettingsError(f"step_seconds must be a number from {MIN_STEP_SECONDS} up, got {short_repr(step_seconds)}")
     step = float(step_seconds)
@@ -246,6 +270,19 @@ def _make_grid(named: dict[str, Features], step_seconds: float | None, like: str
     edges = np.rint(indices * step * NANOSECONDS)
     is_used = (edges[1:] > first) & (edges[:-1] < last)
     return edges[:-1][is_used] / NANOSECONDS, edges[1:][is_used] / NANOSECONDS, 1 / step
+
+
+def _divide_equally(named: dict[str, Features], steps: int) -> tuple[Times, Times, float]:
+    """Like `_make_grid`, for a number of cells from the earliest to the latest time step."""
+    if isinstance(steps, bool) or not isinstance(steps, Integral) or not 1 <= steps <= MAX_STEPS:
+        raise SettingsError(f"steps must be a whole number from 1 to {MAX_STEPS}, got {short_repr(steps)}")
+    start = min(item.start_seconds.min(initial=math.inf) for item in named.values())
+    end = max(item.end_seconds.max(initial=0) for item in named.values())
+    start = max(0, start)
+    if start >= end:
+        raise SettingsError(f"the features cover no time that could be divided into {steps} steps")
+    edges = np.linspace(start, end, steps + 1)
+    return edges[:-1], edges[1:], float(steps / (end - start))
 
 
 def _make_uncovered_error(

@@ -21,6 +21,7 @@ from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
+from ..settings.sampling_choices import SamplingChoices
 from ..settings.visual_settings import get_min_change
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
@@ -260,9 +261,10 @@ def _plan_source(
     """Predict each extractor's shapes from the video's header, and from its stored shots and speech, by feature."""
 
     @cache
-    def frame_size(options: ReadOptions) -> tuple[int, int]:
+    def frame_size(options: ReadOptions, is_padded: bool) -> tuple[int, int]:
         height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
-        return height, width
+        side = max(height, width)
+        return (side, side) if is_padded else (height, width)
 
     seconds = fps = None
     is_estimate = False
@@ -274,7 +276,7 @@ def _plan_source(
             segments, per = get_segmentation_settings(extractor.settings)
             segmenting_feature = SEGMENTING_FEATURES.get(segments or "", "")
             segmentation = extractor.create_segmentation(source, segmenting_outputs.get(segmenting_feature))
-            samplers = map(segmentation.create_sampler, segmentation.segments) if segmentation else [sampler]
+            samplers = list(map(segmentation.create_sampler, segmentation.segments)) if segmentation else [sampler]
             counts = [segment_sampler.expected_count() for segment_sampler in samplers]  # frames or audio samples
             count = sum(counts)
             if track.end_seconds and (seconds is None or track.end_seconds > seconds):
@@ -289,8 +291,9 @@ def _plan_source(
                 sampler.check_start(track.end_seconds)
             if counts:  # a video without speech has no sentences
                 check_min_length(name, extractor.streams, sampler, max(counts))
-            size = partial(frame_size, ReadOptions.of(extractor.settings))
-            steps_per_segment = [count_embeddings(extractor.streams, sampler, n) for n in counts]
+            is_padded = SamplingChoices.from_settings(extractor.settings).pad_to_square
+            size = partial(frame_size, ReadOptions.of(extractor.settings), is_padded)
+            steps_per_segment = list(map(partial(count_embeddings, extractor.streams), samplers, counts))
             if feature in segmenting_outputs:
                 steps = len(segmenting_outputs[feature])
             elif per:  # each segment is pooled into one embedding

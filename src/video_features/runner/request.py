@@ -17,7 +17,8 @@ from ..settings.config_files import split_setting_name
 from ..settings.feature_settings import keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
-from ..settings.visual_settings import has_clip_total
+from ..settings.sampling_choices import REPLACED_SETTINGS
+from ..settings.visual_settings import has_clip_total, is_sampling_setting
 
 if TYPE_CHECKING:
     from ..extraction import Extractor
@@ -134,7 +135,25 @@ def _apply_recipe(recipe: Recipe, selections: Mapping[str, Selection], settings:
     for key in recipe_settings:
         check_setting_name(key, known, f"recipe {settings['recipe']}")
     settings = resolve_settings(selections, settings, recipe_settings)
-    return merge_settings(recipe_settings, settings, [*names(), *selections])
+    prefixes = [*names(), *selections]
+    classes = [family(feature).Settings for feature in features.values()]
+    return merge_settings(_drop_replaced(recipe_settings, settings, prefixes, classes), settings, prefixes)
+
+
+def _drop_replaced(
+    recipe: Mapping[str, Any], given: Mapping[str, Any], prefixes: Collection[str], classes: Sequence[type[Any]]
+) -> dict[str, Any]:
+    """Return a recipe's settings without those that given ones replace, as `every` does `step_size`."""
+    kept = dict(recipe)
+    for given_name, value in given.items():
+        given_owner, given_setting = split_setting_name(given_name, prefixes)
+        if value is None or not any(is_sampling_setting(cls, given_setting) for cls in classes):
+            continue
+        for name in recipe:
+            owner, setting = split_setting_name(name, prefixes)
+            if setting in REPLACED_SETTINGS.get(given_setting, ()) and given_owner in ("", owner):
+                kept.pop(name, None)
+    return kept
 
 
 def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[str, Any]) -> None:
@@ -212,6 +231,8 @@ def _split_settings(
         owners = [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
         if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
             owners = [feature for feature in owners if not has_clip_total(classes[feature])] or owners
+        # A plug-in's own `window` means something else than that of the other features.
+        owners = [feature for feature in owners if not is_sampling_setting(classes[feature], name)] or owners
         if 0 < len(owners) < len(classes):
             log.info("%s (%s) applies only to %s", name, preferred_option(name), " and ".join(owners))
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed

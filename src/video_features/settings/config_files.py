@@ -16,7 +16,8 @@ from ..storage.text_files import read_text_file
 from .feature_settings import FastFlag
 from .parsing import check_not_empty, get_ordered_fields
 from .run_settings import RunSettings
-from .validation import list_choices
+from .sampling_choices import list_unused_settings
+from .validation import ADDED_SETTINGS, list_choices
 
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")
@@ -198,7 +199,7 @@ class ConfigSnapshot:
             self._settings[name] = _to_yaml_value(value)
         for name, settings in by_name.items():
             self._settings[name] = {}
-            omitted = (left_to_fast or {}).get(name, ())
+            omitted = [*(left_to_fast or {}).get(name, ()), *list_unused_settings(settings)]
             for field in dataclasses.fields(settings):
                 value = getattr(settings, field.name)
                 if _is_saved(field, value) and field.name not in omitted:
@@ -216,6 +217,8 @@ class ConfigSnapshot:
 def _is_saved(field: dataclasses.Field[Any], value: Any) -> bool:
     if field.name == "weights":
         return value is not None
+    if field.name in ADDED_SETTINGS and not field.metadata["is_recorded_by_default"]:
+        return bool(value != field.default)  # a resumed run keeps the file that an earlier release has saved
     return bool(field.metadata["changes_values"]) or value != field.default
 
 

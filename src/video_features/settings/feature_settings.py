@@ -16,7 +16,8 @@ from typing import Any, ClassVar, Literal, cast, get_args
 from .._compat.decorators import legacy_keywords
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
-from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
+from .lengths import parse_length
+from .validation import ADDED_SETTINGS, BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
@@ -132,10 +133,44 @@ class FeatureSettings:
             segments="sentences",
         ),
     )
+    every: str | None = processing_setting(
+        None,
+        "One embedding per step of this length, in seconds (1.5s) or source frames (16f). The steps are the same for "
+        "every feature.",
+        metavar="LENGTH",
+    )
+    steps: int | None = processing_setting(
+        None,
+        "Divide each video or segment into this many equal steps, with one embedding each.",
+        metavar="N",
+        bounds=Bounds(1, 1_000_000, "a million frames are 11 hours at 25 fps"),
+    )
+    window: str | None = processing_setting(
+        None,
+        Message(
+            "With {every} or {steps}: the footage that each embedding sees, such as 2s or 64f.  [default: the step; "
+            "for a clip model with {every}, its own clip]"
+        ),
+        metavar="LENGTH",
+    )
+    anchor: Literal["start", "center", "end"] = processing_setting(
+        "start", Message("With {every} or {steps}: the point at which a window lines up with its step.")
+    )
+
+    def __init_subclass__(cls, without: Iterable[str] = (), **keywords: Any) -> None:
+        """Remove the inherited settings `without`: in a run with several features, they only apply to the others.
+
+        A plug-in's constant, property or method that is named like one of `ADDED_SETTINGS` removes that setting too.
+        """
+        super().__init_subclass__(**keywords)
+        shadowed = [name for name in ADDED_SETTINGS if name in vars(cls)]
+        for name in (*without, *shadowed):
+            cls.__annotations__.setdefault(name, ClassVar[Any])
 
     def __post_init__(self) -> None:
         check_bounds(self)
         check_choices(self)
+        _check_steps(self)
         segments, per = get_segmentation_settings(self)
         if per and str(self.per).startswith("sentence") and segments != "sentences":
             raise SettingsError(
@@ -162,6 +197,20 @@ def _get_base_setting(settings: FeatureSettings, name: str) -> Any:
     """Return a setting of `FeatureSettings`, or None if a plug-in has an unrelated one of the same name."""
     is_inherited = settings.__dataclass_fields__.get(name) is FeatureSettings.__dataclass_fields__[name]
     return getattr(settings, name) if is_inherited else None
+
+
+def _check_steps(settings: FeatureSettings) -> None:
+    """Check the settings of time steps, and give their lengths the spelling that is saved."""
+    for name in ("every", "window"):
+        length = _get_base_setting(settings, name)
+        if length is not None:
+            object.__setattr__(settings, name, str(parse_length(name, length)))
+    every, steps = _get_base_setting(settings, "every"), _get_base_setting(settings, "steps")
+    if every and steps:
+        raise SettingsError(Message("{every} and {steps} both choose the time steps"), hints=["give only one of them"])
+    for name in ("window", "anchor"):
+        if not every and not steps and _get_base_setting(settings, name) not in (None, "start"):
+            raise SettingsError(Message("{} needs time steps", Setting(name)), hints=[Hint("give {every} or {steps}")])
 
 
 def is_fast(settings: FeatureSettings) -> bool:

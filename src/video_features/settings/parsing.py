@@ -16,7 +16,9 @@ from typing import Any, TypeVar
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
-from .validation import literal_values, union_members, unknown_name_message
+from .feature_settings import FeatureSettings
+from .sampling_choices import check_given_settings, explain_missing_setting
+from .validation import SAMPLING_SETTINGS, literal_values, union_members, unknown_name_message
 from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
 from .yaml_values import QuotedString, RawMapping
 
@@ -180,8 +182,9 @@ def parse_list(text: str) -> list[Any]:
 
 
 def _to_numbers(convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
-    if isinstance(value, str) and not value.lstrip().startswith("["):
-        raise ValueError
+    """Convert a list, a single number, or a string such as "[4, 8]" or "4,8"."""
+    if isinstance(value, (str, int, float)) and not str(value).lstrip().startswith("["):
+        value = str(value).split(",")
     return tuple(map(convert, _to_strings(value)))
 
 
@@ -289,6 +292,8 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
         if name not in names:
             if name in FRAME_SKIPPING_SETTINGS:
                 raise SettingsError(explain_per_frame_setting(name, owner))
+            if name in SAMPLING_SETTINGS:
+                raise SettingsError(explain_missing_setting(name, owner))
             see = f"video-features config {owner}"
             raise SettingsError(unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see))
         field, _, part = name.partition(".")
@@ -308,7 +313,10 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
                 )
             )
         files[part] = path
-    return cls(**parsed)
+    settings = cls(**parsed)
+    if isinstance(settings, FeatureSettings):
+        check_given_settings(settings, [name for name, value in parsed.items() if value is not None], owner)
+    return settings
 
 
 def _flatten_parts(values: Mapping[str, Any], with_parts: Iterable[str]) -> Iterator[tuple[str, Any]]:

@@ -23,8 +23,14 @@ from .._utils.option_names import ALIASES, to_option
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting, to_message
 
+FRAME_SETTINGS = ("frame_step", "sampling")
+PIXEL_SETTINGS = ("pad_to_square", "mean", "std")
+STEP_SETTINGS = ("every", "steps", "window", "anchor")
+SAMPLING_SETTINGS = (*FRAME_SETTINGS, *PIXEL_SETTINGS, *STEP_SETTINGS)
+# Plug-ins may be older than these settings of the base classes, and use their names for other things.
+ADDED_SETTINGS = SAMPLING_SETTINGS
 # A plug-in that redeclares one of these as `str` has choices of its own, or means something else by the name.
-REDEFINABLE_SETTINGS = ("per", "tail", "tone_map")
+REDEFINABLE_SETTINGS = ("per", "tail", "tone_map", *ADDED_SETTINGS)
 MAX_LISTED_NAMES = 12
 MIN_SIMILARITY = 0.75  # two swapped letters in a word of four
 MIN_SHORT_SIMILARITY = 0.66  # one wrong letter in a word of three
@@ -57,11 +63,13 @@ STEP_SIZE_BOUNDS = Bounds(1, 10_000_000, "ten million frames are four days at 25
 
 
 def get_bounds(cls: type, name: str) -> Bounds | None:
-    """Return the bounds of a setting. A redeclared setting inherits them."""
+    """Return the bounds of a setting. A redeclared setting inherits them, unless it is one of `ADDED_SETTINGS`."""
     for base in cls.__mro__:
         field = base.__dict__.get("__dataclass_fields__", {}).get(name)
         if field is not None and field.metadata.get("bounds") is not None:
             return typing.cast(Bounds, field.metadata["bounds"])
+        if field is not None and name in ADDED_SETTINGS:
+            break
     return None
 
 

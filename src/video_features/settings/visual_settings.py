@@ -10,9 +10,18 @@ from typing import Any, Literal
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .feature_settings import FeatureSettings, check_stream_selector, processing_setting, setting
-from .validation import EXTRACTION_TOTAL_BOUNDS, FPS_BOUNDS, STACK_SIZE_BOUNDS, STEP_SIZE_BOUNDS, Bounds, check_tail
+from .validation import (
+    EXTRACTION_TOTAL_BOUNDS,
+    FPS_BOUNDS,
+    SAMPLING_SETTINGS,
+    STACK_SIZE_BOUNDS,
+    STEP_SIZE_BOUNDS,
+    Bounds,
+    check_tail,
+)
 
 RENDERING_SETTINGS = ("tone_map", "bit_depth", "background", "container_crop")
+MAX_NORMALIZATION = 10  # a larger mean or std was meant for pixels up to 255
 MAX_SMALL_CLIP_FRAMES = 64
 FRAME_SKIPPING_SETTINGS = ("keyframes", "min_gap_seconds", "max_gap_seconds", "min_change")
 DEFAULT_MIN_GAP_SECONDS = 1.0
@@ -32,6 +41,30 @@ class VisualSettings(FeatureSettings):
         metavar="FPS",
         changes_model=False,
         bounds=FPS_BOUNDS,
+    )
+    frame_step: int | None = processing_setting(
+        None,
+        Message("Take the frames 0, N, 2N and so on, in place of {extraction_fps}."),
+        metavar="N",
+        bounds=STEP_SIZE_BOUNDS,
+    )
+    sampling: Literal["middle", "first", "linspace"] = processing_setting(
+        "middle",
+        Message(
+            "Which frame stands for each interval of {extraction_fps}, {extraction_total} or a clip's {window}: the "
+            "middle or the first one. linspace spreads the frames from the very first to the very last."
+        ),
+    )
+    pad_to_square: bool = processing_setting(False, "Before preprocessing, center each frame on a black square.")
+    mean: tuple[float, ...] | None = processing_setting(
+        None,
+        "Mean to subtract from pixels in 0 … 1: one number, or one per channel.  [default: the model's]",
+        metavar="R,G,B",
+    )
+    std: tuple[float, ...] | None = processing_setting(
+        None,
+        "Standard deviation to divide the pixels by: one number, or one per channel.  [default: the model's]",
+        metavar="R,G,B",
     )
     video_stream: str | None = setting(
         None,
@@ -101,12 +134,36 @@ class VisualSettings(FeatureSettings):
         check_stream_selector(self, "video_stream")
         if "background" not in self.shadowed_settings and self.background is not None:
             check_background(self.background)
+        for name in ("mean", "std"):
+            if is_sampling_setting(self, name) and getattr(self, name) is not None:
+                object.__setattr__(self, name, _to_channel_values(name, getattr(self, name)))
 
     @property
     def shadowed_settings(self) -> set[str]:
         """The rendering settings that a plug-in redeclares. It may predate them and use the names for other things."""
         shared = VisualSettings.__dataclass_fields__
         return {name for name in RENDERING_SETTINGS if self.__dataclass_fields__[name] is not shared[name]}
+
+
+def is_sampling_setting(settings: Any, name: str) -> bool:
+    """Return whether a settings object or class has this one of `SAMPLING_SETTINGS`, and not a plug-in's own."""
+    if name not in SAMPLING_SETTINGS:
+        return False
+    return settings.__dataclass_fields__.get(name) is VisualSettings.__dataclass_fields__[name]
+
+
+def _to_channel_values(name: str, values: tuple[float, ...]) -> tuple[float, ...]:
+    """Return `mean` or `std` with one value per channel, or raise SettingsError."""
+    if len(values) not in (1, 3):
+        raise SettingsError(
+            Message("{} must be one number, or three for RGB, got {}", Setting(name), short_repr(values))
+        )
+    if name == "std" and min(values) <= 0:
+        raise SettingsError(Message("{std} must be greater than 0, got {}", short_repr(values)))
+    if max(map(abs, values)) > MAX_NORMALIZATION:
+        cause = Message("{} is for pixels from 0 to 1, got {}", Setting(name), short_repr(values))
+        raise SettingsError(cause, hints=["divide the values by 255"])
+    return values * 3 if len(values) == 1 else values
 
 
 def check_background(color: str) -> None:

@@ -12,7 +12,7 @@ import numpy.typing as npt
 import PIL.Image
 
 from ...errors import MediaError, SettingsError
-from ...media import RGB
+from ...media import RGB, Frame
 from ...messages import Hint, Message
 from ...settings import CropSettings, ResizeSettings, SizeSettings, check_covers
 from .array_ops import Size, center_offset, channels_first, crop_region, get_array_module, take_crops, to_same_device
@@ -96,6 +96,17 @@ class ImageTransform:
             if transform.longest is None:  # otherwise the model was trained on letterboxed images
                 transform = replace(transform, fill=())  # whether a frame covers the crop may depend on its shape
         return replace(transform, crops=settings.crops)
+
+    def with_normalization(self, mean: tuple[float, ...] | None, std: tuple[float, ...] | None) -> ImageTransform:
+        """Return a copy with another mean and standard deviation, in RGB order. None keeps the current one."""
+        own_mean, own_std = self.mean, self.std
+        if self.values:  # the table is (level / 255 − mean) / std
+            own_std = tuple(1 / (table[-1] - table[0]) for table in self.values)
+            own_mean = tuple(-table[0] / (table[-1] - table[0]) for table in self.values)
+        if self.is_bgr:
+            mean = mean and mean[::-1]
+            std = std and std[::-1]
+        return replace(self, mean=mean or own_mean, std=std or own_std, values=())
 
     @property
     def output_size(self) -> tuple[int, ...]:
@@ -187,6 +198,23 @@ def normalize_pixels(pixels: Any, mean: tuple[float, ...], std: tuple[float, ...
     values -= to_same_device(pixels, np.array(mean, np.float32)[:, None, None])
     values /= to_same_device(pixels, np.array(std, np.float32)[:, None, None])
     return values
+
+
+def pad_to_square(frame: Frame) -> Frame:
+    """Return a frame that is centered on a black square. An odd pixel goes to the bottom or the right."""
+
+    def to_rgb() -> RGB:
+        height, width, _ = frame.rgb.shape
+        side = max(height, width)
+        top, left = (side - height) // 2, (side - width) // 2
+        square = np.zeros((side, side, 3), np.uint8)
+        square[top : top + height, left : left + width] = frame.rgb
+        return square
+
+    size = None if frame.size is None else (max(frame.size), max(frame.size))
+    padded = Frame(frame.seconds, frame.end_seconds, to_rgb, size, is_keyframe=frame.is_keyframe)
+    padded.source_seconds = frame.source_seconds
+    return padded
 
 
 def from_pil(transform: Callable[[PIL.Image.Image], Any]) -> Callable[[RGB], npt.NDArray[Any]]:

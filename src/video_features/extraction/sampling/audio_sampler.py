@@ -16,7 +16,7 @@ from ...media.timeline.segments import Segment
 from ...media.timeline.windows import AudioWindow
 from ...messages import Hint
 from ...settings import FeatureSettings
-from .base import AudioExcerpt, Sampler
+from .base import AudioExcerpt, Sampler, read_samples
 
 
 class AudioSampler(Sampler):
@@ -57,11 +57,8 @@ class AudioSampler(Sampler):
         yield from self._cut_windows(self.resampler.finish())
         window = self._window
         while self._window_index < window.rows(self.num_selected):
-            start = window.last_start(self.num_selected) if window.tail == "shift" else window.start(self._window_index)
-            samples = self._samples_from(start)
-            if window.tail == "all" or (window.tail == "pad" and window.pads_with_silence):
-                samples = np.concatenate([samples, np.zeros(window.size - len(samples), np.float32)])
-            yield self._next_excerpt(samples, start)
+            start = window.shifted_start(self._window_index, self.num_selected)
+            yield self._next_excerpt(self._samples_from(start))
 
     def expected_count(self) -> int:
         samples = round_half_away(self.track.duration() * self._window.rate)  # the length of soxr's output
@@ -108,25 +105,31 @@ class AudioSampler(Sampler):
             self._buffer = self._samples_from(keep_from)
             if start + size > self.num_selected:
                 return
-            yield self._next_excerpt(self._samples_from(start), start)
+            yield self._next_excerpt(self._samples_from(start))
 
     def _samples_from(self, start: int) -> MonoSamples:
         """Return the buffered samples from `start` on, which counts from the first selected sample."""
         buffer_start = self.num_selected - len(self._buffer)
         return self._buffer[max(0, start - buffer_start) :]
 
-    def _next_excerpt(self, samples: MonoSamples, start: int) -> AudioExcerpt:
-        """Return the next window, given the samples from index `start` on. The last window ends with the audio."""
+    def _next_excerpt(self, samples: MonoSamples) -> AudioExcerpt:
         assert self._start_seconds is not None
-        window = self._window
-        index = self._window_index
-        self._window_index += 1
         origin = self.segment.clamp_start(self._start_seconds)
-        if window.tail == "shift":
-            seconds = origin + Fraction(start, window.rate)
-            padding = 0
-        else:
-            seconds = origin + index * window.step_seconds
-            padding = window.padding(index, self.num_selected)
-        end = min(seconds + window.seconds, origin + Fraction(self.num_selected, window.rate))
-        return AudioExcerpt(seconds, end, samples[: window.size], padding)
+        excerpt = make_excerpt(self._window, self._window_index, samples, self.num_selected, origin)
+        self._window_index += 1
+        return excerpt
+
+
+def make_excerpt(window: AudioWindow, index: int, samples: MonoSamples, count: int, origin: Fraction) -> AudioExcerpt:
+    """Return one window over `count` samples that begin at `origin`, given the samples from its start on."""
+    samples = samples[: window.size]
+    if window.tail == "all" or (window.tail == "pad" and window.pads_with_silence):
+        samples = read_samples(samples, 0, window.size)
+    if window.tail == "shift":
+        seconds = origin + Fraction(window.shifted_start(index, count), window.rate)
+        padding = 0
+    else:
+        seconds = origin + index * window.step_seconds
+        padding = window.padding(index, count)
+    end = min(seconds + window.seconds, origin + Fraction(count, window.rate))  # the last one ends with the audio
+    return AudioExcerpt(seconds, end, samples, padding)

@@ -15,7 +15,7 @@ from ...media.audio.resampling import MonoResampler
 from ...media.timeline.frame_rates import round_half_away
 from ...settings import VisualSettings
 from .audio_sampler import AudioSampler
-from .base import Sampler
+from .base import Sampler, read_samples
 from .frame_sampler import FrameSampler
 
 MAX_FRAME_WAIT_SECONDS = 5  # frames are large, and files store them close to their audio
@@ -32,8 +32,10 @@ class FrameWithAudio(Frame):
 class AudioVisualSampler(FrameSampler):
     """Selects frames at a rate that divides the sample `rate` (Hz), each with its audio. Missing audio is silence."""
 
-    def __init__(self, audio: AudioTrack, rate: int, settings: VisualSettings, *arguments: Any) -> None:
-        super().__init__(settings, *arguments)
+    def __init__(
+        self, audio: AudioTrack, rate: int, settings: VisualSettings, *arguments: Any, **keywords: Any
+    ) -> None:
+        super().__init__(settings, *arguments, **keywords)
         self.resampler = MonoResampler(rate, create_downmixer(audio, settings))
         self._audio_track = audio
         self._samples_per_frame = round_half_away(rate / self.fps)
@@ -87,7 +89,8 @@ class AudioVisualSampler(FrameSampler):
         oldest = self._end - MAX_AUDIO_BUFFER_SECONDS * self.resampler.rate
         if oldest > max(start, self._consumed):
             self._dropped = oldest
-        self._start = max(start, min(self._consumed, self._end), self._dropped)
+        needed = self._consumed - self._samples_per_frame  # with `every`, the audio of two frames may overlap
+        self._start = max(start, min(needed, self._end), self._dropped)
         self._buffer = self._buffer[self._start - start :]
 
     def _pop_complete(self) -> Iterator[Frame]:
@@ -96,17 +99,14 @@ class AudioVisualSampler(FrameSampler):
         while self._waiting and self._first_sample(self._waiting[0]) + self._samples_per_frame <= until:
             yield self._pop_frame()
 
-    def _pop_frame(self) -> Frame:
+    def _pop_frame(self) -> FrameWithAudio:
         """Return the next frame with its audio. Raises MediaError if that audio was discarded."""
         frame = self._waiting.popleft()
         first = self._first_sample(frame)
         start = self._start or 0
-        if first < self._dropped:
+        if max(0, first) < self._dropped:
             raise _interleaving_error()
-        samples = np.zeros(self._samples_per_frame, np.float32)
-        audio = self._buffer[max(0, first - start) : max(0, first + len(samples) - start)]
-        offset = max(0, start - first)  # silence before the audio starts
-        samples[offset : offset + len(audio)] = audio
+        samples = read_samples(self._buffer, first - start, self._samples_per_frame)
         self._consumed = first + len(samples)
         return FrameWithAudio(frame, samples)
 
@@ -122,6 +122,6 @@ def share_resamplers(samplers: Iterable[Sampler]) -> None:
     """Let samplers with the same audio track, rate and downmix share a resampler. Call this before any `push`."""
     shared: dict[tuple[int, int, object], MonoResampler] = {}
     for sampler in samplers:
-        if isinstance(sampler, (AudioSampler, AudioVisualSampler)):
+        if isinstance(sampler, (AudioSampler, AudioVisualSampler)) and sampler.tracks:
             key = id(sampler.tracks[-1]), sampler.resampler.rate, sampler.resampler.mixer.settings
             sampler.resampler = shared.setdefault(key, sampler.resampler)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NoReturn
 
 import numpy as np
 import numpy.typing as npt
@@ -14,6 +14,7 @@ from ...errors import MediaError
 from ...media import Frame, Track
 from ...media.timeline.segments import Segment, format_seconds
 from ...messages import AnyHint, Hint
+from .timeline import StepGrid
 
 
 @dataclass(frozen=True)
@@ -39,6 +40,8 @@ class Sampler:
     can_pad_windows = False  # whether `tail=pad` applies to windows of the selected items
     can_spread_clip = False  # whether setting `extraction_total` would fill a window from a short video
     has_uneven_steps = False  # whether an item may stand for many others, and lasts as long as all of them
+    step_grid: StepGrid | None = None  # the time steps of `every` or `steps`
+    makes_clips = False  # whether the items of such a step are one input of the model, instead of one each
     # Phrases for messages:
     media_type: ClassVar[str] = "video"
     padding_hint: ClassVar[Hint] = Hint("{tail} repeats the last frame to fill the window", tail="pad")
@@ -56,6 +59,11 @@ class Sampler:
         return (self.track,)
 
     @property
+    def end_seconds(self) -> Fraction | None:
+        """The end of the source, as far as it is known before decoding."""
+        return self.track.end_seconds if self.step_grid is None else self.step_grid.source_end
+
+    @property
     def needs_interleaving(self) -> bool:
         """Whether the tracks must be decoded together, which rules out seeking."""
         return len(self.tracks) > 1
@@ -67,6 +75,10 @@ class Sampler:
     def finish(self) -> Iterator[Frame | AudioExcerpt]:
         """Yield the remaining items at the end of the track."""
         return iter(())
+
+    def iter_step_items(self) -> Iterator[Sequence[int]]:
+        """For each step of `step_grid`, yield the indices of its items, in ascending order. They may repeat."""
+        raise NotImplementedError
 
     def expected_count(self) -> int:
         """Return the count that will be selected, according to the track's header."""
@@ -95,6 +107,21 @@ class Sampler:
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
         """Raise MediaError if the segment starts at or after the track's `end` (None if unknown) plus a tolerance."""
         start = self.segment.start
+        if self.step_grid is not None:
+            end = self.step_grid.source_end
         if start and end is not None and start >= end + tolerance_seconds:
             start_text, end_text = format_seconds(start), format_seconds(end)
             raise MediaError(f"the segment starts at {start_text}, but the {self.media_type} ends at {end_text}")
+
+
+def read_samples(buffer: npt.NDArray[np.float32], first: int, count: int) -> npt.NDArray[np.float32]:
+    """Return a copy of `count` samples from index `first` on, with silence before and after the buffer."""
+    samples = np.zeros(count, np.float32)
+    available = buffer[max(0, first) : max(0, first + count)]
+    offset = max(0, -first)
+    samples[offset : offset + len(available)] = available
+    return samples
+
+
+def fail_without_pixels() -> NoReturn:
+    raise AssertionError("the pixels of a planned frame were requested")

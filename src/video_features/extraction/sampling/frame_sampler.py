@@ -11,14 +11,17 @@ from itertools import chain, islice
 from ...errors import MediaError, pluralize
 from ...media import Frame, FramePredicate, FrameTrack
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
-from ...media.timeline.frame_rates import ConstantRate, as_fraction, rate_for_total
+from ...media.timeline.frame_rates import ConstantRate, DisplayedRate, as_fraction, rate_for_total
 from ...media.timeline.segments import Segment, format_seconds
 from ...media.timestamps import FrameTimes, GapFinder, TimestampFaults
 from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
+from ...settings.sampling_choices import SamplingChoices
 from ...settings.visual_settings import get_extraction_total, get_min_change, has_clip_total
+from ..preprocessing.image_transform import pad_to_square
 from .base import Sampler
 from .change_filter import ChangeFilter
+from .timeline import get_timestamp_rounding
 
 SPARSE_RATIO = 2  # with at least this many source frames per selected frame, the others are not decoded
 HOLD_HINT = Hint("{gaps} repeats the frame before it", gaps="hold")
@@ -63,7 +66,8 @@ class FrameSampler(Sampler):
         self.can_pad_windows = isinstance(settings, ClipSettings)
         self._total = get_extraction_total(settings)
         self.can_spread_clip = has_clip_total(settings) and self._total is None
-        rate = settings.extraction_fps
+        self.choices = SamplingChoices.from_settings(settings)
+        rate = None if self.choices.frame_step else settings.extraction_fps
         self._requested_fps = None if rate is None or track.is_picture else as_fraction(rate)
         self._read_frame_times = read_frame_times
         self._has_own_grid = has_own_grid
@@ -103,9 +107,16 @@ class FrameSampler(Sampler):
     @cached_property
     def _rate(self) -> ConstantRate | None:
         """The sampling grid, or None if every frame is selected. With extraction_total, this scans the file."""
-        if self._requested_fps is not None:
-            return ConstantRate(self._requested_fps, self.segment.start if self._has_own_grid else Fraction(0))
-        return None if self._total is None else self._spread_evenly(self._total)
+        return self._create_rate()
+
+    def _create_rate(self) -> ConstantRate | None:
+        if self._requested_fps is None:
+            return None if self._total is None else self._spread_evenly(self._total)
+        origin = self.segment.start if self._has_own_grid else Fraction(0)
+        if self.choices.sampling != "first":
+            return ConstantRate(self._requested_fps, origin)
+        origin = max(origin, self.track.start_seconds)  # the first frame may follow the start of the audio
+        return DisplayedRate(self._requested_fps, origin, get_timestamp_rounding(self.track))
 
     @cached_property
     def _ticks(self) -> range:
@@ -185,6 +196,8 @@ class FrameSampler(Sampler):
 
     def _filter(self, frames: Iterator[Frame]) -> Iterator[Frame]:
         frames = self._apply_limit(frames)
+        if self.choices.pad_to_square:
+            frames = map(pad_to_square, frames)
         return frames if self.change_filter is None else self.change_filter.push(frames)
 
     def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:
@@ -213,8 +226,9 @@ class FrameSampler(Sampler):
             rate.origin += sample.end_seconds - end
             del self._ticks
         if position == RangePosition.BEFORE:
-            # On its own grid, a segment is like a file whose first frame is late. A total must still be reached.
-            if ticks and (self._total is not None or not self._has_own_grid):
+            # On its own grid, a segment is like a file whose first frame is late. A total must still be reached,
+            # and sampling=first starts with that frame.
+            if ticks and (self._total is not None or not self._has_own_grid or isinstance(rate, DisplayedRate)):
                 self._early_ticks = ticks
         elif position == RangePosition.INSIDE:
             yield from self._repeat_at_ticks(sample, ticks, grid)
@@ -269,7 +283,7 @@ class FrameSampler(Sampler):
         if rate is None:
             expected = round(track.frame_count() * coverage) if inside is None else len(inside)
         else:
-            if self._has_own_grid:
+            if self._has_own_grid and not isinstance(rate, DisplayedRate):
                 start += inside.start / track.fps if inside else 0
                 end = rate.tick_time(rate.first_tick_from(end))
             expected = len(_intersect_ticks(rate.all_ticks(start, end), self._ticks))

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cache, cached_property
-from typing import NoReturn
 
 from ..._utils.log_once import log_once
 from ...errors import MediaError
@@ -28,7 +27,7 @@ from ...media.timestamps import FrameTimes
 from ...media.video.video_track import VideoFileTrack
 from ...settings import VisualSettings
 from ...settings.visual_settings import get_keyframe_gaps
-from .base import Sampler
+from .base import Sampler, fail_without_pixels
 from .frame_sampler import FrameSampler
 
 
@@ -119,7 +118,7 @@ class KeyframeSampler(FrameSampler):
         first = max(0, bisect_left(times.starts, self.segment.start) - 2) if self.segment.start else 0
         for index in range(first, len(times.starts)):
             start, end = times.start_of(index), times.start_of(index + 1)
-            yield from self._select_next(Frame(start, end, _fail_without_pixels, is_keyframe=times.is_keyframe(index)))
+            yield from self._select_next(Frame(start, end, fail_without_pixels, is_keyframe=times.is_keyframe(index)))
             if self.segment.ends_by(end):
                 break
         yield from self._select_last()
@@ -175,10 +174,6 @@ def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | No
         return starts is None or bisect_left(starts, seconds) < bisect_left(starts, end_seconds)
 
     return KeyframePredicate(wants)
-
-
-def _fail_without_pixels() -> NoReturn:
-    raise AssertionError("the pixels of a planned frame were requested")
 
 
 class KeyframeSelector:

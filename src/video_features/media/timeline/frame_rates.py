@@ -52,10 +52,10 @@ class ConstantRate:
 
     def take_ticks(self, start: Fraction, end: Fraction) -> range:
         """Return the ticks that select the frame displayed from `start` to `end`. Call this in presentation order."""
-        first = round_half_away((start - self.origin) * self.fps)
+        first = self._to_tick(start)
         if self._next is not None:
             first = max(first, self._next)
-        self._next = max(first, round_half_away((end - self.origin) * self.fps))
+        self._next = max(first, self._to_tick(end))
         return range(first, self._next)
 
     def tick_time(self, tick: int) -> Fraction:
@@ -67,4 +67,20 @@ class ConstantRate:
 
     def all_ticks(self, start: Fraction, end: Fraction) -> range:
         """Return the ticks that frames from `start` to `end` fill. Unlike `take_ticks`, this keeps no state."""
-        return ConstantRate(self.fps, self.origin).take_ticks(start, end)
+        first = self._to_tick(start)
+        return range(first, max(first, self._to_tick(end)))
+
+    def _to_tick(self, seconds: Fraction) -> int:
+        """Return the first tick that a frame which starts at this time can fill."""
+        return round_half_away((seconds - self.origin) * self.fps)
+
+
+class DisplayedRate(ConstantRate):
+    """Selects the frame that is displayed at each tick. Timestamps may be late by `rounding` seconds."""
+
+    def __init__(self, fps: Fraction, origin: Fraction, rounding: Fraction) -> None:
+        super().__init__(fps, origin)
+        self._rounding = rounding
+
+    def _to_tick(self, seconds: Fraction) -> int:
+        return self.first_tick_from(seconds - self._rounding)

@@ -132,6 +132,11 @@ class AudioWindow:
         """Return the first sample of a last window that is shifted back, aligned to a spectrogram frame."""
         return max(0, self.frame.rows(samples) - self.frames) * self.frame.step
 
+    def shifted_start(self, row: int, samples: int) -> int:
+        """Like `start`, but with tail="shift", a window that would extend past this many samples is shifted back."""
+        is_shifted = self.tail == "shift" and self.start(row) + self.size > samples
+        return self.last_start(samples) if is_shifted else self.start(row)
+
     def padding(self, row: int, samples: int) -> int:
         """Return how many spectrogram frames of a window extend past the end of the audio."""
         return self.frames - min(self.frames, self.frame.rows(samples - self.start(row)))

@@ -1,0 +1,124 @@
+"""Reduces several embeddings to one: those of a segment for `per`, and those of a window for `every` and `steps`."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from fractions import Fraction
+
+import numpy as np
+
+from ..errors import MediaError
+from ..media.timeline.frame_ranges import ROUNDING_SECONDS
+from ..media.timeline.segments import Segment
+from ..runtimes.base import Array
+from .sampling.base import Sampler
+from .sampling.timeline import StepGrid
+from .stream import Stream
+from .time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
+from .zero_shot import to_unit_length
+
+
+class SegmentPooler:
+    """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one.
+
+    If the time steps differ in length (`is_uneven`), the mean is weighted by the time that each step spends in the
+    segment, and the middle step is the one that covers its middle.
+    """
+
+    def __init__(self, stream: Stream, middle: Fraction, per: str, is_uneven: bool) -> None:
+        self._is_uneven = is_uneven
+        self._stream = stream
+        self._middle = middle
+        self._takes_mean = per == "shot"
+        self._nearest: TimedEmbedding | None = None
+        self._sum: Array = np.zeros(())
+        self._total_weight = 0.0
+        self._padding = 0
+
+    def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
+        self._nearest = min(self._nearest or embedding, embedding, key=self._distance_from_middle)
+        weight = 1.0
+        if self._is_uneven:
+            start, end = segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
+            weight = float(max(end - start, ROUNDING_SECONDS))
+        self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
+        self._total_weight += weight
+        self._padding += embedding.span.padding
+
+    def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
+        start, end = embedding.span.seconds, embedding.span.end_seconds
+        if self._is_uneven:
+            return max(start - self._middle, self._middle - end)  # negative for the step that covers it
+        return abs((start + end) / 2 - self._middle)
+
+    def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
+        if self._nearest is None:
+            return None
+        value = self._nearest.value
+        padding = self._nearest.span.padding
+        if self._takes_mean:
+            value = (self._sum / self._total_weight).astype(np.float32)
+            padding = self._padding
+            if self._stream.is_normalized:
+                value = to_unit_length(value)
+        return TimedEmbedding(EmbeddingSpan(start, end, padding, self._nearest.span.classes), value)
+
+
+class StepPooler:
+    """Turns a model's outputs into one embedding per step of a `StepGrid`, with its times. Implements `StepJoiner`.
+
+    It holds a running sum for each step whose window has begun, so an output is computed once for all of its windows.
+    """
+
+    def __init__(self, stream: Stream, sampler: Sampler) -> None:
+        assert sampler.step_grid is not None
+        grid = sampler.step_grid
+        # A clip model has already reduced each window to one output.
+        outputs = ([step] for step in range(grid.count)) if sampler.makes_clips else sampler.iter_step_items()
+        self._upcoming = (_OpenStep(stream, grid, step, indices) for step, indices in enumerate(outputs))
+        self._next = next(self._upcoming, None)
+        self._open: deque[_OpenStep] = deque()
+        self._index = 0  # of the next output
+
+    def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
+        while self._next is not None and self._next.missing[0] <= self._index:
+            self._open.append(self._next)
+            self._next = next(self._upcoming, None)
+        for step in self._open:
+            step.add(self._index, output)
+        self._index += 1
+        while self._open and not self._open[0].missing:
+            yield self._open.popleft().finish()
+
+    def finish(self) -> Iterator[TimedEmbedding]:
+        if self._open or self._next is not None:
+            raise MediaError("some time steps have no frames, although the file lists them", hints=["is it damaged?"])
+        return iter(())
+
+
+class _OpenStep:
+    """A time step that still lacks the outputs with the indices `missing`."""
+
+    def __init__(self, stream: Stream, grid: StepGrid, step: int, indices: Sequence[int]) -> None:
+        self.missing = deque(indices)
+        self._times = grid.get_start(step), grid.get_start(step + 1)
+        middle = Fraction(sum(grid.locate_seconds(step)) / 2)
+        self._pooler = SegmentPooler(stream, middle, "shot", is_uneven=False)
+        self._joiner = None if stream.steps is None else OverlapJoiner()
+
+    def add(self, index: int, output: TimedEmbedding) -> None:
+        while self.missing and self.missing[0] == index:
+            self.missing.popleft()
+            self._pool([output] if self._joiner is None else self._joiner.push(output))
+
+    def finish(self) -> TimedEmbedding:
+        if self._joiner is not None:
+            self._pool(self._joiner.finish())
+        mean = self._pooler.result(*self._times)
+        assert mean is not None
+        return TimedEmbedding(EmbeddingSpan(*self._times, classes=mean.span.classes), mean.value)
+
+    def _pool(self, embeddings: Iterable[TimedEmbedding]) -> None:
+        for embedding in embeddings:
+            self._pooler.add(embedding, Segment())

@@ -1,0 +1,175 @@
+"""Selects frames by their number instead of their time: every Nth one, or those of a list.
+
+A selected frame keeps its presentation time, and lasts until the next selected one.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from fractions import Fraction
+from functools import cached_property
+
+import numpy as np
+
+from ...errors import pluralize
+from ...media import Frame
+from ...messages import AnyHint, Hint
+from .frame_sampler import SPARSE_RATIO, FrameSampler
+from .timeline import FrameTimeline, Indices, get_timeline
+
+
+class IndexSampler(FrameSampler):
+    """The base of samplers that need no ticks. See `FrameSampler` for the arguments."""
+
+    def _create_rate(self) -> None:
+        return None
+
+    def _choose_indices(self) -> Indices:
+        """Return the numbers of the frames to select, in ascending order. They may repeat."""
+        raise NotImplementedError
+
+    @cached_property
+    def _indices(self) -> Indices:
+        return self._choose_indices()
+
+    @cached_property
+    def _timeline(self) -> FrameTimeline:
+        assert self._read_frame_times is not None
+        return get_timeline(self.track, self._read_frame_times)
+
+    @cached_property
+    def _inside(self) -> range:
+        return self._timeline.find_frames(self.segment)
+
+    def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        first, stop = self._indices.searchsorted(self._find_between(seconds, end_seconds))
+        return bool(first < stop)
+
+    def _find_between(self, seconds: Fraction, end_seconds: Fraction) -> tuple[int, int]:
+        """Return the range of the frames that start in this time."""
+        return self._timeline.count_before(seconds), self._timeline.count_before(end_seconds)
+
+
+class StrideSampler(IndexSampler):
+    """Selects the frames 0, N, 2N … of a time range. It scans the file only if the decoder has done so."""
+
+    _num_inside = 0  # the frames of the time range so far
+    _held: Frame | None = None  # the latest selected frame, whose end is not known yet
+    _end = Fraction(0)  # of the latest frame in the time range
+
+    @property
+    def _stride(self) -> int:
+        return self.choices.frame_step or 1
+
+    @property
+    def fps(self) -> Fraction:  # type: ignore[override]
+        return self.track.fps / self._stride
+
+    @property
+    def rate_hint(self) -> AnyHint:  # type: ignore[override]
+        return Hint("a lower {frame_step} selects more frames") if self._stride > 1 else ""
+
+    @property
+    def is_sparse(self) -> bool:
+        return self._stride >= SPARSE_RATIO
+
+    def _choose_indices(self) -> Indices:
+        return np.array(self._inside[:: self._stride], np.intp)
+
+    def _expected_without_limit(self) -> int:
+        return len(range(0, super()._expected_without_limit(), self._stride))
+
+    def _select(self, sample: Frame) -> Iterator[Frame]:
+        for frame in super()._select(sample):
+            count = self._count_frames(sample)
+            if count and self._num_inside % self._stride == 0:
+                yield from self._release(frame.seconds)
+                self._held = frame
+            self._num_inside += count
+            _, self._end = self.segment.overlap(frame.seconds, frame.end_seconds)
+
+    def _count_frames(self, sample: Frame) -> int:
+        """Return for how many frames of the time range a sample stands: the decoder merges those that it skips."""
+        if sample.size is not None:
+            return 1
+        first, stop = self._find_between(sample.seconds, sample.end_seconds)
+        return bisect_left(self._inside, stop) - bisect_left(self._inside, first)
+
+    def _select_remaining(self) -> Iterator[Frame]:
+        yield from self._release(self._end)
+        yield from super()._select_remaining()
+
+    def _release(self, end: Fraction) -> Iterator[Frame]:
+        held = self._held
+        self._held = None
+        if held is not None:
+            yield held.retimed(held.seconds, end)
+
+
+class ListSampler(IndexSampler):
+    """Selects the frames that a subclass lists before decoding starts, from the timestamps of all frames."""
+
+    _num_seen = 0  # the frames of the video up to the latest sample
+
+    @property
+    def is_sparse(self) -> bool:
+        return len(self._indices) * SPARSE_RATIO <= len(self._inside)
+
+    @property
+    def is_count_exact(self) -> bool:
+        return self.change_filter is None
+
+    def describe(self, count: int) -> str:
+        return pluralize(count, "frame")
+
+    def _expected_without_limit(self) -> int:
+        return len(self._indices)
+
+    def _select(self, sample: Frame) -> Iterator[Frame]:
+        self._effective_end(sample)  # reports gaps
+        self._last = sample
+        first, stop = self._find_between(sample.seconds, sample.end_seconds)
+        if sample.seconds == sample.end_seconds:  # it shares its timestamp with the next frame
+            stop = max(first, self._num_seen) + 1
+        self._num_seen = stop
+        for item in range(self.num_selected, self._indices.searchsorted(stop)):
+            yield self._retime(sample, item)
+
+    def _select_remaining(self) -> Iterator[Frame]:
+        """Repeat the last frame in place of any that have a packet, but could not be decoded."""
+        if self._last is not None:
+            for item in range(self.num_selected, len(self._indices)):
+                yield self._retime(self._last, item)
+
+    def _retime(self, frame: Frame, item: int) -> Frame:
+        """Return the frame with the times of this entry of the list."""
+        return frame
+
+
+class TotalSampler(ListSampler):
+    """Selects `extraction_total` frames, with sampling=first or linspace."""
+
+    @property
+    def fps(self) -> Fraction:  # type: ignore[override]
+        return self._timeline.fps * len(self._indices) / max(1, len(self._inside))
+
+    def _choose_indices(self) -> Indices:
+        assert self._total is not None
+        frames = self._inside
+        if not frames:
+            return np.zeros(0, np.intp)
+        if self.choices.sampling == "linspace":
+            return frames.start + np.linspace(0, len(frames) - 1, self._total).astype(np.intp)
+        return frames.start + np.arange(self._total) * len(frames) // self._total
+
+    def _retime(self, frame: Frame, item: int) -> Frame:
+        """The repeats of a frame share its time equally."""
+        index = int(self._indices[item])
+        first_repeat, stop = self._indices.searchsorted([index, index + 1]).tolist()
+        following = int(self._indices[stop]) if stop < len(self._indices) else self._inside.stop
+        times = self._timeline.times
+        start, end = self.segment.overlap(times.start_of(index), times.start_of(following))
+        length = (end - start) / (stop - first_repeat)
+        start += (item - first_repeat) * length
+        return frame.retimed(start, start + length)

@@ -1,0 +1,311 @@
+"""Selects what a model needs for the windows of `every` and `steps`.
+
+A sampler yields each needed frame once, and `iter_step_items` says which of these items each step uses:
+
+    frames     0 1 2 3 4 5 6 7 8 9        every=4f, window=8f, clips of 4 frames
+    items        0   1   2   3   4
+    steps      0 1 2 3 | 2 3 4 4 | 4 4 4 4
+
+A clip model takes a step's items as its input. For other models, `StepPooler` averages the items' embeddings.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from functools import cached_property
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from ...media import AudioTrack, Frame, Track
+from ...media.audio.downmix import MonoSamples
+from ...media.source import TrackMetadata
+from ...media.timeline.frame_rates import round_half_away
+from ...media.timeline.segments import Segment
+from ...media.timeline.windows import AudioWindow
+from ...settings import FeatureSettings
+from ...settings.lengths import Length
+from .audio_sampler import AudioSampler, make_excerpt
+from .audiovisual_sampler import AudioVisualSampler, FrameWithAudio
+from .base import AudioExcerpt, fail_without_pixels, read_samples
+from .frame_sampler import FrameSampler
+from .index_samplers import ListSampler
+from .timeline import EPSILON, Indices, StepGrid, round_down, round_up
+
+
+class VisualStepSampler(ListSampler):
+    """Selects the frames that any step uses. Creating it scans the file."""
+
+    step_grid: StepGrid
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._total = None  # a window without a sampled frame adds one
+        self.can_pad_windows = self.can_spread_clip = False
+        timeline = self._timeline
+        extent = timeline.start, timeline.end
+        self.step_grid = StepGrid(self.choices, self.segment, extent, timeline, self._get_default_window())
+
+    def _get_default_window(self) -> Length | None:
+        return None
+
+    def _get_step_frames(self, step: int) -> Indices:
+        """Return the numbers of a step's frames, in ascending order. They may repeat."""
+        raise NotImplementedError
+
+    def _choose_indices(self) -> Indices:
+        first = self._inside.start
+        is_used = np.zeros(len(self._inside), bool)
+        for step in range(self.step_grid.count):
+            is_used[self._get_step_frames(step) - first] = True
+        return first + np.flatnonzero(is_used)
+
+    def iter_step_items(self) -> Iterator[Sequence[int]]:
+        for step in range(self.step_grid.count):
+            yield self._indices.searchsorted(self._get_step_frames(step)).tolist()
+
+
+class FrameStepSampler(VisualStepSampler):
+    """For frame models: a step has the sampled frames in its window, or else the frame at the window's middle.
+
+    Args:
+        sampler_class: What would select the frames if there were no steps. It takes the same `arguments`.
+    """
+
+    def __init__(self, sampler_class: Callable[..., FrameSampler], *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._sampler = sampler_class(*arguments)
+
+    def _get_step_frames(self, step: int) -> Indices:
+        grid = self.step_grid
+        start, middle, end = grid.locate_frames(step, [0, 0.5, 1])
+        first, stop = self._sampled.searchsorted([start - EPSILON, end - EPSILON])
+        positions = self._sampled[first:stop] if first < stop else np.array([middle])
+        return grid.clamp_frames(round_down(positions))
+
+    @cached_property
+    def _sampled(self) -> Any:
+        """The position of each sampled frame: its start, or its tick if it was already displayed then."""
+        positions: Any = np.array(self._inside[:: self.choices.frame_step], np.float64)
+        if self._sampler.has_rate and self.choices.frame_step is None:
+            times = array("d")
+            for frame in self._sample_without_decoding():
+                times.extend([float(frame.source_seconds), float(frame.seconds)])
+            starts, ticks = self._timeline.to_positions(times).reshape(-1, 2).T
+            positions = ticks.clip(starts, starts + 1 - 10 * EPSILON)
+        # The first frame may have appeared just before the time range.
+        return np.maximum(positions, self._timeline.to_positions(self.step_grid.start))
+
+    def _sample_without_decoding(self) -> Iterator[Frame]:
+        times = self._timeline.times
+        for index in range(max(0, self._inside.start - 1), self._timeline.count):
+            end = times.start_of(index + 1)
+            yield from self._sampler.push(Frame(times.start_of(index), end, fail_without_pixels))
+            if self._sampler.is_done or (self._has_own_grid and self.segment.ends_by(end)):
+                break
+        yield from self._sampler.finish()
+
+
+class ClipStepSampler(VisualStepSampler):
+    """For clip models: a step has `size` frames that are spread over its window.
+
+    Args:
+        extra: Further frames at the same spacing, such as the one that completes I3D's last flow field.
+    """
+
+    makes_clips = True
+
+    def __init__(self, *arguments: Any, size: int, extra: int) -> None:
+        self._size = size
+        self._slots = np.arange(size + extra)
+        super().__init__(*arguments)
+
+    def _get_default_window(self) -> Length | None:
+        """Return the length of the model's own clip."""
+        if self.choices.spreads_clips:
+            return None
+        if self._requested_fps is not None:
+            return Length(self._size / self._requested_fps)
+        return Length(Fraction(self._size * (self.choices.frame_step or 1)), in_frames=True)
+
+    def _get_step_frames(self, step: int) -> Indices:
+        grid, choices = self.step_grid, self.choices
+        starts = self._slots / self._size  # of equal parts of the window
+        middles = starts + 0.5 / self._size
+        if choices.sampling == "linspace":
+            frames = self._spread_from_first_to_last(step)
+        elif choices.sampling == "first":
+            frames = round_down(grid.locate_frames(step, starts))
+        elif choices.spreads_clips:
+            frames = round_down(grid.locate_frames(step, middles))
+        elif self._requested_fps is not None:  # between two frames, the fps filter takes the earlier one
+            frames = round_up(grid.locate_frames(step, middles)) - 1
+        else:  # every Nth frame, from the one nearest to the window's start
+            frames = round_down(grid.locate_frames(step, starts) + 0.5)
+        return grid.clamp_frames(frames)
+
+    def _spread_from_first_to_last(self, step: int) -> Indices:
+        start, middle, end = self.step_grid.locate_frames(step, [0, 0.5, 1])
+        first = round_up(start)
+        last = round_up(end) - 1
+        if last < first:  # no frame starts in the window
+            first = last = round_down(middle)
+        offsets = self._slots * ((last - first) / max(1, self._size - 1))
+        offsets[: self._size] = np.linspace(0, last - first, self._size)
+        return first + offsets.astype(np.intp)
+
+
+class AudioVisualStepSampler(AudioVisualSampler, ClipStepSampler):
+    """For clips with audio. An item is a frame with its share of the window's audio, so its first sample names it."""
+
+    @property
+    def fps(self) -> Fraction:  # type: ignore[override]
+        return self._requested_fps or self.track.fps
+
+    def _get_default_window(self) -> Length:
+        return Length(self._size / self.fps)
+
+    def _get_step_samples(self, step: int) -> Indices:
+        start, _ = self.step_grid.locate_seconds(step)
+        return round(start * self.resampler.rate) + self._slots * self._samples_per_frame
+
+    @cached_property
+    def _items(self) -> Indices:
+        """The first sample and the frame of each item, as (2, items)."""
+        frames: dict[int, int] = {}
+        for step in range(self.step_grid.count):
+            frames.update(zip(self._get_step_samples(step).tolist(), self._get_step_frames(step).tolist(), strict=True))
+        return np.array(sorted(frames.items()), np.intp).reshape(-1, 2).T.copy()
+
+    def _choose_indices(self) -> Indices:
+        return self._items[1]
+
+    def iter_step_items(self) -> Iterator[Sequence[int]]:
+        for step in range(self.step_grid.count):
+            yield self._items[0].searchsorted(self._get_step_samples(step)).tolist()
+
+    def _retime(self, frame: Frame, item: int) -> Frame:
+        start = Fraction(int(self._items[0, item]), self.resampler.rate)
+        return frame.retimed(start, start + 1 / self.fps)
+
+    def _pop_frame(self) -> FrameWithAudio:
+        frame = super()._pop_frame()
+        _mute_outside(frame.samples, self._first_sample(frame), self.step_grid, self.resampler.rate)
+        return frame
+
+
+@dataclass(frozen=True)
+class SilentTrack:
+    """Takes the place of the audio of a video that has none. It is never decoded. Implements `AudioTrack`."""
+
+    start_seconds: Fraction
+    end_seconds: Fraction
+    rate: int
+    is_length_stated = True
+
+    def duration(self) -> Fraction:
+        return self.end_seconds - self.start_seconds
+
+    def describe(self) -> TrackMetadata:
+        return TrackMetadata(sample_rate=self.rate)
+
+
+class _StepAudio(NamedTuple):
+    """The samples of a step's window, counted from 0 s, and how the model cuts them."""
+
+    first: int
+    stop: int
+    length: int  # includes the silence that fills a single spectrogram frame
+    window: AudioWindow
+
+    @property
+    def num_excerpts(self) -> int:
+        return self.window.rows(self.length)
+
+
+class AudioStepSampler(AudioSampler):
+    """Cuts each step's window into the model's excerpts, as if it were a file. Missing audio is silence."""
+
+    step_grid: StepGrid
+
+    def __init__(
+        self, grid: StepGrid, window: AudioWindow, track: AudioTrack, segment: Segment | None, settings: FeatureSettings
+    ) -> None:
+        super().__init__(window, track, segment, None if isinstance(track, SilentTrack) else settings)
+        self.step_grid = grid
+        self.num_selected = self.expected_count()
+        self._step = 0  # the next excerpt is number `_window_index` of this step
+
+    @property
+    def tracks(self) -> Sequence[Track]:
+        return () if isinstance(self.track, SilentTrack) else (self.track,)
+
+    def warnings(self) -> Iterator[str]:
+        if isinstance(self.track, SilentTrack):
+            yield "there is no audio, so the time steps of audio models have the embedding of silence"
+
+    def expected_count(self) -> int:
+        grid = self.step_grid
+        return max(1, round((grid.end - grid.start) * self._window.rate)) if grid.count else 0
+
+    @property
+    def is_count_exact(self) -> bool:
+        return True
+
+    def iter_step_items(self) -> Iterator[Sequence[int]]:
+        first = 0
+        for step in range(self.step_grid.count):
+            stop = first + self._get_step_audio(step).num_excerpts
+            yield range(first, stop)
+            first = stop
+
+    def finish(self) -> Iterator[AudioExcerpt]:
+        return self._cut_windows(self.resampler.finish(), is_last=True)
+
+    def _get_step_audio(self, step: int) -> _StepAudio:
+        window = self._window
+        start, end = self.step_grid.locate_seconds(step)
+        first, stop = round(start * window.rate), round(end * window.rate)
+        length = max(stop - first, window.frame.size)
+        if not window.rows(length):
+            window = replace(window, tail="pad")
+        return _StepAudio(first, stop, length, window)
+
+    def _cut_windows(self, samples: MonoSamples, *, is_last: bool = False) -> Iterator[AudioExcerpt]:
+        rate = self._window.rate
+        self._resampled += len(samples)
+        self._buffer = np.concatenate([self._buffer, samples])
+        buffer_end = round_half_away((self._start_seconds or Fraction(0)) * rate) + self._resampled
+        buffer_start = buffer_end - len(self._buffer)
+        self.is_done = buffer_end >= self.step_grid.end * rate
+        while self._step < self.step_grid.count:
+            audio = self._get_step_audio(self._step)
+            first = audio.first + audio.window.shifted_start(self._window_index, audio.length)
+            stop = min(first + audio.window.size, audio.first + audio.length)
+            if stop > buffer_end and not is_last:
+                self._buffer = self._buffer[max(0, self._find_first_needed(first) - buffer_start) :]
+                return
+            excerpt = read_samples(self._buffer, first - buffer_start, stop - first)
+            excerpt[audio.stop - first :] = 0
+            _mute_outside(excerpt, first, self.step_grid, rate)
+            yield make_excerpt(audio.window, self._window_index, excerpt, audio.length, Fraction(audio.first, rate))
+            self._window_index += 1
+            if self._window_index == audio.num_excerpts:
+                self._step += 1
+                self._window_index = 0
+        self._buffer = self._buffer[:0]
+
+    def _find_first_needed(self, next_excerpt: int) -> int:
+        """Return the first sample to keep: the next step's window may start before the next excerpt."""
+        if self._step + 1 == self.step_grid.count:
+            return next_excerpt
+        return min(next_excerpt, self._get_step_audio(self._step + 1).first)
+
+
+def _mute_outside(samples: MonoSamples, first: int, grid: StepGrid, rate: int) -> None:
+    """Silence what lies outside the grid's time range. `first` is the index of the first sample, counted from 0 s."""
+    samples[: max(0, round(grid.start * rate) - first)] = 0
+    samples[max(0, round(grid.end * rate) - first) :] = 0

@@ -1,0 +1,234 @@
+"""Converts between seconds and frame numbers, and lays out the time steps of `every` and `steps` with their windows.
+
+    steps                   |  0  |  1  |  2 |        the last one ends with the video
+    window 1, start               [-----------]
+    window 1, center           [-----------]
+    window 1, end           [-----------]
+
+The steps depend only on the source and the time range, so they are the same for every feature.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from fractions import Fraction
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+import numpy as np
+import numpy.typing as npt
+
+from ...media import AudioTrack, FrameTrack, MediaSource, iter_samples
+from ...media.timeline.frame_ranges import FrameRange
+from ...media.timeline.segments import Segment
+from ...media.timestamps import FrameTimes
+from ...media.video.video_track import VideoFileTrack
+from ...settings.lengths import Length
+from ...settings.sampling_choices import SamplingChoices
+
+Indices = npt.NDArray[np.intp]
+
+EPSILON = 1e-8  # seconds or frames: more than the error of float64 in a day of video, and less than any time base
+# How far into both a step and its window the point lies at which they line up.
+ANCHOR_SHARES = {"start": Fraction(0), "center": Fraction(1, 2), "end": Fraction(1)}
+
+# Each file is scanned once, for all features and segments.
+_timelines: WeakKeyDictionary[FrameTrack, FrameTimeline] = WeakKeyDictionary()
+_audio_extents: WeakKeyDictionary[AudioTrack, tuple[Fraction, Fraction]] = WeakKeyDictionary()
+
+
+class FrameTimeline:
+    """The presentation times of all frames. A position counts frames: 2.5 is halfway through the display of frame 2.
+
+    Before and after the video, positions continue at its average rate.
+    """
+
+    def __init__(self, times: FrameTimes, fps: Fraction, rounding: Fraction) -> None:
+        self.fps = fps
+        self.count = len(times.starts)
+        self.start = times.start_of(0)
+        regular_end = self.start + self.count / fps
+        # The last frame's start is rounded, and its duration may be cut off.
+        self.end = regular_end if abs(times.end - regular_end) <= 3 * rounding else times.end
+        self.times = FrameTimes(times.starts, self.end)
+        self._edges = np.fromiter(map(self.times.start_of, range(self.count + 1)), np.float64)
+        self._tolerance = float(rounding) + EPSILON
+
+    def to_positions(self, seconds: Any) -> Any:
+        """Convert a time or an array of times. A time that misses a frame's start only by rounding is that start."""
+        seconds = np.asarray(seconds, np.float64)
+        edges = self._edges
+        indices = np.maximum(edges.searchsorted(seconds + self._tolerance, "right") - 1, 0)
+        elapsed = seconds - edges[indices]
+        durations = edges[np.minimum(indices + 1, self.count)] - edges[indices]
+        is_outside = (elapsed < 0) | (durations == 0)
+        fractions = elapsed / np.where(is_outside, float(1 / self.fps), durations)
+        return indices + np.where(np.abs(elapsed) <= self._tolerance, 0, fractions)
+
+    def to_seconds(self, position: float) -> float:
+        if not 0 <= position < self.count:
+            edge = 0 if position < 0 else self.count
+            return float(self._edges[edge] + (position - edge) / self.fps)
+        index = int(position)
+        start, end = self._edges[index : index + 2]
+        return float(start + (position - index) * (end - start))
+
+    def count_before(self, seconds: Fraction) -> int:
+        """Return how many frames start before a time."""
+        return int(self._edges[:-1].searchsorted(float(seconds) - EPSILON))
+
+    def find_frames(self, segment: Segment) -> range:
+        """Return the frames of a time range (see `FrameRange`), or else the one that is displayed at its start."""
+        inside = FrameRange(segment, self.fps).indices(self.count, self.times.start_of)
+        if inside or not self.start <= segment.start < self.end:
+            return inside
+        displayed = max(0, self.count_before(segment.start) - 1)
+        return range(displayed, displayed + 1)
+
+
+def get_timeline(track: FrameTrack, read_frame_times: Callable[[], FrameTimes]) -> FrameTimeline:
+    """Return a track's timeline. The first call scans the file, and may raise MediaError."""
+    if track not in _timelines:
+        times = read_frame_times()  # this may correct the track's frame rate
+        _timelines[track] = FrameTimeline(times, track.fps, get_timestamp_rounding(track))
+    return _timelines[track]
+
+
+def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, Fraction]:
+    """Return when the audio starts and ends. The first call decodes it, since headers omit or include codec padding."""
+    if track not in _audio_extents:
+        start = None
+        end = Fraction(0)
+        for chunk in iter_samples(source, track):
+            if start is None:
+                start = chunk.seconds
+            end = chunk.end_seconds
+        _audio_extents[track] = start or Fraction(0), end
+    return _audio_extents[track]
+
+
+def get_timestamp_rounding(track: FrameTrack) -> Fraction:
+    """Return by how many seconds the timestamps of a constant rate may be off: Matroska stores 2/3 s as 667 ms."""
+    if not isinstance(track, VideoFileTrack) or not track.has_constant_rate or not track.stream.time_base:
+        return Fraction(0)
+    time_base = Fraction(track.stream.time_base)
+    ticks_per_frame = 1 / track.fps / time_base
+    is_rounded = ticks_per_frame.denominator != 1 and time_base <= Fraction(1, 600)  # QuickTime's; others count frames
+    return time_base / 2 if is_rounded else Fraction(0)
+
+
+def round_down(positions: Any) -> Any:
+    """Return the frame that is displayed at each position."""
+    return np.floor(positions + EPSILON).astype(np.intp)
+
+
+def round_up(positions: Any) -> Any:
+    """Return the first frame that starts at or after each position."""
+    return np.ceil(positions - EPSILON).astype(np.intp)
+
+
+class Interval(NamedTuple):
+    """A half-open range of seconds, or of frame positions."""
+
+    start: float
+    end: float
+    in_frames: bool
+
+    def get_point(self, share: Any) -> Any:
+        """Return the start for a share of 0, the end for 1, and so on. Takes arrays too."""
+        return self.start + share * (self.end - self.start)
+
+
+class StepGrid:
+    """The time steps of one time range, and the window of each. Later steps never have earlier windows.
+
+    Args:
+        extent: The start and end of the video, or else of the audio, in seconds.
+        timeline: None without video. No length may then be in frames.
+        default_window: Applies unless the user has chosen one. None is the step itself.
+
+    Attributes:
+        start: The start of the first step, in seconds.
+        end: The end of the last step.
+        frames: The source frames of the time range.
+        count: The number of steps.
+    """
+
+    def __init__(
+        self,
+        choices: SamplingChoices,
+        segment: Segment,
+        extent: tuple[Fraction, Fraction],
+        timeline: FrameTimeline | None,
+        default_window: Length | None = None,
+    ) -> None:
+        self.start, self.end = segment.overlap(*extent)
+        self.source_end = extent[1]
+        self.frames = range(0) if timeline is None else timeline.find_frames(segment)
+        self._timeline = timeline
+        self._window = choices.window or default_window
+        self._anchor = choices.anchor
+        self._step = choices.every or Length((self.end - self.start) / (choices.steps or 1))
+        if self.start == self.end or (timeline is not None and not self.frames):
+            self.count = 0
+        elif self._step.in_frames:
+            self.start = segment.clamp_start(self.timeline.times.start_of(self.frames.start))
+            self.count = math.ceil(len(self.frames) / self._step.amount)
+        else:
+            self.count = math.ceil((self.end - self.start) / self._step.amount)
+
+    @property
+    def timeline(self) -> FrameTimeline:
+        assert self._timeline is not None
+        return self._timeline
+
+    @property
+    def steps_per_second(self) -> Fraction:
+        return self.timeline.fps / self._step.amount if self._step.in_frames else 1 / self._step.amount
+
+    def get_start(self, step: int) -> Fraction:
+        """Return the start of a step in seconds, or for `count`, the end of the last one."""
+        if step == self.count:
+            return self.end
+        if self._step.in_frames:
+            return max(self.start, self.timeline.times.start_of(self._get_first_frame(step)))
+        return self.start + step * self._step.amount
+
+    def locate_frames(self, step: int, shares: npt.ArrayLike) -> Any:
+        """Return the frame positions at these shares of a step's window, from 0 for its start to 1 for its end."""
+        window = self._get_window(step)
+        points = window.get_point(np.asarray(shares))
+        return points if window.in_frames else self.timeline.to_positions(points)
+
+    def locate_seconds(self, step: int) -> tuple[float, float]:
+        """Return the start and end of a step's window, which may reach beyond the time range."""
+        if self._window is None:
+            return float(self.get_start(step)), float(self.get_start(step + 1))
+        start, end, in_frames = self._get_window(step)
+        return (self.timeline.to_seconds(start), self.timeline.to_seconds(end)) if in_frames else (start, end)
+
+    def clamp_frames(self, indices: Any) -> Any:
+        """Replace frames outside the time range by its first or last one."""
+        return np.clip(indices, self.frames[0], self.frames[-1])
+
+    def _get_first_frame(self, step: int) -> int:
+        return min(self.frames.start + step * int(self._step.amount), self.frames.stop)
+
+    def _get_window(self, step: int) -> Interval:
+        window = self._window
+        in_frames = self._step.in_frames and (window is None or window.in_frames)
+        if in_frames:
+            interval = Interval(self._get_first_frame(step), self._get_first_frame(step + 1), in_frames)
+        else:
+            interval = Interval(float(self.get_start(step)), float(self.get_start(step + 1)), in_frames)
+        if window is None:
+            return interval
+        share = ANCHOR_SHARES[self._anchor]
+        anchor = interval.get_point(share)
+        if window.in_frames and not in_frames:
+            anchor = self.timeline.to_positions(anchor)
+        start = float(anchor - share * window.amount)
+        if window.in_frames and self._anchor == "center":
+            start = float(round_up(start - 0.5))  # whole frames, the earlier in a tie: 16 around k are k − 8 … k + 7
+        return Interval(start, start + window.amount, window.in_frames)

@@ -1,0 +1,42 @@
+"""`Length`: the value of the settings `every` and `window`, such as 1.49s or 16f."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from fractions import Fraction
+
+from ..errors import SettingsError, short_repr
+from ..messages import Message, Setting
+
+FRAMES_PATTERN = re.compile(r"(\d{1,8}) ?f")
+SECONDS_PATTERN = re.compile(r"(\d{1,6}|\d{0,6}\.\d{1,20}|\d{1,8}/[1-9]\d{0,7}) ?s")
+MIN_SECONDS = Fraction(1, 1000)
+
+
+@dataclass(frozen=True)
+class Length:
+    """A number of seconds, or of the source's frames."""
+
+    amount: Fraction
+    in_frames: bool = False
+
+    def __str__(self) -> str:
+        """Return one spelling for equal lengths, so that 1.0s resumes a run with 1s."""
+        if self.in_frames:
+            return f"{self.amount}f"
+        decimal = str(float(self.amount)).removesuffix(".0")
+        return f"{decimal}s" if Fraction(decimal) == self.amount else f"{self.amount}s"
+
+
+def parse_length(name: str, value: object) -> Length:
+    """Parse the value of the setting `name`, or raise SettingsError."""
+    text = str(value).strip().lower()
+    frames = FRAMES_PATTERN.fullmatch(text)
+    if frames and int(frames[1]) > 0:
+        return Length(Fraction(frames[1]), in_frames=True)
+    seconds = SECONDS_PATTERN.fullmatch(text)
+    if seconds and Fraction(seconds[1]) >= MIN_SECONDS:
+        return Length(Fraction(seconds[1]).limit_denominator())  # a formatted float, such as 1 / 3, becomes exact
+    expected = "seconds from 0.001s on, such as 1.5s or 1/3s, or whole frames, such as 16f"
+    raise SettingsError(Message("{} must be {}, got {}", Setting(name), expected, short_repr(value)))
