@@ -196,9 +196,9 @@ FAULTS = [
     # Models and their input
     Fault(
         "patches are pooled by maximum instead of mean",
-        "models/_patches/modeling_patches.py",
-        "return maps.mean((2, 3))",
-        "return maps.amax((2, 3))",
+        "extraction/layers/pooling.py",
+        "return patches.mean(averaged_axes)",
+        "return patches.amax(averaged_axes)",
         "models/test_hf_image.py -k timm",
     ),
     Fault(

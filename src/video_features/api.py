@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
-from typing import Any, Literal
+from typing import Any, Literal, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -20,7 +20,7 @@ from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
 from .analysis.metrics.comparison import Comparison, Score
 from .analysis.search.search import search
-from .analysis.search.text_embeddings import TextEmbedder, checkpoint_inputs
+from .analysis.search.text_embeddings import TextEmbedder, checkpoint_inputs, save_text_embeddings
 from .analysis.table.table import table
 from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
@@ -116,6 +116,9 @@ def extract(
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
+    layers: Sequence[int] | str | None = DEFAULT,
+    modules: Sequence[str] | str | None = DEFAULT,
+    token_grid: int | None = DEFAULT,
     normalize: bool = DEFAULT,
     colors: Literal["bt601", "tagged"] = DEFAULT,
     device: str | None = DEFAULT,
@@ -156,7 +159,10 @@ def extract(
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
         per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
-        pool: How a transformer's tokens are pooled. Each feature supports some choices.
+        pool: How tokens or feature maps are pooled. Each feature supports some choices.
+        layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
+        modules: Names of submodules. `Features.values` has the output of each under its name.
+        token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
         colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
@@ -203,6 +209,9 @@ def extract(
         tail=tail,
         per=per,
         pool=pool,
+        layers=layers,
+        modules=modules,
+        token_grid=token_grid,
         normalize=normalize,
         colors=colors,
         device=device,
@@ -234,6 +243,9 @@ def load(
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
+    layers: Sequence[int] | str | None = DEFAULT,
+    modules: Sequence[str] | str | None = DEFAULT,
+    token_grid: int | None = DEFAULT,
     normalize: bool = DEFAULT,
     colors: Literal["bt601", "tagged"] = DEFAULT,
     batch_size: int | None = DEFAULT,
@@ -259,7 +271,10 @@ def load(
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
         per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
-        pool: How a transformer's tokens are pooled. Each feature supports some choices.
+        pool: How tokens or feature maps are pooled. Each feature supports some choices.
+        layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
+        modules: Names of submodules. `Features.values` has the output of each under its name.
+        token_grid: With `pool="tokens"`, the side of the grid to which the tokens are averaged.
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
         colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         batch_size: Inputs per forward pass.
@@ -288,6 +303,9 @@ def load(
         tail=tail,
         per=per,
         pool=pool,
+        layers=layers,
+        modules=modules,
+        token_grid=token_grid,
         normalize=normalize,
         colors=colors,
         batch_size=batch_size,
@@ -325,6 +343,9 @@ def plan(
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
+    layers: Sequence[int] | str | None = DEFAULT,
+    modules: Sequence[str] | str | None = DEFAULT,
+    token_grid: int | None = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
@@ -361,6 +382,9 @@ def plan(
         tail=tail,
         per=per,
         pool=pool,
+        layers=layers,
+        modules=modules,
+        token_grid=token_grid,
         precision=precision,
         runtime=runtime,
         dtype=dtype,
@@ -369,6 +393,12 @@ def plan(
     return plan_videos(Request.from_settings(features, _rename_to_settings(settings, features), paths))
 
 
+@overload
+def embed_text(
+    feature: str, texts: str | Sequence[str], *, pool: Literal["tokens"], **settings: Any
+) -> list[npt.NDArray[np.float32]]: ...
+@overload
+def embed_text(feature: str, texts: str | Sequence[str], **settings: Any) -> npt.NDArray[np.float32]: ...
 def embed_text(
     feature: str,
     texts: str | Sequence[str],
@@ -381,18 +411,21 @@ def embed_text(
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     output: str | PathLike[str] | None = None,
     **settings: Any,
-) -> npt.NDArray[np.float32]:
+) -> npt.NDArray[np.float32] | list[npt.NDArray[np.float32]]:
     """Embed texts into the same space as a feature's video or audio embeddings.
 
     Args:
         feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP.
         texts: One or more non-empty strings.
-        output: A .npy file to also save the embeddings to.
+        pool: With "tokens", the text encoder's last hidden state instead of its embedding.
+        output: A .npy file to also save the embeddings to. Tokens are padded with zeros to the longest text, unless
+            it is a .npz file, which has one array per text.
         **settings: These and the other named keywords are as for `extract`. Pass the same ones, so that the model
             and the normalization match.
 
     Returns:
-        A float32 array of shape (number of texts, D).
+        A float32 array of shape (number of texts, D). With `pool="tokens"`, a list of one array (tokens, width) per
+        text, without padding.
 
     Raises:
         SettingsError: The model has no text encoder, or a text is empty.
@@ -416,18 +449,18 @@ def embed_text(
         model=model,
         weights=weights,
         recipe=recipe,
-        pool=pool,
+        pool=DEFAULT if pool == "tokens" else pool,  # those of the text, and not of the frames
         normalize=normalize,
         precision=precision,
     )
     (extractor,) = Request.from_settings([feature], _rename_to_settings(settings, feature)).build_extractors()
-    if output is None:
-        return TextEmbedder(extractor)(texts)
     guard = WriteGuard(checkpoint_inputs(extractor))
-    guard.check(output)  # before the model is loaded
-    embeddings = TextEmbedder(extractor)(texts)
-    with guard.write(output) as temporary, temporary.open("xb") as file:
-        np.save(file, embeddings)
+    if output is not None:
+        guard.check(output)  # before the model is loaded
+    embedder = TextEmbedder(extractor)
+    embeddings = embedder.embed_tokens(texts) if pool == "tokens" else embedder(texts)
+    if output is not None:
+        save_text_embeddings(embeddings, output, guard)
     return embeddings
 
 

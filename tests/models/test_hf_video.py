@@ -268,7 +268,7 @@ def test_mismatched_tensor_is_rejected(
 @pytest.mark.parametrize(
     ("name", "settings", "message"),
     [
-        ("vjepa2", {"pool": "cls"}, "has no class token; give mean, step or tokens"),
+        ("vjepa2", {"pool": "cls"}, "has no class token; give mean or tokens"),
         ("videomae_classifier", {"pool": "step", "show_pred": True}, "predictions are per clip"),
         ("vjepa2", {"pool": "embedding"}, "has no such output; give mean, step or tokens"),
         ("vjepa2", {"pool": "patches"}, "unknown pool 'patches'"),
@@ -322,7 +322,7 @@ def test_per_frame_layer_is_rejected(tmp_path: Path) -> None:
     )
     processor = transformers.LlavaOnevisionVideoProcessor(size={"height": 72, "width": 72}, do_normalize=False)
     folder = str(save_random(tmp_path / "prism", transformers.VideoPrismVisionModel(config), processor))
-    with pytest.raises(SettingsError, match="layer=1: this layer processes single frames, not clips"):
+    with pytest.raises(SettingsError, match="layer=1: layer 1 processes single frames, not clips"):
         load("hf_video", model_name=folder, layer=1, device="cpu")
 
 

@@ -19,6 +19,12 @@ from .completion import complete_feature, model_option
 @click.option("--weights", metavar="FILE", help="The checkpoint used with `extract`, if any.")
 @click.option("--modality", metavar="NAME", help="With pe_av and embeddinggemma: the modality used with `extract`.")
 @click.option("--truncate-dim", metavar="N", help="With embeddinggemma: the dimensions kept by `extract`.")
+@click.option(
+    "--pool",
+    type=click.Choice(["tokens"]),
+    help="Save the last hidden state of each token: (texts, tokens, width), padded with zeros, or with an --output "
+    "that ends in .npz, one array per text.",
+)
 @click.option("--normalize", is_flag=True, help="L2-normalize the embeddings, like `extract --normalize`.")
 @click.option(
     "--queries",
@@ -46,6 +52,7 @@ def embed_text(
     if queries is not None and texts:
         raise SettingsError("TEXTS and --queries are mutually exclusive")
     if queries is not None:
+        settings.pop("pool", None)  # these files always have the tokens
         (extractor,) = Request.from_settings([feature], settings).build_extractors()
         folder = output or "texts"
         num_files = embed_queries(queries, folder, extractor)
@@ -53,4 +60,5 @@ def embed_text(
         return
     path = output or "texts.npy"
     embeddings = api.embed_text(feature, texts, output=path, **settings)
-    click.echo(f"{display_location(path)}: {embeddings.shape[0]} × {embeddings.shape[1]}, float32")
+    shape = (len(embeddings), *max(embedding.shape for embedding in embeddings))
+    click.echo(f"{display_location(path)}: {' × '.join(map(str, shape))}, float32")

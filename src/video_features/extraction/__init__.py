@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 from ..media import RGB
 from ..media.timeline.windows import AudioWindow, Window
 from .extractor import Extractor
+from .layers.selection import ModelStructure
 from .model_card import ModelCard, Paper
 from .preprocessing.array_ops import as_clip, channels_first, take_crops
 from .preprocessing.image_transform import ImageTransform, Resize, from_pil, resize_bilinear, resized_crops, unit_range
@@ -20,6 +21,7 @@ __all__ = [
     "Extractor",
     "ImageTransform",
     "ModelCard",
+    "ModelStructure",
     "Paper",
     "PointwiseHead",
     "Resize",

@@ -93,7 +93,7 @@ def _compare_with_cpu(
     embeddings: dict[str, Array] = {}  # from the CPU, by stream key
     for stream, spec in specs:
         if stream.over is None:
-            inputs = [_make_item(index, has_frames, num_samples) for index in range(stream.window.size)]
+            inputs = [make_test_item(index, has_frames, num_samples) for index in range(stream.window.size)]
             items = [np.asarray(stream.preprocess(item)) for item in inputs]
         else:
             items = [np.asarray(stream.preprocess(embeddings[stream.over.key]))] * stream.window.size
@@ -109,7 +109,7 @@ def _compare_with_cpu(
     return None
 
 
-def _make_item(index: int, has_frames: bool, num_samples: int | None) -> Any:
+def make_test_item(index: int, has_frames: bool, num_samples: int | None) -> Any:
     """Return what `Stream.preprocess` takes: a frame of a moving pattern, noise as audio, or both."""
     if num_samples is None:
         return make_test_frame(2 * index)

@@ -207,13 +207,16 @@ class Extractor:
     def _find_device_fault(self, device: Device) -> str | None:
         key = model_cache_key(self.settings)
         specs = [(stream, self.get_runner(stream).describe_model(key)) for stream in self.all_streams()]
-        num_samples = None
+        return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=self.count_test_samples())
+
+    def count_test_samples(self) -> int | None:
+        """Return the number of audio samples in a generated input item, or None for a model without audio."""
         if self.audio is not None:
-            num_samples = self.audio.size
-        elif self.audio_rate is not None:
+            return self.audio.size
+        if self.audio_rate is not None:
             fps = getattr(self.settings, "extraction_fps", None) or USUAL_FPS
-            num_samples = round(self.audio_rate / fps)
-        return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=num_samples)
+            return round(self.audio_rate / fps)
+        return None
 
     def _load_models(self, device: Device) -> Extractor:
         placement = self.placement(device)
@@ -454,6 +457,10 @@ class Extractor:
         """Raise WeightsError if a user-supplied checkpoint path is not a file."""
         for stream in self.all_streams():
             check_weights_path(stream.weights, model=stream.model)
+
+    def list_outputs(self) -> list[Stream]:
+        """Return a stream that describes each array of `Features.values`."""
+        return [output for stream in self.streams for output in stream.list_outputs()]
 
     def all_streams(self) -> list[Stream]:
         """Return every stream once, each after the streams that it depends on."""

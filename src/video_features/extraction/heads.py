@@ -11,12 +11,20 @@ class WithHead(nn.Module):
     Attributes:
         trunk: Maps a batch to features (B, D).
         head: Maps features to logits (B, classes). None for a model without classes.
+        head_name: If the head was cut out of the trunk, its name there, for the setting `modules`.
     """
 
-    def __init__(self, trunk: nn.Module, head: nn.Module | None) -> None:
+    def __init__(self, trunk: nn.Module, head: nn.Module | None, *, head_name: str = "") -> None:
         super().__init__()
         self.trunk = trunk
         self.head = head
+        self.head_name = head_name
+
+    def get_wrapped_modules(self) -> dict[str, nn.Module]:
+        """Return the parts of the original model by their names in it, where "" is the model itself."""
+        if self.head is not None and self.head_name:
+            return {"": self.trunk, self.head_name: self.head}
+        return {"": self.trunk}
 
     def forward(self, batch: Tensor) -> tuple[Tensor, Tensor | None]:
         features = self.trunk(batch)

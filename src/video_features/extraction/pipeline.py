@@ -77,7 +77,9 @@ class FeaturePipeline:
         self._provenance = provenance
         self._name = name or provenance.feature  # for messages
         self._staging = staging
-        self._buffers = {stream.key: _create_buffer(stream, staging, settings.dtype == "int8") for stream in streams}
+        self._streams_by_key = {stream.key: stream for stream in streams}
+        outputs = [output for stream in streams for output in stream.list_outputs()]
+        self._buffers = {output.key: _create_buffer(output, staging, settings.dtype == "int8") for output in outputs}
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
         on_frame = staging.show if getattr(settings, "preview", False) else None
@@ -224,7 +226,8 @@ class FeaturePipeline:
 
     def _store(self, key: str, embedding: TimedEmbedding) -> None:
         if self._checks[key].is_finite(len(self._spans[key]), embedding):
-            self._buffers[key].append(embedding.value)
+            for name, value in self._streams_by_key[key].unpack(embedding.value).items():
+                self._buffers[name].append(value)
         self._spans[key].append(embedding.span)
 
     def _store_pooled(self) -> None:
@@ -255,14 +258,24 @@ class FeaturePipeline:
     def _build_features(self) -> Features:
         assert self._source_metadata is not None
         streams = self._streams
-        values = LazyArrays({stream.key: self._finish_values(stream) for stream in streams})
+        values = LazyArrays(
+            {
+                output.key: self._finish_values(output, len(self._spans[stream.key]))
+                for stream in streams
+                for output in stream.list_outputs()
+            }
+        )
         spans = self._spans[streams[0].key]  # all streams have the same timestamps
         steps = streams[0].steps
         fps = 1 / steps.seconds if steps is not None and steps.seconds else self._fps
         pads = self.sampler.pads_tail or any(stream.window.tail != "drop" and not stream.join for stream in streams)
         shapes = {key: list(array.shape) for key, array in values.items()}
         runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
-        predictions = {stream.key: self._list_predictions(stream) for stream in streams if stream.labels is not None}
+        predictions = {
+            stream.list_outputs()[0].key: self._list_predictions(stream)
+            for stream in streams
+            if stream.labels is not None
+        }
         scales = {
             key: np.array(buffer.scales[: len(spans)], np.float32)
             for key, buffer in self._buffers.items()
@@ -287,10 +300,9 @@ class FeaturePipeline:
         spans = self._spans[stream.key]
         return [Prediction(float(span.seconds), float(span.end_seconds), span.classes) for span in spans]
 
-    def _finish_values(self, stream: Stream) -> Array | Path:
+    def _finish_values(self, stream: Stream, count: int) -> Array | Path:
         """Return a stream's embeddings, or the file that holds them if they are too large for memory."""
         buffer = self._buffers[stream.key]
-        count = len(self._spans[stream.key])
         if count:
             return buffer.finish(count)
         dtype = np.int8 if isinstance(buffer, QuantizingBuffer) else stream.dtype

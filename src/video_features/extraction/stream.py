@@ -21,6 +21,7 @@ from ..messages import Hint, Message, Setting, either
 from ..runtimes.base import Array, Session
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..weights import Weights
+from .layers.selection import ModelStructure
 from .preprocessing.array_ops import repeat_last, single_item
 from .sampling.audio_sampler import AudioSampler
 from .sampling.base import Sampler
@@ -87,7 +88,9 @@ class StreamFields(TypedDict, total=False):
     weights_setting: str
     build_model: Callable[[Path], nn.Module]
     configuration: str
+    structure: ModelStructure
     embedding_shape: EmbeddingShape
+    parts: Mapping[str, tuple[int, ...]]
     preprocess: Callable[[Any], Array]
     crops: int
     encodes: bool
@@ -127,8 +130,11 @@ class Stream:
         build_model: Builds the model from a checkpoint path. The model maps a batch (B, …) to a pair: features
             (B, …), and logits (B, classes) or None.
         configuration: A digest of anything else that affects the embeddings, such as a configuration file.
+        structure: What the settings `pool`, `layers` and `modules` need to know about the model.
         embedding_shape: The shape of one embedding, per crop. For frame-sized outputs such as optical flow, a function
             of the video's height and width, which raises MediaError for an unsupported size.
+        parts: If one forward pass computes several arrays, the key and embedding shape of each. Until they are
+            stored, they travel as one vector: flattened and concatenated.
         preprocess: Maps one item to an array, whose shape must not change within a video. It gets a frame (uint8
             (H, W, 3) RGB), an audio excerpt (float32 (n,)), a pair of both, or an embedding. Must be thread-safe.
         crops: Crops per frame. With several, `preprocess` returns (crops, …), each crop is a separate model input,
@@ -164,7 +170,9 @@ class Stream:
     weights_setting: str = "weights"
     build_model: Callable[[Path], nn.Module]
     configuration: str = ""
+    structure: ModelStructure = field(default_factory=ModelStructure)
     embedding_shape: EmbeddingShape
+    parts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     preprocess: Callable[[Any], Array]
     crops: int = 1
     encodes: bool = False
@@ -231,6 +239,23 @@ class Stream:
         """Whether a long video's embeddings may not fit in memory, because they are large or many."""
         are_many = self.steps is not None and self.join is None
         return callable(self.output_shape) or are_many or math.prod(self.output_shape) > LARGE_EMBEDDING_SIZE
+
+    def list_outputs(self) -> list[Stream]:
+        """Return a stream that describes each stored array: one for each of `parts`, or else this one."""
+        return [self.changed(key=key, embedding_shape=shape, parts={}) for key, shape in self.parts.items()] or [self]
+
+    def unpack(self, values: Array) -> dict[str, Array]:
+        """Split embeddings (…, *embedding_shape) into the stored arrays, by key. Each is normalized separately."""
+        if not self.parts:
+            return {self.key: values}
+        arrays = {}
+        start = 0
+        for key, shape in self.parts.items():
+            stop = start + math.prod(shape)
+            part = values[..., start:stop].reshape(*values.shape[:-1], *shape)
+            arrays[key] = to_unit_length(part) if self.is_normalized else part.copy()  # a view would keep all parts
+            start = stop
+        return arrays
 
     def make_empty_values(self) -> Array:
         """Return the array of a video without time steps, (0, *output_shape)."""

@@ -10,6 +10,7 @@ import numpy as np
 from ..extraction import ImageTransform, StreamFields, Window
 from ..messages import Message
 from ..settings import Bounds, FrameSettings, setting
+from ..settings.feature_settings import FixedOutputSettings
 from .base import ModelFamily
 
 FLOW_DESCRIPTION = "Two consecutive frames: the displacement of each pixel to the right (x) and down (y), in pixels."
@@ -17,7 +18,7 @@ FRAME_PAIRS = Window(size=2, step=1)
 
 
 @dataclass(frozen=True, kw_only=True)
-class FlowSettings(FrameSettings):
+class FlowSettings(FixedOutputSettings, FrameSettings):
     """Settings of optical flow features. N frames yield N − 1 flow fields (2, H, W): x and y displacement in pixels."""
 
     side_size: int | None = setting(

@@ -26,6 +26,7 @@ from .._compat.plugins import add_predict_keyword
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.fast_mode import FastChoices, select_replaceable
+from ..extraction.layers.selection import ModelStructure
 from ..media.timeline.frame_rates import as_fraction
 from ..runtimes.base import Array
 from ..settings import (
@@ -72,6 +73,7 @@ class ModelFamily(ABC):
         selects_model: False if users do not choose among `weights`, because the family has one model or uses all.
         accepts_unlisted_models: Whether `published_weights` also takes names that `list_models` does not return.
         returns_logits: Whether the module of `build_model` itself returns a pair: embeddings, and logits or None.
+        structure: Corrects what `pool` and `modules` infer from a forward pass, such as the last feature map.
         stream_class: A subclass of `Stream`, for a model that needs one of its methods overridden.
         is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
         tolerates_bf16: Whether embeddings in bf16 keep a cosine of 0.999 with those in fp32, so that `fast` may use it.
@@ -90,6 +92,7 @@ class ModelFamily(ABC):
     selects_model: ClassVar[bool] = True
     accepts_unlisted_models: ClassVar[bool] = False
     returns_logits: ClassVar[bool] = False
+    structure: ModelStructure = ModelStructure()
     stream_class: type[Stream] = Stream
     is_normalized: bool = False
     tolerates_bf16: bool = False
@@ -199,6 +202,7 @@ class ModelFamily(ABC):
             "model": self.model_name,
             "weights": self.select_checkpoint(),
             "build_model": self._build_with_head,
+            "structure": self.structure,
             "embedding_shape": self._get_shape(),
             "postprocess": self._check_shape,
             "is_normalized": self.is_normalized,

@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, ModelCard, Paper, Stream, StreamFields, TimeSteps, Window
+from ..extraction.layers.selection import ModelStructure, OutputSelection, TokenShape
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
-from ..messages import Hint, Message
+from ..messages import Message
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
 from ..weights import Weights
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
@@ -116,8 +117,8 @@ class Settings(AudioSettings):
     )
     layer: int | None = setting(
         None,
-        "With WavLM, HuBERT, wav2vec 2.0 and Whisper: the hidden layer to save; 0 is the input of the first layer.  "
-        "[default: the last layer]",
+        "The hidden layer to save, starting at 1. With WavLM, HuBERT, wav2vec 2.0 and Whisper, 0 is the input of the "
+        "first layer.  [default: the last layer]",
         metavar="N",
         bounds=Bounds(0, 1000, "no model has more layers"),
     )
@@ -162,18 +163,11 @@ class HfAudio(TransformersModel, AudioModel):
     Settings = Settings
 
     def configure(self, settings: Any) -> Any:
-        name, layer = settings.model_name, settings.layer
+        name = settings.model_name
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
         if info["type"] not in WINDOW_BUILDERS:
             raise SettingsError(unknown_name_message("audio encoder type", info["type"], WINDOW_BUILDERS))
         has_steps = "step" in info
-        if layer is not None and not has_steps:
-            raise SettingsError(
-                Message("{layer}: {} only outputs its final embedding", name, layer=layer),
-                hints=[Hint("leave {layer} out")],
-            )
-        if layer is not None and layer > info["layers"]:
-            raise SettingsError(Message("{layer}: the layers of {} are 0 to {}", name, info["layers"], layer=layer))
         if has_steps and (settings.hop_seconds is not None or settings.tail == "all"):
             raise SettingsError(
                 Message(
@@ -182,6 +176,14 @@ class HfAudio(TransformersModel, AudioModel):
                 hints=["leave them out"],
             )
         self.dimension = info["width"]
+        self.structure = ModelStructure(selects_layers=has_steps, redeclared=("layer",))
+        self._selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
+        self._layers = []
+        if has_steps:
+            self._selection = self._selection.for_time_steps(name)
+        if has_steps and self._selection.has_layers:
+            self._layers = self._selection.resolve_layers(info["layers"], first=0)
+            self.dimension = self._selection.get_shape([TokenShape((), info["width"])] * len(self._layers), name)
         self.has_text_encoder = self.is_normalized = info["type"] == "clap"
         load_extractor = partial(self.checkpoint.load_processor, "AutoFeatureExtractor")
         self.transform = build_extractor_transform(info["transform"], load_extractor)  # type: ignore[assignment]
@@ -209,7 +211,7 @@ class HfAudio(TransformersModel, AudioModel):
         return [WaveformStream(**self.get_stream_fields(), window_samples=self.get_audio_window().size)]
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        return self.load_encoder("AudioEncoder", checkpoint, layer=self.settings.layer)
+        return self.load_encoder("AudioEncoder", checkpoint, selection=self._selection, layers=self._layers)
 
 
 def _spectrogram_window(info: dict[str, Any], tail: AudioTail) -> AudioWindow:

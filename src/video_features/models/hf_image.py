@@ -11,18 +11,20 @@ from __future__ import annotations
 
 import math
 import re
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields
+from ..extraction.layers.selection import OutputSelection, TokenShape
 from ..messages import Message
 from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
-from ._patches import PatchPool, PatchSettings
+from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import FrameModel
@@ -100,6 +102,7 @@ class HfImage(TransformersModel, FrameModel):
     name = "hf_image"
     card = CARD
     weights = CHECKPOINTS
+    structure = PATCH_STRUCTURE
     Settings = Settings
 
     def configure(self, settings: Any) -> Any:
@@ -111,22 +114,16 @@ class HfImage(TransformersModel, FrameModel):
         load_processor = partial(checkpoint.load_processor, "AutoImageProcessor")
         self.transform = build_processor_transform(info["transform"], load_processor, settings)
         size = get_input_size(self.transform, info["size"])
-        shape = checkpoint.infer_output_shape(
-            [3, *size],
-            settings.layer,
-            is_embedding=self.has_text_encoder and settings.pool is None,
-            explain=partial(_explain_unsupported, name, info["class_name"]),
-        )
-        self.pool, self.grid = "embedding", (0, 0)
-        if len(shape) > 1:  # tokens (n, D)
-            self.grid, has_class_token = _infer_grid(shape[0], size, info["patch"])
-            self.pool = settings.pool or ("cls" if has_class_token else "mean")
-            if self.pool == "cls" and not has_class_token:
-                raise SettingsError(
-                    Message("{pool}: {} has no class token", name, pool="cls"), hints=["give mean or tokens"]
-                )
-        self.dimension = (*self.grid, shape[-1]) if self.pool == "tokens" else shape[-1]
-        self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.pool is None and settings.layer is None
+        selection = settings.selection
+        if not settings.reads_patches:
+            selection = OutputSelection(pool="embedding" if self.has_text_encoder else None)
+        explain = partial(_explain_unsupported, name, info["class_name"])
+        self._outputs = checkpoint.select_outputs([3, *size], selection, explain)
+        self._shapes = [_infer_token_shape(output.shape, size, info["patch"]) for output in self._outputs]
+        self.pool = selection.pool or ("cls" if self._shapes[0].has_class_token else "mean")
+        self._selection = replace(selection, pool=self.pool)
+        self.dimension = self._selection.get_shape(self._shapes, name)
+        self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.selection.is_default
         return settings
 
     def get_labels(self) -> list[str] | None:
@@ -137,7 +134,13 @@ class HfImage(TransformersModel, FrameModel):
         return {**super().get_stream_fields(), "load_text_encoder": load_text_encoder}
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        return self.load_encoder("VisualEncoder", checkpoint, pool=self.pool, layer=self.settings.layer, grid=self.grid)
+        if self.settings.selection.modules and self.info["labels"]:
+            from ._transformers.modeling_transformers import ImageClassifier, load
+
+            return ImageClassifier(load(checkpoint, self.checkpoint.folder))
+        grids = [shape.grid for shape in self._shapes]
+        options = {"selection": self._selection, "outputs": self._outputs, "grids": grids}
+        return self.load_encoder("VisualEncoder", checkpoint, **options)
 
 
 def _explain_unsupported(name: str, class_name: str, library_message: str = "") -> str:
@@ -168,14 +171,17 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     }
 
 
-def _infer_grid(tokens: int, size: tuple[int, int], patch: int | None) -> tuple[tuple[int, int], bool]:
-    """Return the patch grid (h', w') of images of `size`, and whether a class token precedes it.
+def _infer_token_shape(shape: Sequence[int], size: tuple[int, int], patch: int | None) -> TokenShape:
+    """Find the patch grid (h', w') and the class token in an `EncoderOutput` for images of `size`.
 
     `patch` is the patch size in pixels, if known. Hierarchical models merge patches, and so have fewer tokens.
     """
+    if len(shape) == 1:
+        return TokenShape((), shape[0])
+    tokens, channels = shape
     height, width = size
     if patch is not None and (height // patch) * (width // patch) <= tokens:
         grid = height // patch, width // patch
-        return grid, tokens > math.prod(grid)
+        return TokenShape(grid, channels, has_class_token=tokens > math.prod(grid))
     side = math.sqrt(height * width / tokens)
-    return (round(height / side), round(width / side)), False
+    return TokenShape((round(height / side), round(width / side)), channels)

@@ -11,7 +11,7 @@ https://github.com/huggingface/transformers.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -19,10 +19,12 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
+from ..extraction.layers.selection import OutputSelection, TokenShape
 from ..messages import Hint, Message
 from ..settings import Bounds, ClipSettings, ResizeSettings, setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
+from ._patches import PATCH_STRUCTURE
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
 from .base import ClipModel
@@ -107,6 +109,10 @@ class EncoderTraits:
     space_first: bool = False  # whether tokens are ordered (h', w', T') instead of (T', h', w')
     has_text_encoder: bool = False
 
+    @property
+    def default_pool(self) -> Literal["embedding", "mean"]:
+        return "embedding" if self.has_text_encoder else "mean"
+
 
 # By the config's `model_type`. The comments name the source of each rate.
 ENCODER_TRAITS = {
@@ -153,7 +159,7 @@ class Settings(ResizeSettings, ClipSettings):
         "or a folder. `video-features models hf_video` lists those with a known clip length and frame rate.",
         metavar="NAME|DIR",
     )
-    pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = setting(
+    pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = setting(  # type: ignore[assignment]
         None,
         "Output: the text-aligned embedding (X-CLIP, VideoPrism LVT), the mean of the tokens, the class token (cls), "
         "one embedding per time step (step), or all tokens.  [default: embedding if there is one, else mean]",
@@ -192,26 +198,22 @@ class HfVideo(TransformersModel, ClipModel):
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
+        self.structure = replace(PATCH_STRUCTURE, space_first=self.traits.space_first)
         settings = _with_defaults(settings, self.traits, info["frames"])
-        pool, frames = settings.pool, settings.stack_size
+        selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
+        if selection.modules:  # they are read from the default model
+            selection = OutputSelection(pool="step" if selection.pool == "step" else self.traits.default_pool)
+        pool, frames = selection.pool, settings.stack_size
         tubelet = info["frames_per_step"]
-        _check_pool(settings, self.traits, Window(frames, settings.step_size), tubelet)
+        _check_pool(settings.model_name, selection, self.traits, Window(frames, settings.step_size), tubelet)
         load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
         self.transform = build_processor_transform(info["transform"], load_processor, settings)
         size = get_input_size(self.transform, info["size"])
         explain = partial(_explain_unsupported, frames, info["frames"])
-        shape = checkpoint.infer_output_shape(
-            [3, frames, *size], settings.layer, is_embedding=pool == "embedding", explain=explain
-        )
-        self.grid, has_class_token = (0, 0, 0), False
-        if pool != "embedding":
-            self.grid, has_class_token = _infer_grid(shape[0], max(1, frames // tubelet), size)
-        if pool == "cls" and not has_class_token:
-            raise SettingsError(
-                Message("{pool}: {} has no class token", checkpoint.name, pool="cls"),
-                hints=["give mean, step or tokens"],
-            )
-        self.dimension = (*self.grid, shape[-1]) if pool == "tokens" else shape[-1]
+        self._selection = selection
+        self._outputs = checkpoint.select_outputs([3, frames, *size], selection, explain)
+        self._shapes = [_infer_token_shape(output.shape, max(1, frames // tubelet), size) for output in self._outputs]
+        self.dimension = selection.get_shape(self._shapes, checkpoint.name)
         self.has_text_encoder = self.traits.has_text_encoder
         self.is_normalized = pool == "embedding" and info["is_normalized"]
         return settings
@@ -232,7 +234,8 @@ class HfVideo(TransformersModel, ClipModel):
         return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        options = {"pool": self.settings.pool, "layer": self.settings.layer, "grid": self.grid}
+        grids = [shape.grid for shape in self._shapes]
+        options = {"selection": self._selection, "outputs": self._outputs, "grids": grids}
         return self.load_encoder("VisualEncoder", checkpoint, space_first=self.traits.space_first, **options)
 
 
@@ -249,24 +252,22 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
         if traits.fps is None:
             raise SettingsError(f"the frame rate for {name} is not known", hints=[Hint("give {extraction_fps}")])
         fps = traits.fps(max(2, size))  # TimeSformer's rate would be 0 for a single frame
-    pool = settings.pool or ("embedding" if traits.has_text_encoder else "mean")
+    pool = settings.pool or ("mean" if OutputSelection.from_settings(settings).modules else traits.default_pool)
     return replace(settings, pool=pool, stack_size=size, step_size=settings.step_size or size, extraction_fps=fps)
 
 
-def _check_pool(settings: Settings, traits: EncoderTraits, window: Window, tubelet: int) -> None:
+def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, window: Window, tubelet: int) -> None:
     """Raise SettingsError if the encoder does not support the pooling. `tubelet` is the frames per time step."""
-    name, pool = settings.model_name, settings.pool
+    pool = selection.pool
     if (pool == "embedding") != traits.has_text_encoder:
         others = "embedding" if traits.has_text_encoder else "mean, step or tokens"
         raise SettingsError(
             Message("{pool}: {} has no such output", name, pool=pool),
             hints=[Hint("give {}, or leave {pool} out", others)],
         )
-    if pool == "embedding" and settings.layer is not None:
-        raise SettingsError(
-            Message("{layer}: {} only outputs its final embedding", name, layer=settings.layer),
-            hints=[Hint("leave {layer} out")],
-        )
+    if pool == "embedding" and selection.has_layers:
+        cause = Message("{}: {} only outputs its final embedding", selection.setting, name)
+        raise SettingsError(cause, hints=[Hint("select submodules with {modules}")])
     clips_overlap = window.step < window.size
     if pool == "step" and (window.size % tubelet or (clips_overlap and window.step % tubelet)):
         raise SettingsError(
@@ -300,9 +301,12 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     }
 
 
-def _infer_grid(tokens: int, steps: int, size: tuple[int, int]) -> tuple[tuple[int, int, int], bool]:
-    """Return the token grid (T', h', w') for frames of `size`, and whether there is also a class token."""
+def _infer_token_shape(shape: Sequence[int], steps: int, size: tuple[int, int]) -> TokenShape:
+    """Find the token grid (T', h', w') and the class token in an `EncoderOutput` for frames of `size`."""
+    if len(shape) == 1:
+        return TokenShape((), shape[0])
+    tokens, channels = shape
     height, width = size
     patch = math.sqrt(height * width / (tokens // steps))
     has_class_token = tokens % steps == 1
-    return (steps, round(height / patch), round(width / patch)), has_class_token
+    return TokenShape((steps, round(height / patch), round(width / patch)), channels, has_class_token)

@@ -17,6 +17,7 @@ from .._utils.logs import log_and_ignore
 from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
 from ..extraction.extractor import Extractor, Loader
+from ..extraction.layers.selected_streams import select_outputs
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, join_messages
@@ -56,7 +57,7 @@ def build_extractors(
     for name, settings in requested.items():
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
-            built[name] = registry.family(feature).build(settings, predict=predict)
+            built[name] = select_outputs(registry.family(feature).build(settings, predict=predict))
 
     @cache  # a segmenter is the same object for the run and for all extractors that use it
     def complete(name: str) -> Extractor:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..extraction import ModelCard, Paper, from_pil
+from ..extraction.layers.selection import ModelStructure
 from ..settings import FrameSettings, ResizeSettings, setting
 from ..weights import Weights, disk_cached, sha256_prefix_from_url
 from ._library_transforms import build_image_transform, describe_transform
@@ -36,6 +37,7 @@ NAMES = ["resnet18", "resnet34", "resnet50", "resnet101", "resnet152"]
 
 class ResNet(FrameModel):
     name = "resnet"
+    structure = ModelStructure(feature_maps="layer4")
     card = ModelCard(
         embedding="One frame: the pooled features before the classifier.",
         papers=(PAPER,),

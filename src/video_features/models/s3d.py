@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import SettingsError
 from ..extraction import ImageTransform, ModelCard, Paper
+from ..extraction.layers.selection import ModelStructure
 from ..messages import Message
 from ..settings import ClipSettings, ResizeSettings, setting
 from ..weights import REFERENCE_WEIGHTS_URL, Weights
@@ -41,6 +42,12 @@ MIN_FRAMES, MIN_CROP = 13, 209
 LAYERS = {"0": "conv", "1": "bn", "0.0": "conv_s", "0.1": "bn_s", "1.0": "conv_t", "1.1": "bn_t"}
 
 
+def to_kylemin_module(name: str) -> str:
+    """Map torchvision's name of a block or a branch to the authors'."""
+    is_block = re.fullmatch(r"features(\.\d+(\.branch\d)?)?", name)
+    return name.replace("features", "base") if is_block else name
+
+
 class S3DTransform(ImageTransform):
     """Resizes the shorter side as the reference tool does, which passes PyTorch a scale factor instead of a size."""
 
@@ -61,6 +68,7 @@ class S3DTransform(ImageTransform):
 
 class S3D(ClipModel):
     name = "s3d"
+    structure = ModelStructure(published_name=to_kylemin_module)
     dimension = 1024
     transform = S3DTransform(resize=(224,), interpolation="", crop=(224, 224))
     weights = Weights(

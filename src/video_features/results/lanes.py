@@ -139,10 +139,13 @@ class LaneBuilder:
         times = [(sentence.start_seconds, sentence.end_seconds) for sentence in split_sentences(self._features)]
         return self._build_segment_lane("sentences", np.array(times))
 
+    def _is_flow(self, values: Floats) -> bool:
+        return is_flow(values.shape, self._features.record.get("settings"))
+
     def _iter_window_lanes(self, first: int, stop: int) -> Iterator[Lane]:
         """Yield a lane of the windows if they overlap or leave gaps."""
         starts, ends = self._features.start_seconds, self._features.end_seconds
-        if any(is_flow(values.shape) for values in self._features.values.values()):  # frame pairs always overlap
+        if any(self._is_flow(values) for values in self._features.values.values()):  # frame pairs always overlap
             return
         if self._segments and len(starts) == len(self._segments):  # the lane of segments already shows the steps
             return
@@ -152,7 +155,7 @@ class LaneBuilder:
 
     def _iter_value_lanes(self, bounds: Indices, palettes: dict[str, Palette]) -> Iterator[Lane]:
         for key, values in self._features.values.items():
-            if not is_flow(values.shape):
+            if not self._is_flow(values):
                 if key not in palettes:
                     sample = self._get_unit_vectors(key, sample_evenly(len(values), PALETTE_SAMPLE_SIZE))
                     palettes[key] = Palette(sample, compute_principal_axes(sample, 3))
@@ -165,7 +168,7 @@ class LaneBuilder:
         values = self._features.values[key]
         edges = self._edges[bounds]
         is_exact = bool(np.diff(bounds).max() == 1)
-        if is_flow(values.shape):
+        if self._is_flow(values):
             motion = _mean_flow_magnitude(values, _get_middle_steps(bounds))
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
         elif key in self._measurements:

@@ -45,9 +45,10 @@ class FeaturesLike(Protocol):
     def texts(self) -> Sequence[str] | None: ...
 
 
-def is_flow(shape: Sequence[int]) -> bool:
-    """Return whether a shape is that of optical flow, (N, 2, H, W)."""
-    return len(shape) == 4 and shape[1] == 2
+def is_flow(shape: Sequence[int], settings: Mapping[str, Any] | None = None) -> bool:
+    """Return whether an array is optical flow, (N, 2, H, W). Only the settings tell it from a 2 × 2 grid of tokens."""
+    has_tokens = settings is not None and (settings.get("pool") == "tokens" or settings.get("layers"))
+    return len(shape) == 4 and shape[1] == 2 and not has_tokens
 
 
 def get_measurement(key: str, shape: Sequence[int]) -> str | None:
@@ -56,10 +57,14 @@ def get_measurement(key: str, shape: Sequence[int]) -> str | None:
     return key if tuple(shape[1:]) == (width,) else None
 
 
-def has_vector_shapes(shapes: Mapping[str, Sequence[int]]) -> bool:
+def has_vector_shapes(shapes: Mapping[str, Sequence[int]], settings: Mapping[str, Any] | None = None) -> bool:
     """Return whether the arrays are non-empty embeddings, as opposed to optical flow or `NON_EMBEDDING_FEATURES`."""
     is_measurement = SHOTS in shapes or any(map(get_measurement, shapes, shapes.values()))
-    return bool(shapes) and not is_measurement and all(shape[0] and not is_flow(shape) for shape in shapes.values())
+    return (
+        bool(shapes)
+        and not is_measurement
+        and all(shape[0] and not is_flow(shape, settings) for shape in shapes.values())
+    )
 
 
 def get_vector_dim(shape: Sequence[int]) -> int:
@@ -67,7 +72,7 @@ def get_vector_dim(shape: Sequence[int]) -> int:
 
 
 def to_vectors(features: FeaturesLike, key: str, steps: npt.NDArray[np.intp] | slice = slice(None)) -> Vectors:
-    """Return time steps as dequantized float32 (n, D). Tokens or patches, (N, …, D), are mean-pooled."""
+    """Return time steps as dequantized float32 (n, D). Tokens, crops or layers, (N, …, D), are mean-pooled."""
     array = features.values.view(key) if isinstance(features.values, LazyArrays) else features.values[key]
     values = np.asarray(array[steps], np.float32)
     if values.ndim > 2:

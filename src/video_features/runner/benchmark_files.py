@@ -59,7 +59,7 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
             )
     crops = {}  # by feature and stream
     for extractor in extractors:
-        crops[extractor.feature] = {stream.key: stream.crops for stream in extractor.streams}
+        crops[extractor.feature] = {stream.key: stream.crops for stream in extractor.list_outputs()}
     recipe.check(crops)
     if isinstance(run.output_path, str):
         log.warning(

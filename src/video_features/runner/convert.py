@@ -143,7 +143,10 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
             return Outcome(location, output.feature, "skipped", reason, action.output.features, action.output.files)
         features = output.load(verify=True)  # the copy's checksum must not vouch for damaged data
         if isinstance(sink, DatasetSink):
-            step_shapes = [None if is_flow(shape) else shape[1:] for shape in features.shapes.values()]
+            step_shapes = [
+                None if is_flow(shape, metadata.provenance.settings) else shape[1:]
+                for shape in features.shapes.values()
+            ]
             sink.check_compatible(metadata.provenance, step_shapes, ExtraFiles(), has_texts=features.texts is not None)
         copy = write_copy(sink, output.name, features, metadata)
         return Outcome(location, output.feature, "done", "", copy.features, copy.files)

@@ -297,7 +297,7 @@ def _plan_source(
                 steps = sum(1 for segment_steps in steps_per_segment if segment_steps)
             else:
                 steps = sum(steps_per_segment)
-            plan.shapes[name] = {stream.key: (steps, *_step_shape(stream, size)) for stream in extractor.streams}
+            plan.shapes[name] = {stream.key: (steps, *_step_shape(stream, size)) for stream in extractor.list_outputs()}
         except NotApplicableError as error:
             plan.not_applicable[name] = failure_reason(error, location)
         except MediaError as error:

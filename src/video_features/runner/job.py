@@ -413,7 +413,7 @@ def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) ->
 def _check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
     """Fail before any download if the dataset format cannot hold an extractor's outputs."""
     # A callable shape depends on the size of the frames.
-    shapes = [None if callable(stream.output_shape) else stream.output_shape for stream in extractor.streams]
+    shapes = [None if callable(stream.output_shape) else stream.output_shape for stream in extractor.list_outputs()]
     sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
 
 

@@ -14,7 +14,7 @@ from ..models.registry import family, names
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
-from ..settings.feature_settings import keep_given_settings
+from ..settings.feature_settings import OUTPUT_SETTINGS, is_output_setting, keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.visual_settings import has_clip_total
@@ -212,6 +212,8 @@ def _split_settings(
         owners = [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
         if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
             owners = [feature for feature in owners if not has_clip_total(classes[feature])] or owners
+        if name in OUTPUT_SETTINGS:  # in `dinov2,r21d --pool cls`, only the family that declares it is meant
+            owners = [feature for feature in owners if not is_output_setting(classes[feature], name)] or owners
         if 0 < len(owners) < len(classes):
             log.info("%s (%s) applies only to %s", name, preferred_option(name), " and ".join(owners))
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed

@@ -343,7 +343,7 @@ class VideoInProgress:
 
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""
-        values = {stream.key: stream.make_empty_values() for stream in extractor.streams}
+        values = {stream.key: stream.make_empty_values() for stream in extractor.list_outputs()}
         name = extractor.name
         shapes = {key: list(array.shape) for key, array in values.items()}
         metadata = {**self._decider.provenance[name].as_json(), "shapes": shapes}

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, Literal, cast, get_args
+from typing import Any, ClassVar, Literal, NewType, cast, get_args
 
 from .._compat.decorators import legacy_keywords
 from ..errors import SettingsError, short_repr
@@ -21,6 +21,11 @@ from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
 DEFAULT_METAVAR = "VALUE"
+OUTPUT_SETTINGS = ("pool", "layer", "layers", "modules", "token_grid")
+
+# Users may write both with commas and without brackets.
+LayerNumbers = NewType("LayerNumbers", tuple[int, ...])
+ModuleNames = NewType("ModuleNames", tuple[str, ...])
 
 
 @legacy_keywords({"changes_network": "changes_model", "names_network": "names_model"})
@@ -201,7 +206,58 @@ def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, st
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class AudioSettings(FeatureSettings):
+class OutputSettings(FeatureSettings):
+    """Selects which output of the model is saved. The settings of frame, clip and audio features include these."""
+
+    pool: Literal["mean", "cls", "tokens"] | None = setting(
+        None,
+        "Output of the selected layers or modules, or else of the last feature map: the mean over its positions, the "
+        "class token (cls), or all of it with channels last (tokens).  [default: the model's embedding; for layers "
+        "and modules, mean]",
+        is_recorded_by_default=False,
+    )
+    layer: int | None = setting(
+        None, "For a transformer: the layer to save, starting at 1.", metavar="N", is_recorded_by_default=False
+    )
+    layers: LayerNumbers | Literal["all"] | None = setting(
+        None,
+        "For a transformer: several layers from one forward pass, such as 4,8,12 or all, as one array (N, layers, …).",
+        metavar="N,N…|all",
+        is_recorded_by_default=False,
+    )
+    modules: ModuleNames | None = setting(
+        None,
+        "Save the outputs of these submodules, such as layer3,layer4, each under its name. A wrong name lists the "
+        "candidates.",
+        metavar="NAME,NAME…",
+        is_recorded_by_default=False,
+    )
+    token_grid: int | None = setting(
+        None,
+        Message("With {pool}: average the tokens to a grid of N × N, like adaptive_avg_pool2d.", pool="tokens"),
+        metavar="N",
+        is_recorded_by_default=False,
+    )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class FixedOutputSettings:
+    """As the first base class, removes `OutputSettings`. In a run with several features, they apply to the others."""
+
+    pool: ClassVar[Any] = None
+    layer: ClassVar[Any] = None
+    layers: ClassVar[Any] = None
+    modules: ClassVar[Any] = None
+    token_grid: ClassVar[Any] = None
+
+
+def is_output_setting(settings: Any, name: str) -> bool:
+    """Return whether a settings object or class inherits this one of `OUTPUT_SETTINGS`, without redeclaring it."""
+    return settings.__dataclass_fields__.get(name) is OutputSettings.__dataclass_fields__[name]
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class AudioSettings(OutputSettings):
     """Settings of audio features.
 
     Attributes:

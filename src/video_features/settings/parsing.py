@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
+from .feature_settings import OUTPUT_SETTINGS, LayerNumbers, ModuleNames
 from .validation import literal_values, union_members, unknown_name_message
 from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
 from .yaml_values import QuotedString, RawMapping
@@ -179,10 +180,25 @@ def parse_list(text: str) -> list[Any]:
     return items
 
 
-def _to_numbers(convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
+def _to_words(value: Any) -> tuple[str, ...]:
+    """Parse a list whose items have no commas, so that "4,8,12" and a single number are lists too."""
+    if not isinstance(value, Iterable):
+        value = [value]
     if isinstance(value, str) and not value.lstrip().startswith("["):
+        value = value.split(",")
+    words = tuple(word.strip() for word in _to_strings(value))
+    if not all(words):
         raise ValueError
-    return tuple(map(convert, _to_strings(value)))
+    return words
+
+
+def _to_numbers(convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
+    return tuple(map(convert, _to_words(value)))
+
+
+def _to_layers(value: Any) -> tuple[int, ...] | str:
+    words = _to_words(value)
+    return "all" if words == ("all",) else tuple(map(_to_int, words))
 
 
 def _to_path(value: Any) -> Path:
@@ -203,6 +219,8 @@ def _path_text(value: Any) -> str:
 _CONVERTERS: dict[Any, Any] = {
     Location: _to_location,
     ByteSize: _to_bytes,
+    LayerNumbers: _to_layers,
+    ModuleNames: _to_words,
     int: _to_int,
     float: _to_float,
     bool: _to_bool,
@@ -216,6 +234,8 @@ STRING_TYPES = (Location, str, Path, tuple[str, ...])
 _DESCRIPTIONS: dict[Any, str] = {
     Location: "a folder or a URL",
     ByteSize: "a number of bytes, such as 4GB or 500MB",
+    LayerNumbers: "layer numbers, such as 4,8,12, or all",
+    ModuleNames: "names of submodules, such as layer3,layer4",
     int: "a whole number",
     float: "a number",
     bool: "true or false",
@@ -289,6 +309,9 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
         if name not in names:
             if name in FRAME_SKIPPING_SETTINGS:
                 raise SettingsError(explain_per_frame_setting(name, owner))
+            if name in OUTPUT_SETTINGS:
+                cause = Message("{} applies only to models that compute embeddings, not to {}", Setting(name), owner)
+                raise SettingsError(cause, hints=["remove it"])
             see = f"video-features config {owner}"
             raise SettingsError(unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see))
         field, _, part = name.partition(".")

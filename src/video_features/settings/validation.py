@@ -24,7 +24,7 @@ from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting, to_message
 
 # A plug-in that redeclares one of these as `str` has choices of its own, or means something else by the name.
-REDEFINABLE_SETTINGS = ("per", "tail", "tone_map")
+REDEFINABLE_SETTINGS = ("per", "pool", "tail", "tone_map")
 MAX_LISTED_NAMES = 12
 MIN_SIMILARITY = 0.75  # two swapped letters in a word of four
 MIN_SHORT_SIMILARITY = 0.66  # one wrong letter in a word of three

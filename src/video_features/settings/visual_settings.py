@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
-from .feature_settings import FeatureSettings, check_stream_selector, processing_setting, setting
+from .feature_settings import FeatureSettings, OutputSettings, check_stream_selector, processing_setting, setting
 from .validation import EXTRACTION_TOTAL_BOUNDS, FPS_BOUNDS, STACK_SIZE_BOUNDS, STEP_SIZE_BOUNDS, Bounds, check_tail
 
 RENDERING_SETTINGS = ("tone_map", "bit_depth", "background", "container_crop")
@@ -216,7 +216,7 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class FrameSettings(VisualSettings):
+class FrameSettings(VisualSettings, OutputSettings):
     """Settings of per-frame features and optical flow."""
 
     extraction_total: int | None = setting(
@@ -332,7 +332,7 @@ def _is_frame_setting(settings: FeatureSettings, name: str) -> bool:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class ClipSettings(VisualSettings):
+class ClipSettings(VisualSettings, OutputSettings):
     """Settings of clip features. Families redeclare `stack_size` and `step_size` with their own defaults."""
 
     stack_size: int | None = setting(

@@ -172,7 +172,7 @@ class ViewerApi:
         item = self.catalog.get_features(feature_id)
         features = item.features
         for values in features.values.values():
-            if is_flow(values.shape) and len(values):
+            if is_flow(values.shape, features.record.get("settings")) and len(values):
                 midpoints = (features.start_seconds + features.end_seconds) / 2
                 return np.asarray(values[int(np.abs(midpoints - seconds).argmin())])
         raise OutputError(f"{item.title} has no optical flow")

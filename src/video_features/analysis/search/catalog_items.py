@@ -17,6 +17,7 @@ from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
+from ...settings.feature_settings import OUTPUT_SETTINGS
 from ...storage.atomic_write import short_hash
 from ...storage.locations import is_remote
 
@@ -38,10 +39,10 @@ class EmbeddingSpace:
     def from_metadata(cls, metadata: OutputMetadata) -> EmbeddingSpace:
         provenance = metadata.provenance
         shapes = list(metadata.shapes.values())
-        settings = [provenance.settings.get(name) for name in ("model_name", "pool", "layer")]
+        settings = [provenance.settings.get(name) for name in ("model_name", *OUTPUT_SETTINGS)]
         hashes = {key: weights.sha256 for key, weights in provenance.weights.items()}
         key = json.dumps([provenance.feature, settings, hashes, [shape[1:] for shape in shapes]], sort_keys=True)
-        return cls(key, get_vector_dim(shapes[0]), has_vector_shapes(metadata.shapes))
+        return cls(key, get_vector_dim(shapes[0]), has_vector_shapes(metadata.shapes, provenance.settings))
 
 
 @dataclass(eq=False)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
@@ -11,12 +12,14 @@ from zipfile import BadZipFile, ZipFile
 import numpy as np
 
 from ...errors import SettingsError
-from ...extraction import Extractor, Stream
-from ...extraction.zero_shot import Calibration
+from ...extraction import Extractor, Stream, normalize_embeddings
+from ...extraction.zero_shot import Calibration, to_unit_length
 from ...results.vectors import Vectors
 from ...storage import Storage
 from ...storage.text_files import read_text_file
 from ...storage.write_guard import GuardedFolder, LazyInputs, PathLike, WriteGuard
+
+log = logging.getLogger(__name__)
 
 TEXT_BATCH_SIZE = 256
 
@@ -38,9 +41,30 @@ class TextEmbedder:
     def __call__(self, texts: Sequence[str]) -> Vectors:
         return np.asarray(self._stream.postprocess(self._encode(texts), ()), np.float32)
 
+    def embed_tokens(self, texts: Sequence[str]) -> list[Vectors]:
+        """Return the last hidden state of each text, (tokens, width). The setting `normalize` applies to each token."""
+        _check_has_tokens(self._stream, self._encode)
+        warning = self.describe_truncation(texts)
+        if warning:
+            log.warning(warning)
+        states: list[Vectors] = self._encode.tokens(texts)
+        return list(map(to_unit_length, states)) if self._stream.postprocess is normalize_embeddings else states
+
     def describe_truncation(self, texts: Sequence[str]) -> str | None:
         """Return the warning that a call logs if texts are too long. A plug-in's encoder may not detect that."""
         return self._encode.describe_truncation(texts) if hasattr(self._encode, "describe_truncation") else None
+
+
+def save_text_embeddings(embeddings: Vectors | list[Vectors], path: PathLike, guard: WriteGuard) -> None:
+    """Save embeddings as .npy. The tokens of each text are an array of a .npz file, or else padded with zeros."""
+    with guard.write(path) as temporary, temporary.open("xb") as file:
+        if not isinstance(embeddings, list):
+            np.save(file, embeddings)
+        elif str(path).lower().endswith(".npz"):
+            np.savez(file, *embeddings)
+        else:
+            length = max(map(len, embeddings))
+            np.save(file, np.stack([np.pad(tokens, [(0, length - len(tokens)), (0, 0)]) for tokens in embeddings]))
 
 
 def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
@@ -59,8 +83,7 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
     target = GuardedFolder(folder, "embed-text", WriteGuard(file, checkpoint_inputs(extractor)), _is_query_file)
     target.check(*(f"qid{qid}.npz" for qid in queries))
     stream, encode = _load_text_tower(extractor)
-    if not hasattr(encode, "tokens"):
-        raise SettingsError(f"{stream.model} has no per-token text features; use clip")
+    _check_has_tokens(stream, encode)
     for start in range(0, len(queries), TEXT_BATCH_SIZE):
         qids = list(queries)[start : start + TEXT_BATCH_SIZE]
         texts = [queries[qid] for qid in qids]
@@ -73,6 +96,11 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
 def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
     """Return the input of a `WriteGuard` for the checkpoints of a model."""
     return LazyInputs(lambda: [extractor.get_runner(stream).local_weights.path for stream in extractor.streams])
+
+
+def _check_has_tokens(stream: Stream, encode: Any) -> None:
+    if not hasattr(encode, "tokens"):
+        raise SettingsError(f"{stream.model} has no per-token text features; use clip")
 
 
 def _is_query_file(storage: Storage, name: str) -> bool:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 
 from ...errors import SettingsError
+from ...extraction.layers.selection import ModelStructure, OutputSelection, TokenShape
 from ...messages import Message
 from ...settings import Bounds, FrameSettings, ResizeSettings, setting
 
 PatchPool = Literal["mean", "cls", "tokens"]
+PATCH_STRUCTURE = ModelStructure(selects_layers=True, redeclared=("pool", "layer"))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -28,11 +31,30 @@ class PatchSettings(ResizeSettings, FrameSettings):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if self.layer is not None and self.pool is None:
-            raise SettingsError(Message("{layer} needs a {pool}: mean, cls, tokens", layer=self.layer))
-        if self.crop_size is not None and self.pool == "tokens":
+        if self.selection.has_layers and self.pool is None:
+            raise SettingsError(Message("{} needs a {pool}: mean, cls, tokens", self.selection.setting))
+        has_full_grid = self.reads_patches and self.pool == "tokens" and self.selection.token_grid is None
+        if self.crop_size is not None and has_full_grid:
             raise SettingsError(
                 Message(
                     "{crop_size}: {pool} needs the model's training resolution", crop_size=self.crop_size, pool="tokens"
                 )
             )
+
+    @property
+    def selection(self) -> OutputSelection:
+        return OutputSelection.from_settings(self, redeclared=PATCH_STRUCTURE.redeclared)
+
+    @property
+    def reads_patches(self) -> bool:
+        """Whether the library's own method supplies the tokens. Those of `modules` come from the default model."""
+        return self.pool is not None and not self.selection.modules
+
+
+def select_patch_layers(
+    shapes: Sequence[dict[str, Any]], selection: OutputSelection, name: str
+) -> tuple[list[int] | None, tuple[int, ...]]:
+    """Return the selected layers or None for the final output, and a frame's shape. See `inspect_patches`."""
+    layers = selection.resolve_layers(len(shapes)) if selection.has_layers else None
+    selected = shapes if layers is None else [shapes[layer - 1] for layer in layers]
+    return layers, selection.get_shape([TokenShape(**shape) for shape in selected], name)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from ...errors import missing_extra_message, short_repr
+from ...errors import SettingsError, missing_extra_message, short_repr
 from ...extraction.zero_shot import Calibration, ZeroShotHead, load_or_compute
 from ...outputs.provenance import get_library_versions
 from ...runtimes.base import Array, ModelSpec, Placement, building_models, import_torch
@@ -73,6 +73,29 @@ class TextEncoder:
     def embed(self, texts: Sequence[str]) -> Array:
         """Like a call, but leave it to the caller to report `describe_truncation`."""
         return np.concatenate([embeddings for _, embeddings, _ in self.run_batches(texts)])
+
+    def tokens(self, texts: Sequence[str]) -> list[Array]:
+        """Return the last hidden state of each text, float32 (tokens, width), with its markers but without padding."""
+        padded: list[Array] = []
+        for _, _, features in self.run_batches(texts):
+            if features is None:
+                raise SettingsError(f"{self.name} does not expose token features", hints=["use clip or siglip"])
+            padded.extend(features)
+        return [features[self._find_text_positions(text)] for text, features in zip(texts, padded, strict=True)]
+
+    def _find_text_positions(self, text: str) -> Array:
+        """Return the positions of the tokens that are not padding."""
+        ids, *masks = self._tokenizer.tokenize(text)
+        if masks:
+            return np.flatnonzero(masks[0])
+        (empty,) = self._tokenizer.tokenize("")
+        pad_id = empty[-1]
+        length = len(ids)
+        while length > 0 and ids[length - 1] == pad_id:
+            length -= 1
+        if set(empty) == {pad_id}:  # SigLIP pads with its end-of-text token, so the first one belongs to the text
+            length += 1
+        return np.arange(min(length, len(ids)))
 
     def describe_truncation(self, texts: Sequence[str]) -> str | None:
         """Return a warning if any of the texts has more tokens than the model reads."""

@@ -36,24 +36,25 @@ def load(
     model = build_without_init(_to_factory(architecture))
     variants = ModelVariants("model_name", {name: _to_factory(other) for name, other in (others or {}).items()})
     load_state_dict_strict(model, read_checkpoint(path), path, published_name=published_name, others=variants)
-    backbone, classifier = _split_off_classifier(model)
+    name, classifier = _split_off_classifier(model)
     is_convolutional = any(isinstance(module, nn.Conv3d) for module in classifier.modules())
-    return WithHead(backbone, PointwiseHead(classifier) if is_convolutional else classifier)
+    return WithHead(model, PointwiseHead(classifier) if is_convolutional else classifier, head_name=name)
 
 
 def _to_factory(architecture: str | ModelFactory) -> ModelFactory:
     return partial(get_model, architecture, weights=None) if isinstance(architecture, str) else architecture
 
 
-def _split_off_classifier(model: Any) -> tuple[nn.Module, nn.Module]:
-    """Replace the model's last module with an identity, and return the model and that module."""
+def _split_off_classifier(model: Any) -> tuple[str, nn.Module]:
+    """Replace the model's last module with an identity, and return its name and that module."""
     name, classifier = list(model.named_children())[-1]
     setattr(model, name, nn.Identity())
-    return model, classifier
+    return name, classifier
 
 
 def infer_torchvision_output_shape(name: str, input_shape: tuple[int, ...]) -> tuple[int, ...]:
     """Return the feature shape for one input, using the meta device. Raises RuntimeError for an unsupported shape."""
     with torch.device("meta"), torch.inference_mode():
-        backbone, _ = _split_off_classifier(get_model(name, weights=None).eval())
+        backbone = get_model(name, weights=None).eval()
+        _split_off_classifier(backbone)
         return tuple(backbone(torch.empty(1, *input_shape)).shape[1:])

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import StreamFields, identity, normalize_embeddings
+from ...extraction.layers.selection import OutputSelection
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...weights import Weights, disk_cached, select_weights
@@ -24,6 +25,7 @@ from ...weights.resolve import fetch_command, resolve_weights
 from ...weights.shards import checkpoint_names
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import ModelFamily
+from . import EncoderOutput
 
 if TYPE_CHECKING:
     from torch import nn
@@ -230,19 +232,28 @@ class TransformersCheckpoint:
                 return load_component(class_name, self.folder)
         return load_component(class_names[-1], self.folder)
 
-    def infer_output_shape(
-        self, input_shape: Sequence[int], layer: int | None, *, is_embedding: bool, explain: Callable[[str], str]
-    ) -> tuple[int, ...]:
-        """Return the shape of the embedding (D,) or tokens (n, D) of an image (3, h, w) or a clip (3, T, h, w).
+    def select_outputs(
+        self, input_shape: Sequence[int], selection: OutputSelection, explain: Callable[[str], str]
+    ) -> list[EncoderOutput]:
+        """Describe the selected layers, or else the final output, for an image (3, h, w) or a clip (3, T, h, w).
 
         If the model rejects the input, `explain` turns the library's message into that of the SettingsError.
         """
+        kind = "embedding" if selection.pool == "embedding" else "tokens"
         try:
-            return tuple(self.inspect(_infer_output_shape, list(input_shape), layer, is_embedding))
-        except SettingsError:  # an invalid layer
+            found = self.inspect(_inspect_encoder, list(input_shape), "layers" if selection.has_layers else kind)
+        except SettingsError:  # a ValueError that needs no explanation
             raise
         except (RuntimeError, ValueError, TypeError, AttributeError) as error:
             raise SettingsError(explain(one_line_message(error))) from error
+        outputs = [EncoderOutput(*fields) for fields in found]
+        if selection.has_layers:
+            outputs = [outputs[layer - 1] for layer in selection.resolve_layers(len(outputs))]
+        for output in outputs:
+            if output.splits_clip:
+                cause = Message("{}: layer {} processes single frames, not clips", selection.setting, output.layer)
+                raise SettingsError(cause, hints=[Hint("select submodules with {modules}")])
+        return outputs
 
     def wrap_text_tower(self, load_tower: Callable[..., TextTower], path: Path, *options: str) -> TextEncoder:
         """Return the encoder that runs `load_tower(path, folder, *options)`, fetching the tokenizer if needed."""
@@ -297,7 +308,7 @@ def _load_text_tower(path: Path, folder: Path) -> TextTower:
     return TransformersTextTower(path, folder)
 
 
-def _infer_output_shape(checkpoint: TransformersCheckpoint, *arguments: Any) -> list[int]:
-    from .modeling_transformers import infer_encoder_output_shape
+def _inspect_encoder(checkpoint: TransformersCheckpoint, *arguments: Any) -> list[EncoderOutput]:
+    from .modeling_transformers import inspect_encoder
 
-    return list(infer_encoder_output_shape(checkpoint.folder, *arguments))
+    return inspect_encoder(checkpoint.folder, *arguments)

@@ -10,6 +10,7 @@ import math
 import re
 import threading
 import warnings
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
@@ -25,11 +26,13 @@ from transformers.utils import logging as library_logging
 from ..._utils.log_once import only_errors_logged
 from ..._utils.process import on_fork
 from ...errors import SettingsError, WeightsError, one_line_message
+from ...extraction.layers.pooling import LayerTokens, capture_outputs, get_first_tensor, pool_layers, unflatten_patches
+from ...extraction.layers.selection import OutputSelection
 from ...extraction.zero_shot import Calibration
-from ...messages import Hint, Message
 from ...weights import read_checkpoint
 from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_transformers_tokenizer
 from .._text.text_tower import TextTower
+from . import EncoderOutput
 
 _loading_lock = threading.RLock()  # loading triggers lazy imports, and we change the library's logging meanwhile
 MAX_LISTED_TENSORS = 3  # in an error message
@@ -117,10 +120,8 @@ def get_model_class(config: Any) -> Any:
     return getattr(transformers, name, None) or transformers.AutoModel._model_mapping[type(config)]
 
 
-def infer_encoder_output_shape(
-    folder: Path, input_shape: Sequence[int], layer: int | None, is_embedding: bool
-) -> tuple[int, ...]:
-    """Run the model on the meta device, and return the shape of one input's embedding (D,) or tokens (n, D)."""
+def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> list[EncoderOutput]:
+    """Run the model on the meta device, and describe its "embedding", its final "tokens", or each of its "layers"."""
     config = load_component("AutoConfig", folder)
     with _loading_lock, torch.inference_mode():
         with torch.device("meta"):
@@ -128,8 +129,24 @@ def infer_encoder_output_shape(
         # Meta must not be the default device here. The library memoizes some tensors, such as BEiT's position indices,
         # and meta tensors in that cache would silently corrupt the real model's output.
         pixels = torch.empty(1, *input_shape, device="meta")
-        output = _compute_embeddings(model, pixels) if is_embedding else _compute_tokens(model, pixels, layer)
-    return tuple(output.shape[1:])
+        if output == "layers":
+            return _inspect_layers(model, pixels)
+        tensor = _compute_embeddings(model, pixels) if output == "embedding" else _compute_tokens(model, pixels)
+    return [EncoderOutput(tensor.shape[1:])]
+
+
+def _inspect_layers(model: Any, pixels: Tensor) -> list[EncoderOutput]:
+    """Describe the hidden states, and find the submodule that returns each one."""
+    returned: dict[nn.Module, list[Tensor | None]] = defaultdict(list)
+    names = {module: name for name, module in model.named_modules()}
+    for module in names:
+        module.register_forward_hook(lambda module, inputs, output: returned[module].append(get_first_tensor(output)))
+    states = _run_encoder(model, pixels, output_hidden_states=True).hidden_states or ()
+    layers = []
+    for layer, state in enumerate(states[1:], start=1):  # the first state is the input of the first layer
+        sources = (names[module] for module, outputs in returned.items() if len(outputs) == 1 and outputs[0] is state)
+        layers.append(EncoderOutput(_flatten_maps(state).shape[1:], layer, next(sources, None), len(state) > 1))
+    return layers
 
 
 class VisualEncoder(nn.Module):
@@ -137,9 +154,9 @@ class VisualEncoder(nn.Module):
 
     Args:
         model: The transformers model.
-        pool: "embedding", "mean" or "cls" (B, D); "step" (B, T', D); or "tokens" (B, *grid, D).
-        layer: The layer to take tokens from, starting at 1. None for the encoder's final output.
-        grid: The token grid: (h', w') for images, (T', h', w') for clips.
+        selection: Its `pool` is "embedding", or one of `pool_tokens`.
+        outputs: The selected layers, or the encoder's final output.
+        grids: The token grid of each: (h', w') for images, (T', h', w') for clips.
         space_first: Whether tokens are ordered (h', w', T') instead of (T', h', w').
         predict: Whether to compute the second output.
         zero_shot: Whether the second output is the text-aligned embedding instead of logits.
@@ -148,9 +165,9 @@ class VisualEncoder(nn.Module):
     def __init__(
         self,
         model: Any,
-        pool: str,
-        layer: int | None,
-        grid: tuple[int, ...],
+        selection: OutputSelection,
+        outputs: Sequence[EncoderOutput],
+        grids: Sequence[Sequence[int]],
         *,
         space_first: bool = False,
         predict: bool,
@@ -159,57 +176,92 @@ class VisualEncoder(nn.Module):
         super().__init__()
         self._zero_shot = zero_shot
         self.model = model
-        self._pool, self._layer, self._grid = pool, layer, grid
+        self._selection, self._outputs, self._grids = selection, outputs, grids
         self._space_first = space_first
         self._predict = predict
 
+    def get_wrapped_modules(self) -> dict[str, nn.Module]:
+        return {"": self.model}
+
     def forward(self, pixels: Tensor) -> tuple[Tensor, Tensor | None]:
-        if self._pool == "embedding":
+        selection = self._selection
+        if selection.pool == "embedding":
             embeddings = _compute_embeddings(self.model, pixels)
             return embeddings, embeddings if self._zero_shot else None
-        tokens = _compute_tokens(self.model, pixels, self._layer)
-        pooled = self._pool_tokens(tokens)
-        logits = self._compute_logits(pixels, tokens) if self._predict else None
-        return pooled, logits
+        states = self._compute_layers(pixels) if selection.has_layers else [_compute_tokens(self.model, pixels)]
+        pooled = pool_layers(list(map(self._split_tokens, states, self._grids)), selection)
+        # A fine-tuned VideoMAE normalizes the mean of its tokens, not each token.
+        if selection.pool == "mean" and not selection.has_layers and getattr(self.model, "fc_norm", None) is not None:
+            pooled = self.model.fc_norm(pooled)
+        return pooled, self._compute_logits(pixels, states[0]) if self._predict else None
+
+    def _compute_layers(self, pixels: Tensor) -> list[Tensor]:
+        """Return the tokens (B, n, D) of the selected layers. The pass ends early if submodules return all of them."""
+        modules = [self.model.get_submodule(output.module) for output in self._outputs if output.module]
+        if len(modules) == len(self._outputs):
+            states = capture_outputs(lambda: _run_encoder(self.model, pixels), modules)
+        else:
+            hidden_states = _run_encoder(self.model, pixels, output_hidden_states=True).hidden_states
+            states = [hidden_states[output.layer] for output in self._outputs]
+        return [_flatten_maps(state) for state in states]
 
     def _compute_logits(self, pixels: Tensor, tokens: Tensor) -> Tensor:
         if self._zero_shot:
             return _compute_embeddings(self.model, pixels)
         if pixels.dim() == 4:  # images
             return self.model(pixels).logits
-        last = tokens if self._layer is None else _compute_tokens(self.model, pixels, None)
+        last = _compute_tokens(self.model, pixels) if self._selection.has_layers else tokens
         return CLASSIFIER_HEADS[self.model.config.model_type](self.model, last)
 
-    def _pool_tokens(self, tokens: Tensor) -> Tensor:
-        """Tokens (B, n, D) → the output that `pool` selects."""
-        if self._pool == "cls":
-            return tokens[:, 0]
-        patches = tokens[:, -math.prod(self._grid) :]  # without a class token
-        if self._pool == "mean":
-            # A fine-tuned VideoMAE normalizes the mean of its tokens, not each token.
-            norm = getattr(self.model, "fc_norm", None) if self._layer is None else None
-            return patches.mean(1) if norm is None else norm(patches.mean(1))
-        if len(self._grid) == 2:
-            return patches.reshape(len(tokens), *self._grid, -1)
-        steps, height, width = self._grid
-        if self._space_first:
-            patches = patches.reshape(len(tokens), height * width, steps, -1).transpose(1, 2)
-        grid = patches.reshape(len(tokens), steps, height, width, -1)  # (B, T', h', w', D)
-        return grid if self._pool == "tokens" else grid.mean((2, 3))
+    def _split_tokens(self, tokens: Tensor, grid: Sequence[int]) -> LayerTokens:
+        patches = tokens[:, -math.prod(grid) :]  # without a class token
+        if self._selection.pool in ("tokens", "step"):
+            patches = unflatten_patches(patches, grid, space_first=self._space_first)
+        return LayerTokens(patches, tokens[:, 0])
+
+
+class ImageClassifier(nn.Module):
+    """Images (B, 3, h, w) → logits (B, classes) as both outputs. Every submodule runs once, as `modules` needs."""
+
+    def __init__(self, model: Any) -> None:
+        super().__init__()
+        self.model = model
+
+    def get_wrapped_modules(self) -> dict[str, nn.Module]:
+        return {"": self.model}
+
+    def forward(self, pixels: Tensor) -> tuple[Tensor, Tensor]:
+        logits = self.model(pixels).logits
+        return logits, logits
 
 
 class AudioEncoder(nn.Module):
     """Spectrograms or waveforms (B, …) → embeddings (B, D) or time steps (B, T', D), and logits if `predict`.
 
-    `layer` selects a hidden state instead of the final output. With `zero_shot`, the embeddings replace the logits.
+    `layers` selects hidden states instead of the final output. With `zero_shot`, the embeddings replace the logits.
     """
 
-    def __init__(self, model: Any, layer: int | None, *, predict: bool, zero_shot: bool) -> None:
+    def __init__(
+        self, model: Any, selection: OutputSelection, layers: Sequence[int], *, predict: bool, zero_shot: bool
+    ) -> None:
         super().__init__()
         self._zero_shot = zero_shot
         self._model_type = model.config.model_type
         self.model = model.get_encoder() if self._model_type == "whisper" else model  # without the decoder
-        self._layer, self._predict = layer, predict
+        self._selection, self._layers, self._predict = selection, layers, predict
+        if layers:
+            self._remove_layers_after(max(1, *layers))  # the input of the first layer is recorded when it runs
+
+    def _remove_layers_after(self, last: int) -> None:
+        is_whisper = self._model_type == "whisper"
+        encoder = self.model if is_whisper else _get_encoder(self.model).encoder
+        if last < len(encoder.layers):
+            del encoder.layers[last:]
+            if is_whisper or encoder.config.do_stable_layer_norm:  # it would be applied to the last hidden state
+                encoder.layer_norm = nn.Identity()
+
+    def get_wrapped_modules(self) -> dict[str, nn.Module]:
+        return {"model.encoder" if self._model_type == "whisper" else "": self.model}
 
     def forward(self, inputs: Tensor) -> tuple[Tensor, Tensor | None]:
         if self._model_type == "clap":
@@ -221,9 +273,10 @@ class AudioEncoder(nn.Module):
             embeddings = encoder(inputs).pooler_output
             return embeddings, self.model.classifier(embeddings) if self._predict else None
         with nullcontext() if torch.compiler.is_compiling() else _NoLayerDrop():
-            output = encoder(inputs, output_hidden_states=self._layer is not None)
-        states = output.last_hidden_state if self._layer is None else output.hidden_states[self._layer]
-        return states, None
+            output = encoder(inputs, output_hidden_states=bool(self._layers))
+        if not self._layers:
+            return output.last_hidden_state, None
+        return pool_layers([LayerTokens(output.hidden_states[layer]) for layer in self._layers], self._selection), None
 
 
 class TransformersTextTower(TextTower):
@@ -241,9 +294,10 @@ class TransformersTextTower(TextTower):
         offset = text_config.pad_token_id + 1 if model_type == "clap" else 0  # RoBERTa's first position
         self._max_length = min(self._tokenizer.model_max_length, text_config.max_position_embeddings - offset)
 
-    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         inputs = dict(zip(INPUT_NAMES, tokens, strict=False))  # SigLIP takes no mask
-        return self.model.get_text_features(**inputs).pooler_output, None
+        output = self.model.get_text_features(**inputs)
+        return output.pooler_output, output.last_hidden_state
 
     def tokenize(self, text: str) -> Tokens:
         inputs = self._tokenizer(
@@ -325,28 +379,34 @@ def _compute_embeddings(model: Any, pixels: Tensor) -> Tensor:
     return clips.flatten(1)  # VideoPrism's have an extra axis
 
 
-def _compute_tokens(model: Any, pixels: Tensor, layer: int | None) -> Tensor:
-    """Images (B, 3, h, w) or clips (B, 3, T, h, w) → tokens (B, n, D) of `layer`, or of the encoder's final output."""
+def _get_visual_encoder(model: Any, pixels: Tensor) -> Any:
     encoder = _get_encoder(model)
-    if pixels.dim() == 4:
-        encoder = getattr(encoder, "vision_model", encoder)  # the vision tower of an image-text model
-    else:
+    return getattr(encoder, "vision_model", encoder) if pixels.dim() == 4 else encoder  # without an image model's text
+
+
+def _run_encoder(model: Any, pixels: Tensor, *, output_hidden_states: bool = False) -> Any:
+    """Return the library's output for images (B, 3, h, w) or clips (B, 3, T, h, w)."""
+    encoder = _get_visual_encoder(model, pixels)
+    if pixels.dim() == 5:
         pixels = pixels.transpose(1, 2)  # transformers expects (B, T, 3, h, w)
     options = {"skip_predictor": True} if encoder.config.model_type == "vjepa2" else {}
-    output = encoder(pixels, output_hidden_states=layer is not None, **options)
-    if layer is not None:
-        num_layers = len(output.hidden_states or ()) - 1  # the first state is the input of the first layer
-        if layer > num_layers:
-            raise SettingsError(Message("{layer}: the model has {} layers", max(0, num_layers), layer=layer))
-    tokens: Tensor = output.last_hidden_state if layer is None else output.hidden_states[layer]
+    return encoder(pixels, output_hidden_states=output_hidden_states, **options)
+
+
+def _compute_tokens(model: Any, pixels: Tensor) -> Tensor:
+    """Images or clips → the encoder's final tokens (B, n, D)."""
+    tokens: Tensor = _run_encoder(model, pixels).last_hidden_state
     if len(tokens) != len(pixels):
-        raise SettingsError(
-            Message("{layer}: this layer processes single frames, not clips", layer=layer),
-            hints=[Hint("leave {layer} out")],
-        )
-    if layer is None and encoder.config.model_type == "clip_vision_model":
+        raise SettingsError("the encoder processes single frames, not clips")
+    encoder = _get_visual_encoder(model, pixels)
+    if encoder.config.model_type == "clip_vision_model":
         tokens = encoder.post_layernorm(tokens)  # the library applies this to the class token only
-    return tokens.flatten(2).transpose(1, 2) if tokens.dim() == 4 else tokens  # flatten feature maps (B, D, h', w')
+    return _flatten_maps(tokens)
+
+
+def _flatten_maps(states: Tensor) -> Tensor:
+    """Feature maps (B, D, h', w') or tokens → tokens (B, n, D)."""
+    return states.flatten(2).transpose(1, 2) if states.dim() == 4 else states
 
 
 class _NoLayerDrop(TorchFunctionMode):

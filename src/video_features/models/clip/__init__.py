@@ -10,7 +10,7 @@ whose open_clip config asks for it.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -20,14 +20,13 @@ from ...errors import SettingsError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_embeddings
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...messages import Message
-from ...runtimes.base import Array
 from ...settings import setting
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
 from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
 from .._library_transforms import build_image_transform
-from .._patches import PatchSettings
+from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import FrameModel
 from .open_clip_catalog import (
@@ -135,6 +134,7 @@ class Clip(FrameModel):
     card = CARD
     accepts_unlisted_models = True
     returns_logits = True
+    structure = PATCH_STRUCTURE
     Settings = Settings
     info: ClipInfo
 
@@ -148,10 +148,10 @@ class Clip(FrameModel):
         else:
             self.info = inspect_open_clip_model(name)
             check_text_library(name, self.info, predict=False)
-        if settings.pool is None:
-            self.dimension = self.info["embedding_size"]
-        else:
-            self.dimension = _infer_patch_shape(name, settings.pool, settings.layer, weights)
+        self.dimension = self.info["embedding_size"]
+        if settings.reads_patches:
+            shapes = _inspect_patches(name, settings.selection.has_layers, weights)
+            self._layers, self.dimension = select_patch_layers(shapes, settings.selection, name)
         self.tolerates_bf16 = name in BF16_MODELS and not self.is_custom and settings.pool is None
 
     @staticmethod
@@ -204,20 +204,20 @@ class Clip(FrameModel):
         return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        from .modeling_clip import build_clip_patch_encoder, build_image_encoder
+        from .._patches.modeling_patches import PatchEncoder
+        from .modeling_clip import build_image_encoder, read_clip_maps
 
         clip, _ = self._load_clip(checkpoint)
-        pool, layer = self.settings.pool, self.settings.layer
-        patches = None if pool is None else build_clip_patch_encoder(clip, pool, layer)
+        patches = None
+        if self.settings.reads_patches:
+            patches = PatchEncoder(clip.visual, read_clip_maps, self.settings.selection, self._layers)
         return build_image_encoder(clip, predict=self.predicts, patches=patches)
 
-    def load_text_encoder(self, path: Path) -> ClipTextEncoder:
+    def load_text_encoder(self, path: Path) -> TextEncoder:
         self._check_tokenizer()
         load_tower = partial(self._load_text_tower, path)
         variant = f"{self.model_name} {self.is_custom}"
-        return ClipTextEncoder(
-            self.model_name, load_tower, files=[path], variant=variant, runtime=self.settings.runtime
-        )
+        return TextEncoder(self.model_name, load_tower, files=[path], variant=variant, runtime=self.settings.runtime)
 
     def _check_tokenizer(self) -> None:
         if self.model_name != CUSTOM:
@@ -241,20 +241,6 @@ class Clip(FrameModel):
         return load_open_clip(name, architecture, tag, path, is_custom=self.is_custom, others=others), architecture
 
 
-class ClipTextEncoder(TextEncoder):
-    """A `TextEncoder` that also returns per-token features."""
-
-    def tokens(self, texts: Sequence[str]) -> list[Array]:
-        """Return the last layer's output for each text, float32 (tokens, width), without padding."""
-        results: list[Array] = []
-        for ids, _, features in self.run_batches(texts):
-            if features is None:
-                raise SettingsError(f"{self.name} does not expose token features; use one of OpenAI's models")
-            ends = ids.argmax(axis=1)  # the end-of-text token has the highest ID
-            results += [tokens[: end + 1] for tokens, end in zip(features, ends, strict=True)]
-        return results
-
-
 def _inspect_openai_checkpoint(weights: LocalWeights) -> ClipInfo:
     @disk_cached("open_clip_torch", "torchvision", "torch")
     def inspect_checkpoint(sha256: str) -> ClipInfo:
@@ -269,21 +255,21 @@ def _inspect_openai_checkpoint(weights: LocalWeights) -> ClipInfo:
     return inspect_checkpoint(weights.sha256)
 
 
-def _infer_patch_shape(name: str, pool: str, layer: int | None, weights: Weights) -> tuple[int, ...]:
-    """Return the shape of one frame's output with `pool`. A custom model's architecture comes from its `weights`."""
+def _inspect_patches(name: str, all_layers: bool, weights: Weights) -> list[dict[str, Any]]:
+    """See `inspect_patches`. A custom model's architecture comes from its `weights`."""
     path, sha256 = None, ""
     if name == CUSTOM:
         file = resolve_weights(weights, model=name)
         path, sha256 = file.path, file.sha256
 
     @disk_cached("open_clip_torch", "torch")
-    def patch_shape(architecture: str, sha256: str, pool: str, layer: int | None) -> list[int]:  # the cache key
-        from .modeling_clip import infer_clip_patch_shape
+    def patch_shapes(architecture: str, sha256: str, all_layers: bool) -> list[dict[str, Any]]:  # the cache key
+        from .modeling_clip import inspect_clip_patches
 
-        return list(infer_clip_patch_shape(name, architecture, path, pool, layer))
+        return inspect_clip_patches(name, architecture, path, all_layers)
 
     architecture, _ = split_model_name(name)
-    return tuple(patch_shape(architecture, sha256, pool, layer))
+    return patch_shapes(architecture, sha256, all_layers)
 
 
 def _get_prompts(texts: tuple[str, ...] | None) -> dict[str, str]:

@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
+from itertools import zip_longest
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -27,6 +28,7 @@ from torch import Tensor, nn
 
 from ...errors import WeightsError, one_line_message
 from ...extraction.heads import TwoPassClassifier, WithHead
+from ...extraction.layers.pooling import get_first_tensor
 from ...extraction.zero_shot import Calibration
 from ...weights import (
     ModelVariants,
@@ -37,7 +39,7 @@ from ...weights import (
     unreadable_checkpoint_error,
 )
 from ...weights.meta_init import build_without_init
-from .._patches.modeling_patches import PatchEncoder, infer_patch_output_shape
+from .._patches.modeling_patches import FeatureMap, PatchEncoder, inspect_patches
 from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_open_clip_tokenizer
 from .._text.text_tower import TextTower
 from .open_clip_catalog import get_text_config
@@ -56,6 +58,9 @@ class ImageEncoder(nn.Module):
         super().__init__()
         self.clip = clip
 
+    def get_wrapped_modules(self) -> dict[str, nn.Module]:
+        return {"": self.clip}
+
     def forward(self, images: Tensor) -> Tensor:
         embeddings: Tensor = self.clip.encode_image(images, normalize=False)  # CoCa normalizes by default
         return embeddings
@@ -68,28 +73,24 @@ def build_image_encoder(clip: Any, *, predict: bool, patches: PatchEncoder | Non
     return TwoPassClassifier(patches, ImageEncoder(clip)) if predict else WithHead(patches, None)
 
 
-def build_clip_patch_encoder(clip: Any, pool: str, layer: int | None) -> PatchEncoder:
-    """Build an encoder of the patch tokens of `layer` (starting at 1), or of the normalized last layer if None."""
-    trunk = getattr(clip.visual, "trunk", None)  # a timm model, which raises if asked for a class token that it lacks
-
-    def read_maps(visual: Any, images: Tensor) -> tuple[Tensor, Tensor | None]:
-        output = visual.forward_intermediates(
-            images,
-            indices=1 if layer is None else [layer - 1],
-            normalize_intermediates=layer is None,
-            intermediates_only=True,
-            output_extra_tokens=trunk is None or getattr(trunk, "cls_token", None) is not None,
-        )
-        prefix_tokens = output.get("image_intermediates_prefix")
-        return output["image_intermediates"][0], prefix_tokens and prefix_tokens[0]
-
-    return PatchEncoder(clip.visual, read_maps, pool)
+def read_clip_maps(
+    model: Any, images: Tensor, *, indices: list[int] | int | None, norm: bool, stop_early: bool
+) -> list[FeatureMap]:
+    """See `FeatureMapReader`."""
+    trunk = getattr(model, "trunk", None)  # a timm model, which raises if asked for a class token that it lacks
+    output = model.forward_intermediates(
+        images,
+        indices=indices,
+        stop_early=stop_early,
+        normalize_intermediates=norm,
+        intermediates_only=True,
+        output_extra_tokens=trunk is None or getattr(trunk, "cls_token", None) is not None,
+    )
+    return list(zip_longest(output["image_intermediates"], output.get("image_intermediates_prefix") or ()))
 
 
-def infer_clip_patch_shape(
-    name: str, architecture: str, path: Path | None, pool: str, layer: int | None
-) -> tuple[int, ...]:
-    """Return the patch encoder's output shape. If given, the OpenAI checkpoint at `path` defines the architecture."""
+def inspect_clip_patches(name: str, architecture: str, path: Path | None, all_layers: bool) -> list[dict[str, Any]]:
+    """See `inspect_patches`. If given, the OpenAI checkpoint at `path` defines the architecture."""
     if path is not None:
         clip = load_openai(path)
     else:
@@ -98,7 +99,7 @@ def infer_clip_patch_shape(
             clip = open_clip.create_model(architecture, device="meta", **options).eval()
     size = clip.visual.image_size
     height, width = (size, size) if isinstance(size, int) else size
-    return infer_patch_output_shape(build_clip_patch_encoder(clip, pool, layer), (3, height, width))
+    return inspect_patches(clip.visual, read_clip_maps, (3, height, width), all_layers)
 
 
 def _get_text_options(name: str, architecture: str) -> dict[str, Any]:
@@ -131,12 +132,16 @@ class ClipTextTower(TextTower):
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         text_model = getattr(self.clip, "text", self.clip)
-        last_layer = getattr(text_model, "ln_final", None)  # its output is the token features
+        # Its output is the token features. A model of transformers includes its final normalization.
+        last_layer = getattr(text_model, "ln_final", None) or getattr(text_model, "transformer", None)
         if last_layer is None:
             return self.clip.encode_text(tokens[0], normalize=False), None
-        outputs: list[Tensor] = []
+        outputs: list[Any] = []
         with last_layer.register_forward_hook(lambda module, inputs, output: outputs.append(output)):
-            return self.clip.encode_text(tokens[0], normalize=False), outputs[0]
+            embeddings = self.clip.encode_text(tokens[0], normalize=False)
+        features = get_first_tensor(outputs)
+        has_tokens = features is not None and features.shape[:-1] == tokens[0].shape  # CoCa normalizes after pooling
+        return embeddings, features if has_tokens else None
 
     def tokenize(self, text: str) -> Tokens:
         return self._tokenizer([text]).tolist()

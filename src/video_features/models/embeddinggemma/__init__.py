@@ -19,6 +19,7 @@ import numpy as np
 
 from ...errors import SettingsError, WeightsError
 from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window, normalize_embeddings
+from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import single_item
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, Setting, either
@@ -128,6 +129,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
 
 class EmbeddingGemma2(TransformersModel):
     name = "embeddinggemma"
+    structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
     Settings = Settings

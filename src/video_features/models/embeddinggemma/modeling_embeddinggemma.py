@@ -46,6 +46,9 @@ class EmbeddingGemma(nn.Module):
         self.register_buffer("markers", self.model.language_model.embed_tokens(torch.tensor(ids).view(3, 2)).detach())
         self.model.language_model.embed_tokens = None
 
+    def get_wrapped_modules(self) -> dict[str, nn.Module]:
+        return {"": self.model}
+
     def forward(self, inputs: Any) -> tuple[Tensor, Tensor | None]:
         spans = [self._encode_frames(*inputs[:2])] if self._has_frames else []
         if self._has_audio:
@@ -106,6 +109,7 @@ class EmbeddingGemmaTextTower(TransformersTextTower):
         super().__init__(path, folder, without=("vision_config", "audio_config"))
         self._max_length = min(self._max_length, max_length)
 
-    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         ids, mask = tokens
-        return _mean_pool(self.model.language_model(input_ids=ids, attention_mask=mask), mask), None
+        output = self.model.language_model(input_ids=ids, attention_mask=mask)
+        return _mean_pool(output, mask), output.last_hidden_state

@@ -27,6 +27,7 @@ import numpy.typing as npt
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Stream, Window, as_clip, identity, take_crops
+from ...extraction.layers.selection import ModelStructure, OutputSelection
 from ...extraction.preprocessing.image_transform import normalize_pixels
 from ...extraction.stream import flatten_streams
 from ...messages import Hint, Message, Setting, join_messages
@@ -153,6 +154,9 @@ class Settings(SizeSettings, FirstClipSettings):
                 Message("{preprocessing} keeps the aspect ratio", preprocessing="ffmpeg"),
                 hints=[Hint("give one side, not {resize}", resize=self.resize)],
             )
+        selection = OutputSelection.from_settings(self)
+        if self.logits and not selection.is_default:
+            raise SettingsError(Message("{logits} and {} are mutually exclusive", selection.setting))
         if self.stack_size < MIN_FRAMES:
             raise SettingsError(Message("i3d needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size))
         preprocess_rgb.with_settings(self)  # checks `resize`, which the flow stream uses too
@@ -186,6 +190,7 @@ class Settings(SizeSettings, FirstClipSettings):
 
 class I3D(ClipModel):
     name = "i3d"
+    structure = ModelStructure(published_name=str.capitalize)  # Mixed_4f
     card = CARD
     weights: ClassVar = {**REFERENCE, "raft": raft.Raft.weights["sintel"], "pwc": pwc.WEIGHTS, "i3d_tfhub": TFHUB}
     selects_model = False

@@ -19,6 +19,7 @@ import numpy.typing as npt
 
 from ...errors import SettingsError
 from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window
+from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, either
@@ -89,6 +90,7 @@ class Settings(ClipSettings, AudioSettings):
 
 class PeAudioVideo(TransformersModel):
     name = "pe_av"
+    structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
     Settings = Settings

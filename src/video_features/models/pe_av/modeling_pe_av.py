@@ -26,6 +26,9 @@ class PeAv(nn.Module):
         if modality == "both":
             model.audio_video_encoder.embedder._align_video_hidden_state = _align_video_to_audio
 
+    def get_wrapped_modules(self) -> dict[str, nn.Module]:
+        return {"": self.model}
+
     def forward(self, inputs: Any) -> tuple[Tensor, Tensor | None]:
         if self._modality == "both":
             frames, audio = inputs
@@ -65,11 +68,11 @@ class PeAvTextTower(TransformersTextTower):
         super().__init__(path, folder)
         self._modality = modality
 
-    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, None]:
+    def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         ids, mask = tokens
         head, _, _ = _get_text_head(self.model, self._modality)
         output = self.model.text_model(input_ids=ids, attention_mask=mask, output_hidden_states=True)
-        return head(output.hidden_states[-1][:, 0]), None
+        return head(output.hidden_states[-1][:, 0]), output.hidden_states[-1]
 
     def get_calibration(self) -> Calibration:
         _, scale, bias = _get_text_head(self.model, self._modality)

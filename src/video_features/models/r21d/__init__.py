@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
 from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction.layers.selection import ModelStructure
 from ...settings import ClipSettings, ResizeSettings, setting
 from ...weights import Weights, sha256_prefix_from_url
 from .._kinetics import get_kinetics_400_labels
@@ -48,6 +49,7 @@ URLS = {
 
 class R2Plus1D(ClipModel):
     name = "r21d"
+    structure = ModelStructure(feature_maps="layer4")
     dimension = 512
     transform = ImageTransform(
         resize=(128, 171),

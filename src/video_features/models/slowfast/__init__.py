@@ -23,6 +23,7 @@ import numpy.typing as npt
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields, as_clip
+from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...messages import Hint, Message
 from ...settings import ClipSettings, CropSettings, setting
@@ -98,8 +99,17 @@ class HeroStreamFields(StreamFields):
     frames: int
 
 
+def _get_published_name(module: str) -> str:
+    from .modeling_slowfast import to_pytorchvideo_module
+
+    return to_pytorchvideo_module(module)
+
+
 class SlowFastFamily(ClipModel):
     name = "slowfast"
+    structure = ModelStructure(
+        feature_maps={"slow": "slow.layer4", "fast": "fast.layer4"}, published_name=_get_published_name
+    )
     dimension = 2304
     card = CARD
     weights: ClassVar = {  # both pytorchvideo and PySlowFast release them under Apache 2.0

@@ -136,16 +136,29 @@ def _pool(x: Tensor) -> Tensor:
 def to_pytorchvideo_name(name: str) -> str:
     """Map our state dict key to pytorchvideo's."""
     module, _, tensor = name.rpartition(".")
+    return f"{to_pytorchvideo_module(module)}.{tensor}"
+
+
+def to_pytorchvideo_module(module: str) -> str:
+    """Map our name of a submodule to pytorchvideo's. It is unchanged if no module there has the same output."""
     pathway, _, rest = module.partition(".")
     if pathway == "fc":
-        return f"blocks.6.proj.{tensor}"
+        return "blocks.6.proj"
     if pathway == "fusions":
-        stage, part = rest.split(".")
-        return f"blocks.{stage}.multipathway_fusion.{'conv_fast_to_slow' if part == 'conv' else 'norm'}.{tensor}"
+        stage, _, part = rest.partition(".")
+        names = {"conv": "conv_fast_to_slow", "bn": "norm", "": "activation"}
+        return f"blocks.{stage}.multipathway_fusion.{names[part]}"
     prefix = f"multipathway_blocks.{('slow', 'fast').index(pathway)}"
-    if match := re.fullmatch(r"layer(\d)\.(\d+)\.(.+)", rest):
-        return f"blocks.{match[1]}.{prefix}.res_blocks.{match[2]}.{PYTORCHVIDEO_BLOCK_NAMES[match[3]]}.{tensor}"
-    return f"blocks.0.{prefix}.{'conv' if rest == 'conv1' else 'norm'}.{tensor}"
+    if rest in ("conv1", "bn1"):
+        return f"blocks.0.{prefix}.{'conv' if rest == 'conv1' else 'norm'}"
+    match rest.removeprefix("layer").split(".", 2):
+        case [stage] if stage:
+            return f"blocks.{stage}.{prefix}"
+        case [stage, block]:
+            return f"blocks.{stage}.{prefix}.res_blocks.{block}"
+        case [stage, block, part] if part in PYTORCHVIDEO_BLOCK_NAMES:
+            return f"blocks.{stage}.{prefix}.res_blocks.{block}.{PYTORCHVIDEO_BLOCK_NAMES[part]}"
+    return module
 
 
 def from_pyslowfast_name(blob: str) -> str:

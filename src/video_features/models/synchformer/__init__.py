@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction.layers.selection import ModelStructure
 from ...messages import Hint, Message
 from ...settings import ClipSettings, CropSettings, setting
 from ...weights import Weights
@@ -47,6 +48,7 @@ FRAMES = 16  # fixed by the position embeddings
 
 class Synchformer(ClipModel):
     name = "synchformer"
+    structure = ModelStructure(feature_maps="norm")
     dimension = (8, 768)
     transform = ImageTransform(
         resize=(224,), interpolation="bicubic", crop=(224, 224), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)

@@ -28,7 +28,7 @@ from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.resolve import fetch_command, find_packaged_file, resolve_weights
 from .._library_transforms import build_image_transform, describe_transform
-from .._patches import PatchSettings
+from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
 from ..base import FrameModel
 from . import lite0
 
@@ -84,11 +84,12 @@ class Timm(FrameModel):
     card = CARD
     accepts_unlisted_models = True
     returns_logits = True
+    structure = PATCH_STRUCTURE
     Settings = Settings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
-        name, pool = settings.model_name, settings.pool
+        name = settings.model_name
         if self.published_weights(name).path and settings.weights is None:
             log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
         self.timm_name, self.configuration = name, ""
@@ -96,8 +97,10 @@ class Timm(FrameModel):
             config = _fetch_hub_config(name)
             self.timm_name, self.configuration = f"local-dir:{config.path.parent}", config.sha256
         self.info = _inspect_model(self.timm_name)
-        shape = self.info["shape"] if pool is None else _infer_patch_shape(self.timm_name, pool, settings.layer)
-        self.dimension = tuple(shape)
+        self.dimension = tuple(self.info["shape"])
+        if settings.reads_patches:
+            shapes = _inspect_patches(self.timm_name, settings.selection.has_layers)
+            self._layers, self.dimension = select_patch_layers(shapes, settings.selection, name)
 
     @staticmethod
     @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
@@ -139,11 +142,17 @@ class Timm(FrameModel):
         return {**super().get_stream_fields(), "configuration": self.configuration}
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        from .modeling_timm import build_feature_model, build_timm_patch_encoder, load
+        from torch import nn
+
+        from ...extraction import WithHead
+        from .._patches.modeling_patches import PatchEncoder
+        from .modeling_timm import build_feature_model, load, read_timm_maps
 
         model = load(self.timm_name, checkpoint, packaged_name=lite0.to_package_name)
-        pool = self.settings.pool
-        patches = None if pool is None else build_timm_patch_encoder(model, pool, self.settings.layer)
+        selection = self.settings.selection
+        if selection.modules:  # they may include the classifier, so it stays in place
+            return WithHead(model, nn.Identity())
+        patches = PatchEncoder(model, read_timm_maps, selection, self._layers) if self.settings.reads_patches else None
         return build_feature_model(model, predict=self.predicts, patches=patches)
 
 
@@ -197,13 +206,13 @@ def _inspect_model(name: str) -> dict[str, Any]:
     }
 
 
-@disk_cached("timm", "torch", unless=lambda name, *pooling: _is_user_registered(name))
-def _infer_patch_shape(name: str, pool: str, layer: int | None) -> list[int]:
-    from .._patches.modeling_patches import infer_patch_output_shape
-    from .modeling_timm import build_timm_patch_encoder, create_empty_model
+@disk_cached("timm", "torch", unless=lambda name, all_layers: _is_user_registered(name))
+def _inspect_patches(name: str, all_layers: bool) -> list[dict[str, Any]]:
+    from .._patches.modeling_patches import inspect_patches
+    from .modeling_timm import create_empty_model, read_timm_maps
 
-    encoder = build_timm_patch_encoder(create_empty_model(name), pool, layer)
-    return list(infer_patch_output_shape(encoder, _inspect_model(name)["data"]["input_size"]))
+    input_size = _inspect_model(name)["data"]["input_size"]
+    return inspect_patches(create_empty_model(name), read_timm_maps, input_size, all_layers)
 
 
 @disk_cached("timm", "torch", unless=_is_user_registered)

@@ -20,7 +20,7 @@ from ...errors import WeightsError, one_line_message
 from ...extraction.heads import TwoPassClassifier, WithHead
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
-from .._patches.modeling_patches import PatchEncoder
+from .._patches.modeling_patches import FeatureMap, PatchEncoder
 
 MAX_CANDIDATES = 20  # models that a mismatched checkpoint is compared with; each takes about 0.05 s
 
@@ -110,22 +110,14 @@ class _CopyRecorder(TorchFunctionMode):
         return function(*args, **(kwargs or {}))
 
 
-def build_timm_patch_encoder(model: Any, pool: str, layer: int | None) -> PatchEncoder:
-    """Build an encoder of the patch tokens of `layer` (starting at 1), or of the normalized last layer if None."""
-
-    def read_maps(model: Any, images: Tensor) -> tuple[Tensor, Tensor | None]:
-        has_class_token = getattr(model, "cls_token", None) is not None
-        options = {"return_prefix_tokens": True} if has_class_token else {}
-        (output,) = model.forward_intermediates(
-            images,
-            indices=1 if layer is None else [layer - 1],
-            norm=layer is None,
-            intermediates_only=True,
-            **options,
-        )
-        return output if has_class_token else (output, None)
-
-    return PatchEncoder(model, read_maps, pool)
+def read_timm_maps(
+    model: Any, images: Tensor, *, indices: list[int] | int | None, norm: bool, stop_early: bool
+) -> list[FeatureMap]:
+    """See `FeatureMapReader`."""
+    options = {"indices": indices, "norm": norm, "stop_early": stop_early, "intermediates_only": True}
+    if getattr(model, "cls_token", None) is not None:
+        return list(model.forward_intermediates(images, return_prefix_tokens=True, **options))
+    return [(maps, None) for maps in model.forward_intermediates(images, **options)]
 
 
 def build_feature_model(model: Any, *, predict: bool, patches: PatchEncoder | None = None) -> nn.Module:

@@ -23,7 +23,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 import numpy as np
 import numpy.typing as npt
 
+from ...errors import SettingsError
 from ...extraction import AudioWindow, ModelCard, Paper, Stream, Window
+from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
 from ...settings import AudioSettings, Bounds, setting
@@ -123,6 +125,9 @@ class VGGish(AudioModel):
             if "pca" in (self.settings.weights or {}):
                 log.warning(Message("vggish does not use {weights.pca} without {post_process}"))
             return [embeddings]
+        selection = OutputSelection.from_settings(self.settings)
+        if not selection.is_default:
+            raise SettingsError(Message("{post_process} is for the final embedding, not for {}", selection.setting))
         quantized = Stream(
             key="vggish",
             model="vggish pca",

@@ -132,7 +132,7 @@ class SavedOutput(ABC):
     @property
     def has_embeddings(self) -> bool:
         """Whether the output has vectors to compare: it is not empty, optical flow, or a feature such as `shots`."""
-        return has_vector_shapes(self.metadata.shapes)
+        return has_vector_shapes(self.metadata.shapes, self.metadata.provenance.settings)
 
     @property
     def has_predictions(self) -> bool:

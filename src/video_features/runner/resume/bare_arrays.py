@@ -19,7 +19,7 @@ VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_to
 def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
     extractor = probe.extractor
-    for stream in extractor.streams:
+    for stream in extractor.list_outputs():
         if stream.key not in stored.values:
             return f"there is no {stream.key}"
         shape = stored.shapes[stream.key][1:]
