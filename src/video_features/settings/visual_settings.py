@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
-from .feature_settings import FeatureSettings, check_stream_selector, processing_setting, setting
+from .feature_settings import FeatureSettings, OutputSettings, check_stream_selector, processing_setting, setting
 from .validation import (
     EXTRACTION_TOTAL_BOUNDS,
     FPS_BOUNDS,
@@ -273,7 +273,7 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class FrameSettings(VisualSettings):
+class FrameSettings(VisualSettings, OutputSettings):
     """Settings of per-frame features and optical flow."""
 
     extraction_total: int | None = setting(
@@ -389,7 +389,7 @@ def _is_frame_setting(settings: FeatureSettings, name: str) -> bool:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class ClipSettings(VisualSettings):
+class ClipSettings(VisualSettings, OutputSettings):
     """Settings of clip features. Families redeclare `stack_size` and `step_size` with their own defaults."""
 
     stack_size: int | None = setting(
