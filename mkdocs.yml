@@ -32,6 +32,7 @@ nav:
       - Unusual files: media.md
       - Outputs: outputs.md
       - Feature settings: feature-settings.md
+      - Frames and time steps: sampling.md
       - Hugging Face models: hugging-face.md
       - Run settings: settings.md
       - Analysis commands: commands.md

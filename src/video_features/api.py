@@ -111,6 +111,12 @@ def extract(
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
+    frame_step: int | None = DEFAULT,
+    sampling: Literal["middle", "first", "linspace"] = DEFAULT,
+    every: str | None = DEFAULT,
+    steps: int | None = DEFAULT,
+    window: str | None = DEFAULT,
+    anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
@@ -155,6 +161,12 @@ def extract(
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
+        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        sampling: Which frame stands for each interval of `fps`, `extraction_total` or a clip's `window`.
+        every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
+        steps: Divide the video into this many equal steps, in place of `every`.
+        window: The footage that each step's embedding sees. By default, the step, or a clip model's own clip.
+        anchor: The point at which a window lines up with its step.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
@@ -204,6 +216,12 @@ def extract(
         weights=weights,
         recipe=recipe,
         fps=fps,
+        frame_step=frame_step,
+        sampling=sampling,
+        every=every,
+        steps=steps,
+        window=window,
+        anchor=anchor,
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
@@ -238,6 +256,12 @@ def load(
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
+    frame_step: int | None = DEFAULT,
+    sampling: Literal["middle", "first", "linspace"] = DEFAULT,
+    every: str | None = DEFAULT,
+    steps: int | None = DEFAULT,
+    window: str | None = DEFAULT,
+    anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
@@ -267,6 +291,12 @@ def load(
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
+        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        sampling: Which frame stands for each interval of `fps`, `extraction_total` or a clip's `window`.
+        every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
+        steps: Divide the video into this many equal steps, in place of `every`.
+        window: The footage that each step's embedding sees. By default, the step, or a clip model's own clip.
+        anchor: The point at which a window lines up with its step.
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
@@ -298,6 +328,12 @@ def load(
         weights=weights,
         recipe=recipe,
         fps=fps,
+        frame_step=frame_step,
+        sampling=sampling,
+        every=every,
+        steps=steps,
+        window=window,
+        anchor=anchor,
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
@@ -338,6 +374,12 @@ def plan(
     model: str = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
+    frame_step: int | None = DEFAULT,
+    sampling: Literal["middle", "first", "linspace"] = DEFAULT,
+    every: str | None = DEFAULT,
+    steps: int | None = DEFAULT,
+    window: str | None = DEFAULT,
+    anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
@@ -377,6 +419,12 @@ def plan(
         model=model,
         recipe=recipe,
         fps=fps,
+        frame_step=frame_step,
+        sampling=sampling,
+        every=every,
+        steps=steps,
+        window=window,
+        anchor=anchor,
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,

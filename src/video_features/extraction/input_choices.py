@@ -132,7 +132,9 @@ def check_input_choices(
         _refuse("pad_to_square", feature, "it takes no frames")
     if choices.sampling != "middle" and not has_frames:
         _refuse("sampling", feature, "it takes no frames")
-    _check_frames(choices, settings, spreads_clips=has_clips and choices.spreads_clips)
+    if choices.sampling == "linspace" and has_audio:
+        _refuse("sampling", feature, "its audio needs a fixed frame rate")
+    _check_frames(feature, choices, settings, has_step_clips=has_clips and choices.has_steps)
     if not choices.has_steps:
         return
     name = "every" if choices.steps is None else "steps"
@@ -155,21 +157,21 @@ def _find_frame_skipping(settings: FeatureSettings) -> str | None:
     return None if get_min_change(settings) is None else "min_change"
 
 
-def _check_frames(choices: SamplingChoices, settings: FeatureSettings, *, spreads_clips: bool) -> None:
+def _check_frames(feature: str, choices: SamplingChoices, settings: FeatureSettings, *, has_step_clips: bool) -> None:
     has_total = get_extraction_total(settings) is not None
     has_keyframes = get_keyframe_gaps(settings) is not None
     if choices.frame_step is not None and (has_total or has_keyframes):
         _refuse_together("frame_step", "extraction_total" if has_total else "keyframes", "both choose the frames")
-    if choices.sampling == "middle" or has_total or spreads_clips:
+    if choices.sampling == "middle" or has_total or has_step_clips:
         return
     if has_keyframes:
         _refuse_together("sampling", "keyframes", "both choose the frames")
     if choices.sampling == "linspace":
-        cause = Message("{sampling} spreads a fixed number of frames", sampling="linspace")
-        raise SettingsError(cause, hints=[Hint("give {extraction_total}, or for a clip model {window} or {steps}")])
+        cause = Message("{sampling} spreads a fixed number of frames, and {} has none", feature, sampling="linspace")
+        raise SettingsError(cause, hints=[Hint("give {extraction_total}, or for a clip model {every} or {steps}")])
     has_rate = choices.frame_step is not None or getattr(settings, "extraction_fps", None) is not None
     if not has_rate and not choices.has_steps:
-        cause = Message("{sampling} has no effect when every frame is taken", sampling=choices.sampling)
+        cause = Message("{sampling} has no effect, as {} takes every frame", feature, sampling=choices.sampling)
         raise SettingsError(cause, hints=[Hint("give {extraction_fps} or {extraction_total}")])
 
 

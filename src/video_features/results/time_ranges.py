@@ -6,8 +6,8 @@ shots, and a shot gets no frame of its neighbor:
     steps     | 0 | 1 | 2 | 3 | 4 | 5 |
     shots     |    first   |  second  |        steps 0 to 2, and 3 to 5
 
-With `--keyframes`, the frame is at the start of its step, so the start decides instead. Times are compared in whole
-nanoseconds, so that rounding errors never make adjacent ranges overlap.
+With `--keyframes`, `--frame-step` or another `--sampling`, the frame is at the start of its step, so the start decides.
+Times are compared in whole nanoseconds, so that rounding errors never make adjacent ranges overlap.
 """
 
 from __future__ import annotations
@@ -38,6 +38,15 @@ def to_nanosecond_ranges(start_seconds: npt.ArrayLike, end_seconds: npt.ArrayLik
 def has_uneven_steps(settings: Mapping[str, Any]) -> bool:
     """Return whether recorded settings make each embedding last from its frame until the next one that was embedded."""
     return not settings.get("per") and (settings.get("keyframes") is True or settings.get("min_change") is not None)
+
+
+def starts_with_frame(settings: Mapping[str, Any]) -> bool:
+    """Return whether recorded settings make each time step start with its one frame, instead of surrounding it."""
+    if settings.get("per"):
+        return False
+    has_several_frames = any(settings.get(name) for name in ("stack_size", "every", "steps", "min_change"))
+    takes_first = bool(settings.get("frame_step")) or settings.get("sampling") in ("first", "linspace")
+    return bool(settings.get("keyframes")) or (takes_first and not has_several_frames)
 
 
 def check_timestamps(start_seconds: Times, end_seconds: Times, label: str) -> None:
@@ -116,7 +125,7 @@ def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     starts, ends = _get_times(features)
     if not are_keyframes and (settings.get("per") or has_uneven_steps(settings)):
         steps, starts, ends = _divide_into_seconds(starts, ends)
-    times = starts.clip(0) + KEYFRAME_MARGIN if are_keyframes else (starts + ends) / 2
+    times = starts.clip(0) + KEYFRAME_MARGIN if starts_with_frame(settings) else (starts + ends) / 2
     lookup = _find_by_time(steps, times, ends - starts, ranges)
     if ranges.are_shots and (are_keyframes or features.feature == QUALITY):
         return lookup

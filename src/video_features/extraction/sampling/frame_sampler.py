@@ -21,7 +21,7 @@ from ...settings.visual_settings import get_extraction_total, get_min_change, ha
 from ..preprocessing.image_transform import pad_to_square
 from .base import Sampler
 from .change_filter import ChangeFilter
-from .timeline import get_timestamp_rounding
+from .timeline import get_first_frame_seconds, get_timestamp_rounding
 
 SPARSE_RATIO = 2  # with at least this many source frames per selected frame, the others are not decoded
 HOLD_HINT = Hint("{gaps} repeats the frame before it", gaps="hold")
@@ -69,6 +69,9 @@ class FrameSampler(Sampler):
         self.choices = SamplingChoices.from_settings(settings)
         rate = None if self.choices.frame_step else settings.extraction_fps
         self._requested_fps = None if rate is None or track.is_picture else as_fraction(rate)
+        self._first_frame_seconds: Fraction | None = None  # where the ticks of sampling=first begin
+        if self._requested_fps is not None and self.choices.sampling == "first":
+            self._first_frame_seconds = get_first_frame_seconds(track)
         self._read_frame_times = read_frame_times
         self._has_own_grid = has_own_grid
         self._limit = limit
@@ -113,9 +116,9 @@ class FrameSampler(Sampler):
         if self._requested_fps is None:
             return None if self._total is None else self._spread_evenly(self._total)
         origin = self.segment.start if self._has_own_grid else Fraction(0)
-        if self.choices.sampling != "first":
+        if self._first_frame_seconds is None:
             return ConstantRate(self._requested_fps, origin)
-        origin = max(origin, self.track.start_seconds)  # the first frame may follow the start of the audio
+        origin = max(origin, self._first_frame_seconds)
         return DisplayedRate(self._requested_fps, origin, get_timestamp_rounding(self.track))
 
     @cached_property
@@ -286,6 +289,8 @@ class FrameSampler(Sampler):
             if self._has_own_grid and not isinstance(rate, DisplayedRate):
                 start += inside.start / track.fps if inside else 0
                 end = rate.tick_time(rate.first_tick_from(end))
+            if self._first_frame_seconds is not None:
+                start = self._first_frame_seconds
             expected = len(_intersect_ticks(rate.all_ticks(start, end), self._ticks))
         return max(expected, 1) if coverage and not self._is_full_video else expected
 

@@ -19,7 +19,8 @@ from weakref import WeakKeyDictionary
 import numpy as np
 import numpy.typing as npt
 
-from ...media import AudioTrack, FrameTrack, MediaSource, iter_samples
+from ...media import AudioTrack, Frame, FrameTrack, MediaSource, iter_samples
+from ...media.file_track import decode_track
 from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.segments import Segment
 from ...media.timestamps import FrameTimes
@@ -35,6 +36,7 @@ ANCHOR_SHARES = {"start": Fraction(0), "center": Fraction(1, 2), "end": Fraction
 
 # Each file is scanned once, for all features and segments.
 _timelines: WeakKeyDictionary[FrameTrack, FrameTimeline] = WeakKeyDictionary()
+_first_frames: WeakKeyDictionary[FrameTrack, Fraction] = WeakKeyDictionary()
 _audio_extents: WeakKeyDictionary[AudioTrack, tuple[Fraction, Fraction]] = WeakKeyDictionary()
 
 
@@ -93,6 +95,17 @@ def get_timeline(track: FrameTrack, read_frame_times: Callable[[], FrameTimes]) 
         times = read_frame_times()  # this may correct the track's frame rate
         _timelines[track] = FrameTimeline(times, track.fps, get_timestamp_rounding(track))
     return _timelines[track]
+
+
+def get_first_frame_seconds(track: FrameTrack) -> Fraction:
+    """Return when the first frame appears. The first call decodes it: in an AVI, it may be later than declared."""
+    if not isinstance(track, VideoFileTrack):
+        return track.start_seconds
+    if track not in _first_frames:
+        with track.reopen() as reopened:
+            first = next(decode_track(reopened), None)
+        _first_frames[track] = first.seconds if isinstance(first, Frame) else track.start_seconds
+    return _first_frames[track]
 
 
 def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, Fraction]:
