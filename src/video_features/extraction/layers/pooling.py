@@ -81,6 +81,8 @@ def capture_outputs(
 
     Outputs are converted at once, so that only pooled ones stay in memory.
     """
+    if torch.compiler.is_compiling():  # a trace cannot be interrupted, but compilers drop what no output depends on
+        stops_early = False
     captured: dict[int, Tensor] = {}
 
     def capture(index: int, module: nn.Module, inputs: Any, output: Any) -> None:

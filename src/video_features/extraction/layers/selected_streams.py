@@ -28,6 +28,12 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+# The other arrays and columns that the output formats store beside the features.
+RESERVED_KEYS = (
+    *("fps", "timestamps_ms", "end_timestamps_ms", "start_seconds", "end_seconds", "padded_frames", "texts", "shots"),
+    *("video", "feature", "model", "index", "fingerprint", "source", "values"),
+)
+
 
 def select_outputs(extractor: Extractor) -> Extractor:
     """Apply the settings of `OutputSettings`. The first time, this loads the model to trace it.
@@ -60,6 +66,10 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
         shape: tuple[int, ...] = (sum(map(math.prod, parts.values())),)
     else:
         shape = selection.get_shape([output.shape for output in outputs.values()], stream.model)
+    for key in parts:
+        if key in RESERVED_KEYS:
+            cause = Message("{modules}: {} is the name of another array in the outputs", key)
+            raise SettingsError(cause, hints=["choose the last submodule inside it"])
 
     def build_model(checkpoint: Path) -> nn.Module:
         from .pooling import SubmoduleReader

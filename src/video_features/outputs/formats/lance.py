@@ -16,6 +16,7 @@ from typing import IO, Any
 
 import lance
 import numpy.typing as npt
+import pyarrow as pa
 from lance.file import LanceFileReader, LanceFileWriter
 from lance.fragment import DataFile, FragmentMetadata
 
@@ -24,6 +25,7 @@ from ._arrow import check_fixed_shapes, iter_arrow_tables, make_empty_table, tab
 from ._base import DatasetFormat, ShardReader, VideoArrays
 
 DATA_FOLDER = "data"
+ESCAPED_DOT = "%2E"  # names of submodules have dots, which Lance reserves for nested fields
 VERSION_TAG = "video_features"  # Lance keeps the files of a tagged version, even if a user compacts the dataset
 STORAGE_OPTIONS = {"allow_http": "true"}  # like fsspec, accept an http:// endpoint
 FOOTER = struct.Struct("<16xQ12x4s")  # the offset of the buffer table, and the magic number
@@ -37,6 +39,7 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
     folder.mkdir()
     try:
         tables = iter_arrow_tables(videos, as_tensors=True)  # vector search does not support nested lists
+        tables = (_rename_columns(table, ".", ESCAPED_DOT) for table in tables)
         first = next(tables)
         writer = LanceFileWriter(str(folder / path.name), first.schema)  # without rows, Lance cannot infer the schema
         for table in chain([first], tables):
@@ -46,6 +49,10 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
         atomic_replace(folder / path.name, path)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
+
+
+def _rename_columns(table: pa.Table, old: str, new: str) -> pa.Table:
+    return table.rename_columns([name.replace(old, new) for name in table.column_names])
 
 
 def commit(files: Sequence[str]) -> None:
@@ -102,9 +109,11 @@ class LanceReader(ShardReader):
             location = getattr(self._file, "full_name", None) or self._file.name  # an fsspec file's URL, or the path
             self._lance = LanceFileReader(str(location), STORAGE_OPTIONS)
         try:
-            if not count:
-                return table_to_arrays(make_empty_table(self._lance.metadata().schema), name)
-            return table_to_arrays(self._lance.read_range(start, count, batch_size=count).to_table(), name)
+            if count:
+                table = self._lance.read_range(start, count, batch_size=count).to_table()
+            else:
+                table = make_empty_table(self._lance.metadata().schema)
+            return table_to_arrays(_rename_columns(table, ESCAPED_DOT, "."), name)
         except BaseException as error:
             if type(error).__name__ == "PanicException":  # a Rust panic on corrupt data; the class is not importable
                 raise ValueError(str(error)) from error
