@@ -16,8 +16,9 @@ from typing import Any, TypeVar
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
-from .feature_settings import OUTPUT_SETTINGS, LayerNumbers, ModuleNames
-from .validation import literal_values, union_members, unknown_name_message
+from .feature_settings import OUTPUT_SETTINGS, FeatureSettings, LayerNumbers, ModuleNames
+from .sampling_choices import check_given_settings, explain_missing_setting
+from .validation import SAMPLING_SETTINGS, literal_values, union_members, unknown_name_message
 from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
 from .yaml_values import QuotedString, RawMapping
 
@@ -309,6 +310,8 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
         if name not in names:
             if name in FRAME_SKIPPING_SETTINGS:
                 raise SettingsError(explain_per_frame_setting(name, owner))
+            if name in SAMPLING_SETTINGS:
+                raise SettingsError(explain_missing_setting(name, owner))
             if name in OUTPUT_SETTINGS:
                 cause = Message("{} applies only to models that compute embeddings, not to {}", Setting(name), owner)
                 raise SettingsError(cause, hints=["remove it"])
@@ -331,7 +334,10 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
                 )
             )
         files[part] = path
-    return cls(**parsed)
+    settings = cls(**parsed)
+    if isinstance(settings, FeatureSettings):
+        check_given_settings(settings, [name for name, value in parsed.items() if value is not None], owner)
+    return settings
 
 
 def _flatten_parts(values: Mapping[str, Any], with_parts: Iterable[str]) -> Iterator[tuple[str, Any]]:
