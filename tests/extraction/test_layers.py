@@ -175,7 +175,7 @@ def test_modules_combine_with_crops_and_time_steps():
 
 
 def test_predictions_come_from_the_whole_model(video, tmp_path):
-    extract(video, "conv", modules="stem", show_pred=True, output=tmp_path / "out", **RUN)
+    list(extract(video, "conv", modules="stem", show_pred=True, output=tmp_path / "out", **RUN))
     predictions = load_features(tmp_path / "out", video=str(video)).predictions["stem"]
     assert [step.classes[0].logit for step in predictions] == pytest.approx(build(ConvNet)(PIXELS).amax(1), abs=1e-3)
 
@@ -206,7 +206,7 @@ def test_recipe_selects_modules_and_writes_their_files(video, tmp_path):
     recipe.write_text(
         "feature: conv\nmodules: [stem.0, stage]\nfiles: [{path: '{video}.npy', array: {of: conv.stem.0}}]"
     )
-    extract(video, recipe=recipe, output=tmp_path / "out", **RUN)
+    list(extract(video, recipe=recipe, output=tmp_path / "out", **RUN))
     assert_close(np.load(tmp_path / "out/paper/video.npy"), get_maps()["stem.0"].mean((1, 2)))
 
 
@@ -215,10 +215,10 @@ def test_recipe_selects_modules_and_writes_their_files(video, tmp_path):
 )
 def test_search_by_image_works_and_by_text_says_why_not(settings, video, tmp_path):
     """A grid of 2 × 2 tokens has the shape of optical flow."""
-    extract(video, "vit", output=tmp_path / "out", **settings, **RUN)
+    list(extract(video, "vit", output=tmp_path / "out", **settings, **RUN))
     best = search(tmp_path / "out", image=video / "4.png")[0]
     assert best.start_seconds <= 2 < best.end_seconds and best.score == pytest.approx(1, abs=1e-3)
-    with pytest.raises(SettingsError, match=f"{next(iter(settings))}=.* cannot be compared with text"):
+    with pytest.raises(SettingsError, match=f"no text encoder for {next(iter(settings))}="):
         search(tmp_path / "out", "a dog")
 
 

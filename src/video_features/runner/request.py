@@ -14,10 +14,11 @@ from ..models.registry import family, names
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
-from ..settings.feature_settings import OUTPUT_SETTINGS, is_output_setting, keep_given_settings
+from ..settings.feature_settings import is_output_setting, keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.sampling_choices import REPLACED_SETTINGS
+from ..settings.validation import OUTPUT_SETTINGS
 from ..settings.visual_settings import has_clip_total, is_sampling_setting
 
 if TYPE_CHECKING:

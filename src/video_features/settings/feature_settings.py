@@ -22,7 +22,6 @@ from .validation import ADDED_SETTINGS, BATCH_SIZE_BOUNDS, Bounds, check_bounds,
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
 DEFAULT_METAVAR = "VALUE"
-OUTPUT_SETTINGS = ("pool", "layer", "layers", "modules", "token_grid")
 
 # Users may write both with commas and without brackets.
 LayerNumbers = NewType("LayerNumbers", tuple[int, ...])
@@ -266,7 +265,11 @@ class OutputSettings(FeatureSettings):
         is_recorded_by_default=False,
     )
     layer: int | None = setting(
-        None, "For a transformer: the layer to save, starting at 1.", metavar="N", is_recorded_by_default=False
+        None,
+        "For a transformer: the layer to save, starting at 1.",
+        metavar="N",
+        is_recorded_by_default=False,
+        bounds=Bounds(1, 1000, "no model has more layers"),
     )
     layers: LayerNumbers | Literal["all"] | None = setting(
         None,
@@ -285,19 +288,9 @@ class OutputSettings(FeatureSettings):
         None,
         Message("With {pool}: average the tokens to a grid of N × N, like adaptive_avg_pool2d.", pool="tokens"),
         metavar="N",
+        bounds=Bounds(1, 256, "few feature maps are finer"),
         is_recorded_by_default=False,
     )
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class FixedOutputSettings:
-    """As the first base class, removes `OutputSettings`. In a run with several features, they apply to the others."""
-
-    pool: ClassVar[Any] = None
-    layer: ClassVar[Any] = None
-    layers: ClassVar[Any] = None
-    modules: ClassVar[Any] = None
-    token_grid: ClassVar[Any] = None
 
 
 def is_output_setting(settings: Any, name: str) -> bool:

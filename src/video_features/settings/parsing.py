@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
-from .feature_settings import OUTPUT_SETTINGS, FeatureSettings, LayerNumbers, ModuleNames
+from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .sampling_choices import check_given_settings, explain_missing_setting
-from .validation import SAMPLING_SETTINGS, literal_values, union_members, unknown_name_message
+from .validation import OUTPUT_SETTINGS, SAMPLING_SETTINGS, literal_values, union_members, unknown_name_message
 from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
 from .yaml_values import QuotedString, RawMapping
 
@@ -194,6 +194,8 @@ def _to_words(value: Any) -> tuple[str, ...]:
 
 
 def _to_numbers(convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
+    if convert is _to_int and str(value).isdigit():  # more likely a count than a list of one index
+        raise ValueError
     return tuple(map(convert, _to_words(value)))
 
 

@@ -27,10 +27,11 @@ FRAME_SETTINGS = ("frame_step", "sampling")
 PIXEL_SETTINGS = ("pad_to_square", "mean", "std")
 STEP_SETTINGS = ("every", "steps", "window", "anchor")
 SAMPLING_SETTINGS = (*FRAME_SETTINGS, *PIXEL_SETTINGS, *STEP_SETTINGS)
+OUTPUT_SETTINGS = ("pool", "layer", "layers", "modules", "token_grid")
 # Plug-ins may be older than these settings of the base classes, and use their names for other things.
-ADDED_SETTINGS = SAMPLING_SETTINGS
+ADDED_SETTINGS = (*SAMPLING_SETTINGS, *OUTPUT_SETTINGS)
 # A plug-in that redeclares one of these as `str` has choices of its own, or means something else by the name.
-REDEFINABLE_SETTINGS = ("per", "pool", "tail", "tone_map", *ADDED_SETTINGS)
+REDEFINABLE_SETTINGS = ("per", "tail", "tone_map", *ADDED_SETTINGS)
 MAX_LISTED_NAMES = 12
 MIN_SIMILARITY = 0.75  # two swapped letters in a word of four
 MIN_SHORT_SIMILARITY = 0.66  # one wrong letter in a word of three

@@ -7,7 +7,7 @@ from typing import Any
 from ...errors import OutputError, SettingsError
 from ...outputs.provenance import Provenance
 from ...outputs.readers.feature_set import FeatureSet
-from ...settings.feature_settings import OUTPUT_SETTINGS
+from ...settings.validation import OUTPUT_SETTINGS
 from ...storage.locations import canonical_location, display_location
 
 SPACE_SETTINGS = ("weights", *OUTPUT_SETTINGS)  # prefixes of the settings that select the embedding space

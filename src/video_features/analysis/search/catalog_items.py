@@ -17,7 +17,7 @@ from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
-from ...settings.feature_settings import OUTPUT_SETTINGS
+from ...settings.validation import OUTPUT_SETTINGS
 from ...storage.atomic_write import short_hash
 from ...storage.locations import is_remote
 

@@ -13,7 +13,9 @@ import numpy as np
 
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream, normalize_embeddings
+from ...extraction.layers.selection import OutputSelection
 from ...extraction.zero_shot import Calibration, to_unit_length
+from ...messages import Message, either
 from ...results.vectors import Vectors
 from ...storage import Storage
 from ...storage.text_files import read_text_file
@@ -127,6 +129,12 @@ def _read_queries(file: str) -> Iterator[tuple[int, str]]:
 def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
+        requested = extractor.requested_settings or extractor.settings
+        selection = OutputSelection.from_settings(requested, redeclared=stream.structure.redeclared)
+        if selection.has_layers or selection.modules or selection.pool == "tokens":
+            cause = Message("{} has no text encoder for {}", stream.model, selection.setting)
+            hints = either("extract the default embedding of a model such as clip", "search by an image or a moment")
+            raise SettingsError(cause, hints=[hints])
         raise SettingsError(
             f"{stream.model} has no text encoder, or none for this --pool; use clip, embeddinggemma, pe_av, "
             "hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video with X-CLIP or VideoPrism LVT"

@@ -6,11 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from ...errors import SettingsError, pluralize, short_repr
+from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message, Setting, either
-from ...settings.feature_settings import OUTPUT_SETTINGS, is_output_setting
-
-MAX_TOKEN_GRID = 256  # finer than the first feature map of common models
+from ...settings.feature_settings import is_output_setting
+from ...settings.validation import OUTPUT_SETTINGS
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,9 +61,6 @@ class OutputSelection:
         sources = [Setting(name) for name in ("layer", "layers", "modules") if getattr(self, name) is not None]
         if len(sources) > 1:
             raise SettingsError(Message("{} and {} are mutually exclusive", *sources[:2]), hints=["give one of them"])
-        if self.token_grid is not None and not 1 <= self.token_grid <= MAX_TOKEN_GRID:
-            cause = Message("{token_grid} must be from 1 to {}, got {}", MAX_TOKEN_GRID, short_repr(self.token_grid))
-            raise SettingsError(cause)
         if self.token_grid is not None and self.pool != "tokens":
             raise SettingsError(Message("{token_grid} averages a grid of tokens, so it needs {pool}", pool="tokens"))
         if self.modules and self.pool == "embedding":
