@@ -294,9 +294,10 @@ def test_steps_replace_the_stride_of_a_recipe(video: Path, given: Any) -> None:
     assert planned.shapes["i3d"]["rgb"] == (4, 1024)
 
 
-def test_search_by_image(video: Path, tmp_path: Path) -> None:
-    list(extract(video, "frames", fps=5, sampling="first", every="1s", output=tmp_path))
-    hit = search(tmp_path, image=Image.fromarray(FRAMES[55]))[0]
+@pytest.mark.parametrize("settings", [{"fps": 5, "every": "1s"}, {"fps": 1}, {"extraction_total": 4}])
+def test_search_by_image(video: Path, settings: Any, tmp_path: Path) -> None:
+    list(extract(video, "frames", sampling="first", output=tmp_path, **settings))
+    hit = search(tmp_path, image=Image.fromarray(FRAMES[50]))[0]
     assert (hit.start_seconds, hit.end_seconds) == (2, 3)
 
 

@@ -6,8 +6,11 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
+from ..models.registry import family
 from ..outputs.provenance import Provenance
 from ..results.vectors import SHOTS, SPEECH
+from ..settings.validation import FRAME_SETTINGS, STEP_SETTINGS
+from ..settings.visual_settings import is_sampling_setting
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 
@@ -38,3 +41,10 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
     elif local_files:
         (settings["weights"],) = local_files.values()
     return settings
+
+
+def drop_timing_settings(feature: str, settings: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings without `frame_step`, `every` and the like, for an input that does not change over time."""
+    cls = family(feature).Settings
+    dropped = [name for name in (*FRAME_SETTINGS, *STEP_SETTINGS) if is_sampling_setting(cls, name)]
+    return {name: value for name, value in settings.items() if name not in dropped}

@@ -32,7 +32,7 @@ from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...storage.atomic_write import translate_write_errors
 from ...storage.locations import display_location, is_remote
 from ..progress import with_progress_bar
-from ..saved_model import restore_model_settings
+from ..saved_model import drop_timing_settings, restore_model_settings
 from .neighbor_search import Indices
 
 log = logging.getLogger(__name__)
@@ -140,7 +140,7 @@ def split_into_shots(video: StoredVideo) -> Iterator[StoredVideo]:
 
 def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
     """Return unit vectors (n, D). Raises VideoFeaturesError if the model cannot be loaded or yields none."""
-    restored = restore_model_settings(provenance)
+    restored = drop_timing_settings(provenance.feature, restore_model_settings(provenance))
     settings = {name: value for name, value in restored.items() if name not in RUN_SPECIFIC_SETTINGS}
     extractor = load_extractor(build_extractor(provenance.feature, {**settings, "batch_size": 1}))
     if extractor.audio:

@@ -45,7 +45,7 @@ from ...settings.parsing import drop_empty_values, get_setting_names, parse_sett
 from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...storage.disk_cache import CacheMissError, cached_only
 from ...storage.locations import Location, display_location, is_remote, split_location, to_local_path, why_not_a_file
-from ..saved_model import restore_model_settings
+from ..saved_model import drop_timing_settings, restore_model_settings
 from .catalog_items import CatalogFeatures, CatalogItems, SpaceItems
 from .indexed_output import CHUNK_ROWS, get_step_times
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
@@ -210,6 +210,7 @@ def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) 
         raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
     settings = {name: value for name, value in _model_settings(saved).items() if name not in VIDEO_SETTINGS}
     feature = saved.output.feature
+    settings = drop_timing_settings(feature, settings)
     parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=feature)
     frame, warnings = _read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved, settings))
