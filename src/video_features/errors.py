@@ -21,7 +21,7 @@ class VideoFeaturesError(Exception):
     """Base class of this package's errors. The message needs no traceback, and has its URLs redacted.
 
     Args:
-        *given: The cause: plain text, or a `Message` if it names a setting.
+        *given: The cause: plain text, or a `Message` if it names a setting. With `hints`, also another error.
         hints: The next steps, which `str(error)` includes.
     """
 

@@ -162,6 +162,11 @@ def join_messages(separator: str, items: Iterable[object]) -> Message:
     return Message("{}" * len(values), *values)
 
 
+def name_choices(setting: str, values: Iterable[object]) -> Message:
+    """Return `--feature clip or --feature resnet`."""
+    return join_messages(" or ", (Setting(setting, value) for value in values))
+
+
 def _has_message(value: object) -> bool:
     if isinstance(value, BaseException) and len(value.args) == 1:
         value = value.args[0]

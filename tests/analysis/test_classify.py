@@ -295,9 +295,9 @@ def test_knn_limits_its_references_and_says_so(events, monkeypatch):
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"labels": None}, "either --labels"),
-        ({"label_column": "behavior"}, "--label-column"),
-        ({"labels": table(("v0", 2, 6, "A"))}, "--background"),
+        ({"labels": None}, "either labels"),
+        ({"label_column": "behavior"}, "label_column"),
+        ({"labels": table(("v0", 2, 6, "A"))}, "background="),
         ({"labels": table(("other", 2, 6, "A"))}, "no saved features for 1 labeled video"),
         ({"labels": table(("v0", 200, 600, "A"))}, "times are seconds"),
         ({"labels": "out"}, "one subfolder of videos per class"),

@@ -157,7 +157,7 @@ def test_resized_fields_cause_a_warning_unless_deinterlaced(tmp_path: Path, capl
     cut_one(source, tmp_path / "small", size=32, deinterlace=True)
     assert "interlaced" not in caplog.text.replace(str(tmp_path), "")
     assert read_field_orders(cut_one(source, tmp_path / "combed", size=32)) == {"none"}
-    assert "--deinterlace" in caplog.text
+    assert "deinterlace=True" in caplog.text
 
 
 HALF_TRANSPARENT = r"-f lavfi -i color=0xd04020:s=64x32:d=0.4,format=rgba,geq=r=208:g=64:b=32:a=255*lt(X\,32)"

@@ -67,7 +67,7 @@ def test_clips_have_exactly_the_frames_of_their_range(seed: int, tmp_path: Path)
         rows = [SegmentRow(str(source), bounds[first], bounds[stop]) for first, stop in ranges]
         for clip, (first, stop) in zip(cut(rows, output=tmp_path / f"copy_{copy}", copy=copy), ranges, strict=True):
             if copy and "open-gop" in options and first >= gop:
-                assert clip.status == "failed" and "--copy" in clip.reason
+                assert clip.status == "failed" and "copy=True" in clip.reason
                 continue
             assert clip.status == "done", clip.reason
             numbers = read_numbers(clip.file)
@@ -176,7 +176,7 @@ def test_frames_that_an_edit_list_hides_stay_hidden(copy: bool, tmp_path: Path) 
 def test_copy_refuses_timestamps_that_go_back(tmp_path: Path) -> None:
     source = retimed(tmp_path / "a.mkv", [400, 440, 480, 0, 40, 80])
     (clip,) = cut([SegmentRow(str(source))], output=tmp_path / "clips", copy=True)
-    assert clip.status == "failed" and "--copy" in clip.reason
+    assert clip.status == "failed" and "copy=True" in clip.reason
 
 
 def test_image_folders_need_a_rate(tmp_path: Path) -> None:

@@ -76,7 +76,7 @@ def test_audio_segments_and_their_metadata(format: str, tmp_path: Path) -> None:
 
 
 def test_missing_segments_are_reported(tmp_path: Path) -> None:
-    with pytest.raises(SettingsError, match=r"segments=shot: no such file.*expected shots, sentences, or a"):
+    with pytest.raises(SettingsError, match=r'segments="shot": no such file.*expected shots, sentences, or a'):
         load("colour", segments="shot")
     with pytest.raises(MediaError, match="has no row with its path"):
         load("colour", segments=table(tmp_path, video="other.mp4")).extract(FRAMES, source_fps=10)

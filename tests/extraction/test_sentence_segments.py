@@ -85,7 +85,7 @@ def test_video_without_audio_fails_with_the_cause(tmp_path: Path) -> None:
 
 
 def test_conflicting_requests_are_refused(talk: Path, tmp_path: Path) -> None:
-    with pytest.raises(SettingsError, match="use per=shot"):
+    with pytest.raises(SettingsError, match='use per="shot"'):
         run(talk, "colour", per="sentence", segments="shots")
     run(talk, "colour", output_path=tmp_path, on_extraction="lance")
     with pytest.raises(SettingsError, match="no text column"):

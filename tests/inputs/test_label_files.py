@@ -62,7 +62,7 @@ def test_label_file_matching_holds_in_workers_and_retries() -> None:
 
 def test_label_file_without_its_video_is_rejected() -> None:
     Path("c.srt").write_text(LABELS["a.srt"])
-    with pytest.raises(SettingsError, match=r"no video c\.\* in \.; give the video as --video-root"):
+    with pytest.raises(SettingsError, match=r"no video c\.\* in \.; give the video as video_root"):
         read_list("c.srt")
     assert {video.path for video in read_list("c.srt", video_root="b.mp4")} == {"b.mp4"}
 

@@ -130,5 +130,5 @@ def test_id_is_preferred_to_a_web_page(header):
     Path("t.csv").write_text(f"{header},start,end\nabc,https://www.youtube.com/watch?v=abc,1,2\n")
     assert read_segment_table("t.csv", allow_names=True)[0].path == "abc"
     assert read_list("t.csv", video_root="videos") == [Video("videos/abc", 1, 2)]
-    with pytest.raises(SettingsError, match="--video-root"):
+    with pytest.raises(SettingsError, match="video_root"):
         read_list("t.csv")

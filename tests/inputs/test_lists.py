@@ -130,7 +130,7 @@ def test_folder_with_a_pattern(videos: list[Path], tmp_path: Path) -> None:
     folder = tmp_path / "in"
     assert [video.source for video in collect_videos(folder, "**/*.mp4")] == sorted(videos)
     assert [video.source for video in collect_videos([folder / "two", videos[0]], "*.mp4")] == [*videos[1:], videos[0]]
-    with pytest.raises(SettingsError, match=r"in: no file in it matches pattern=\*\.mp4 \(--recursive searches"):
+    with pytest.raises(SettingsError, match=r'in: no file in it matches pattern="\*\.mp4"; recursive=True searches'):
         collect_videos(folder, "*.mp4")
 
 
@@ -186,7 +186,7 @@ def write_animation(path: Path, frames: int = 3) -> Path:
 
 
 def suggested_pattern(message: object) -> str:
-    return re.findall(r"--pattern '([^']+)'", str(message))[0]
+    return re.findall(r'pattern="([^"]+)"', str(message))[0]
 
 
 @pytest.mark.parametrize("suffix", [".gif", ".webp", ".png", ".tif"])
@@ -226,7 +226,7 @@ def test_option_suggested_for_subfolders_works(files: list[str], clips: list[str
         if path.suffix == ".gif":
             write_animation(path)
     (task,) = iter_tasks(collect_videos(tmp_path), RunSettings())
-    is_recursive = "--recursive" in str(task.error)
+    is_recursive = "recursive=True" in str(task.error)
     found = collect_videos(tmp_path, None if is_recursive else suggested_pattern(task.error), recursive=is_recursive)
     assert [video.source for video in found] == [tmp_path / name for name in clips]
 
@@ -235,7 +235,7 @@ def test_videos_in_subfolders_are_skipped_with_a_warning(tmp_path: Path, caplog:
     first, *_ = touch_files(tmp_path, "a.mp4", "one/notes.txt", "one/more/b.MP4", "one/more/c.mp4")
     assert sources(tmp_path) == [first]
     (warning,) = caplog.messages
-    assert "skipped subfolders" in warning and "--recursive" in warning
+    assert "skipped subfolders" in warning and "recursive=True" in warning
     assert len(sources(tmp_path, "**/*.mp4")) == 3
 
 
@@ -261,7 +261,7 @@ def test_previous_outputs_are_not_inputs(tmp_path: Path, caplog: pytest.LogCaptu
     assert sources(tmp_path, None, tmp_path) == videos[:2]
     assert sources(tmp_path, "**/*.mp4", tmp_path / "out") == videos[:2]
     assert "skipped 1 file in output_path" in caplog.text
-    with pytest.raises(SettingsError, match=r"skipped 1 file in output_path=.*out; .* give that folder itself"):
+    with pytest.raises(SettingsError, match=r'skipped 1 file in output_path=.*out"; .* give that folder itself'):
         collect_videos(tmp_path, "out/*.mp4", tmp_path / "out")
 
 

@@ -20,7 +20,7 @@ def test_frame_folders_beside_a_file_are_not_lost_silently(tmp_path, caplog, str
     else:
         PIL.Image.new("RGB", (8, 8)).save(tmp_path / stray)
     list(plan(tmp_path, "colour", source_fps=8, pattern=pattern))
-    assert "skipped subfolders of images, such as c1" in caplog.text and "--pattern '*/'" in caplog.text
+    assert "skipped subfolders of images, such as c1" in caplog.text and 'pattern="*/"' in caplog.text
     assert len(list(plan(tmp_path, "colour", source_fps=8, pattern="*/"))) == 2
 
 

@@ -237,7 +237,7 @@ def test_missing_extensions_are_inferred(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("video_root", "message"),
     [
-        ("in/{vid", r"video_root=in/\{vid: not a pattern"),
+        ("in/{vid", r'video_root="in/\{vid": not a pattern'),
         ("in/{what}.mp4", r"line 2: video_root: no column \{what\} among 'video_id, start'"),
         ("in/{start:06d}.mp4", r"line 2: video_root: a cell does not fit the pattern"),
         ("", r"video_root is empty; was a shell variable unset\?"),
@@ -264,7 +264,7 @@ def test_list_of_bare_names_gives_one_message(
 
 def test_video_root_requires_a_list() -> None:
     result = CliRunner().invoke(cli, ["extract", "resnet", "a.mp4", "--video-root", "videos"])
-    assert result.exit_code == 2 and "--video-root DIR needs --from-list FILE" in result.output
+    assert result.exit_code == 2 and "--video-root needs --from-list FILE" in result.output
 
 
 def test_list_is_read_line_by_line(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -227,6 +227,6 @@ def test_outputs_with_other_filters_conflict(tmp_path: Path, installed_families:
 def test_array_cannot_be_deinterlaced() -> None:
     with (
         open_source(np.zeros((2, 8, 8, 3), np.uint8), fps=FPS) as source,
-        pytest.raises(MediaError, match="array: an array cannot be deinterlaced: remove deinterlace"),
+        pytest.raises(MediaError, match="array: an array cannot be deinterlaced; remove deinterlace"),
     ):
         source.frame_track(ReadOptions(deinterlace=True))

@@ -144,9 +144,9 @@ def test_system_files_are_recognized(path: str, expected: bool) -> None:
 @pytest.mark.parametrize(
     ("others", "beside", "hint"),
     [
-        (["a.mp4"], "1 video", "--pattern '*.mp4' selects the videos"),
-        (["a.MOV", "b.mp4", "c.mp3"], "2 videos", "--pattern '*.mov' or '*.mp4' selects the videos"),
-        (["a.mp3", "b.mp3"], "2 audio files", "--pattern '*.mp3' selects the audio files"),
+        (["a.mp4"], "1 video", 'pattern="*.mp4" selects the videos'),
+        (["a.MOV", "b.mp4", "c.mp3"], "2 videos", 'pattern="*.mov" or pattern="*.mp4" selects the videos'),
+        (["a.mp3", "b.mp3"], "2 audio files", 'pattern="*.mp3" selects the audio files'),
     ],
 )
 def test_videos_or_audio_next_to_images_are_reported(others: list[str], beside: str, hint: str, tmp_path: Path) -> None:
@@ -161,5 +161,5 @@ def test_videos_or_audio_next_to_images_are_reported(others: list[str], beside: 
         (text,) = source.warnings.texts()
     assert text.endswith(f"ignoring {beside}; {hint}")
     save(tmp_path, "b.png")
-    with pytest.raises(MediaError, match=r"and 2 images; --pattern .*; source_fps, such as 25, reads the images"):
+    with pytest.raises(MediaError, match=r"and 2 images; pattern=.*; source_fps, such as 25, reads the images"):
         open_source(tmp_path)

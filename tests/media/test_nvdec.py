@@ -144,7 +144,7 @@ def test_unsupported_format_is_logged_once(
         assert_equal(read(path, gpu=GPU), read(path))
     assert not codecs
     assert [record.getMessage() for record in caplog.records] == [
-        "decoder=nvdec: the CPU decodes some videos in ffv1 (yuv420p10le): "
+        'decoder="nvdec": the CPU decodes some videos in ffv1 (yuv420p10le): '
         "the GPU cannot decode them, or not to the same values"
     ]
 

@@ -100,7 +100,7 @@ def test_tone_mapping_matches_ffmpeg(
 def test_hdr_warns_once_and_the_setting_is_recorded(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = write_hdr(tmp_path / "a.mp4", "arib-std-b67", "libx264", frames=100)
     (default,) = extract(path, "colour", extraction_fps=1)
-    assert len(caplog.messages) == 1 and "HDR (HLG)" in default.warnings[0] and "--tone-map" in default.warnings[0]
+    assert len(caplog.messages) == 1 and "HDR (HLG)" in default.warnings[0] and "tone_map=" in default.warnings[0]
     (mapped,) = extract(path, "colour", extraction_fps=1, tone_map="mobius")
     assert len(caplog.messages) == 1 and default.features is not None and mapped.features is not None
     assert mapped.features.record["settings"] == {**default.features.record["settings"], "tone_map": "mobius"}
@@ -160,7 +160,7 @@ def write_deep(path: Path, bits: int) -> Array:
 @pytest.mark.parametrize("name", DEEP)
 def test_few_of_16_bits(tmp_path: Path, name: str, bits: int) -> None:
     content = write_deep(path := tmp_path / name, bits)
-    assert f"--bit-depth {bits}" in warnings_of(path)
+    assert f"bit_depth={bits}" in warnings_of(path)
     assert difference(read(path), content >> (16 - bits)).max() <= 1
     assert difference(read(path, bit_depth=bits), content).max() <= 1
     assert not warnings_of(path, bit_depth=bits)
@@ -218,7 +218,7 @@ def over_navy(rgb: Array, alpha: Array = ALPHA) -> Array:
 @pytest.mark.parametrize("name", TRANSPARENT)
 def test_background_fills_transparent_video(tmp_path: Path, name: str) -> None:
     path = encode(tmp_path / name, np.stack([RGBA] * 2), "rgba", TRANSPARENT[name])
-    assert "--background" in warnings_of(path) and not warnings_of(path, background="navy")
+    assert "background=" in warnings_of(path) and not warnings_of(path, background="navy")
     assert difference(read(path, background="#000080"), over_navy(SCENE)).mean() < 3
     assert difference(read(path), SCENE).mean() < 4
 
@@ -233,7 +233,7 @@ def test_background_fills_transparent_images(tmp_path: Path, name: str) -> None:
         image.save(path, save_all=True, append_images=[Image.fromarray(RGBA ^ np.uint8([1, 0, 0, 0]))], lossless=True)
     else:
         (image.quantize() if name == "palette.png" else image).save(path, quality=95)
-    assert "--background" in warnings_of(path)
+    assert "background=" in warnings_of(path)
     for source in [path] if name == "animated.webp" else [path, tmp_path]:
         assert difference(read(source, background="navy"), over_navy(SCENE, alpha)).mean() < 6
 
@@ -254,7 +254,7 @@ def test_webm_alpha_at_a_low_rate(tmp_path: Path) -> None:
 @needs_avif
 def test_background_refuses_animated_avif(tmp_path: Path) -> None:
     Image.fromarray(RGBA).save(tmp_path / "a.avif", save_all=True, append_images=[Image.fromarray(RGBA[::-1])])
-    assert "--background" in warnings_of(tmp_path / "a.avif")
+    assert "background=" in warnings_of(tmp_path / "a.avif")
     with pytest.raises(MediaError, match="background does not support animated AVIF"):
         read(tmp_path / "a.avif", background="white")
 
@@ -316,7 +316,7 @@ def test_empty_or_invalid_crop_is_ignored(tmp_path: Path, width: tuple[int, int]
 
 def test_heic_padding_and_alpha(tmp_path: Path) -> None:
     pillow_heif.from_pillow(Image.fromarray(RGBA[:31, :41])).save(path := tmp_path / "a.heic", quality=95)
-    assert "to 41×31" in warnings_of(path) and "--background" in warnings_of(path)
+    assert "to 41×31" in warnings_of(path) and "background=" in warnings_of(path)
     assert difference(read(path, container_crop=True, background="navy"), over_navy(SCENE)[:31, :41]).mean() < 3
 
 

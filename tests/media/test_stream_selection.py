@@ -223,7 +223,7 @@ def test_unknown_stream_fails_in_dry_run_and_extraction(tmp_path: Path, installe
     (planned,) = plan(path, "colour", video_stream=3)
     (done,) = extract(path, "colour", video_stream=3, device="cpu")
     assert planned.reasons["colour"] == done.reason
-    assert "no video stream matches video_stream=3" in done.reason and "video stream 0 (mpeg4, 64×48)" in done.reason
+    assert 'no video stream matches video_stream="3"' in done.reason and "video stream 0 (mpeg4, 64×48)" in done.reason
 
 
 def test_outputs_of_another_stream_conflict(tmp_path: Path, installed_families: None) -> None:
@@ -237,6 +237,6 @@ def test_outputs_of_another_stream_conflict(tmp_path: Path, installed_families: 
 def test_array_has_no_streams(tmp_path: Path) -> None:
     with (
         open_source(np.zeros((2, 8, 8, 3), np.uint8), fps=25) as source,
-        pytest.raises(MediaError, match="array: an array has no streams to choose from: remove video_stream"),
+        pytest.raises(MediaError, match="array: an array has no streams to choose from; remove video_stream"),
     ):
         source.frame_track(ReadOptions(video_stream="1"))

@@ -71,7 +71,7 @@ def test_pages_are_frames(pages: int, mode: str, options: dict[str, Any], tmp_pa
 
 def test_only_a_stack_needs_source_fps(tmp_path: Path, installed_families: None) -> None:
     path = write_stack(tmp_path / "a.TIFF")
-    with pytest.raises(MediaError, match=r"a multi-page TIFF has no frame rate of its own: set source_fps, such"):
+    with pytest.raises(MediaError, match=r"a multi-page TIFF has no frame rate of its own; set source_fps, such"):
         read(path, fps=None)
     (planned,) = plan(path, "colour", source_fps=10)
     assert planned.seconds == 0.5 and planned.shapes["colour"]["colour"] == (5, 5)

@@ -261,12 +261,12 @@ def test_a_folder_of_images_in_natural_order(tmp_path: Path) -> None:
     frames = read(folder, fps=10)
     assert frame_indices(frames) == list(range(12))
     assert [frame.seconds for frame in frames] == [Fraction(k, 10) for k in range(12)]
-    with pytest.raises(MediaError, match=r"frames: a folder of images has no frame rate of its own: set source_fps"):
+    with pytest.raises(MediaError, match=r"frames: a folder of images has no frame rate of its own; set source_fps"):
         read(folder)
 
 
 def test_folder_without_images_suggests_a_recursive_run(tmp_path: Path) -> None:
-    with pytest.raises(MediaError, match=r"no images in it; for the videos or audio files in it, pass --recursive"):
+    with pytest.raises(MediaError, match=r"no images in it; for the videos or audio files in it, pass recursive=True"):
         read(tmp_path, fps=25)
 
 

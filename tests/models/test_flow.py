@@ -95,7 +95,7 @@ def test_mismatched_original_raft_checkpoint_is_rejected(tmp_path: Path, change:
 
 
 def test_large_checkpoint_is_rejected_by_small_raft(synthetic_checkpoint: Standin) -> None:
-    message = r"raft\.pth: not the weights of this model, but of sintel: give finetuned_on=sintel .*missing: "
+    message = r'raft\.pth: not the weights of this model, but of sintel; missing: .*; give finetuned_on="sintel"'
     with pytest.raises(WeightsError, match=message):
         load("raft", finetuned_on="raft_small", weights=synthetic_checkpoint("raft", "raft"))
 

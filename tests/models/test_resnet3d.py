@@ -174,10 +174,10 @@ def test_i3d_resnet50_loads_converted_checkpoint(tmp_path: Path, caffe2: Caffe2)
 
 @slow
 def test_error_names_the_variant_that_fits_the_checkpoint(caffe2: Caffe2) -> None:
-    message = r"i3d_nonlocal\.pkl: not the weights of this model, but of nonlocal: give model_name=nonlocal"
+    message = r'i3d_nonlocal\.pkl: not the weights of this model, but of nonlocal; .*give model_name="nonlocal"'
     with pytest.raises(WeightsError, match=message):
         load("i3d_resnet50", weights=caffe2("i3d_nonlocal"), device="cpu")
-    with pytest.raises(WeightsError, match=r"but of slowfast_r50: give model_name=slowfast_r50 .*wrong shape"):
+    with pytest.raises(WeightsError, match=r'but of slowfast_r50; .*wrong shape.*give model_name="slowfast_r50"'):
         load("slowfast", model_name="slowfast_4x16_r50", weights=caffe2("slowfast_r50"), device="cpu")
 
 

@@ -965,7 +965,7 @@ def test_table_warns_about_a_replaced_video(caplog: pytest.LogCaptureFixture) ->
 
 def test_folder_that_was_refused_does_not_stay_failed() -> None:
     write(v__day1__a=1)
-    assert "--recursive" in run()[0].reason
+    assert "recursive=True" in run()[0].reason
     run(recursive=True)
     assert [(report.videos, report.done) for report in status("out")] == [(1, 1)]
     assert [video.failures for video in Catalog("out").videos.values()] == [{}]

@@ -69,7 +69,7 @@ def test_resnet(monkeypatch: pytest.MonkeyPatch) -> None:
         partial(build_model, resnet.ResNet),
         "resnet18",
     )
-    words = "this model, but of resnet50: give model_name=resnet50 (--model resnet50); unexpected: "
+    words = "this model, but of resnet50; unexpected: "
     assert words in error
 
 
@@ -78,12 +78,12 @@ def test_r21d_variants_with_identical_shapes_are_both_named(monkeypatch: pytest.
     error = load_error(
         monkeypatch, torchvision_modeling, state, partial(build_model, r21d.R2Plus1D), "r2plus1d_18_16_kinetics"
     )
-    assert "but of r2plus1d_34_32_ig65m_ft_kinetics or r2plus1d_34_8_ig65m_ft_kinetics: give model_name=" in error
+    assert "but of r2plus1d_34_32_ig65m_ft_kinetics or r2plus1d_34_8_ig65m_ft_kinetics; " in error
     state = published("r21d", "r2plus1d_18_16_kinetics")
     error = load_error(
         monkeypatch, torchvision_modeling, state, partial(build_model, r21d.R2Plus1D), "r2plus1d_34_8_ig65m_ft_kinetics"
     )
-    assert "but of r2plus1d_18_16_kinetics: give" in error
+    assert "but of r2plus1d_18_16_kinetics; " in error
 
 
 def test_torchvision_video(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,16 +92,16 @@ def test_torchvision_video(monkeypatch: pytest.MonkeyPatch) -> None:
     error = load_error(
         monkeypatch, torchvision_modeling, state, partial(build_model, torchvision_video.TorchvisionVideo), "swin3d_t"
     )
-    assert "but of swin3d_s: give model_name=swin3d_s (--model swin3d_s)" in error
+    assert "but of swin3d_s; " in error and error.endswith('give model_name="swin3d_s"')
 
 
 def test_raft_in_the_names_of_torchvision_and_of_the_authors(monkeypatch: pytest.MonkeyPatch) -> None:
     with torch.device("meta"):
         small = get_model("raft_small").state_dict()
     error = load_error(monkeypatch, raft_modeling, small, build_raft, "sintel", None)
-    assert "but of raft_small: give finetuned_on=raft_small (--finetuned-on raft_small)" in error
+    assert "but of raft_small; " in error and error.endswith('give finetuned_on="raft_small"')
     error = load_error(monkeypatch, raft_modeling, published("raft", "raft"), build_raft, "raft_small", None)
-    assert "but of sintel: give finetuned_on=sintel" in error
+    assert "but of sintel; " in error and error.endswith('give finetuned_on="sintel"')
     error = load_error(monkeypatch, raft_modeling, small, build_raft, "sintel", (256,))
     assert "not the weights of this model; missing" in error, "i3d has no setting for the small model"
 
@@ -109,7 +109,7 @@ def test_raft_in_the_names_of_torchvision_and_of_the_authors(monkeypatch: pytest
 def test_openais_clip(monkeypatch: pytest.MonkeyPatch) -> None:
     state = published("clip", "clip_ViT-B_16")
     error = load_error(monkeypatch, clip_modeling, state, build_clip, "ViT-B/32")
-    assert "but of ViT-B/16: give model_name=ViT-B/16 (--model ViT-B/16)" in error
+    assert "but of ViT-B/16; " in error and error.endswith('give model_name="ViT-B/16"')
     del state["visual.proj"]
     error = load_error(monkeypatch, clip_modeling, state, build_clip, "ViT-B/16")
     assert error.endswith("missing: visual.proj")
@@ -141,7 +141,7 @@ def test_timm(monkeypatch: pytest.MonkeyPatch) -> None:
     with torch.device("meta"):
         state = timm.create_model("resnet50").state_dict()
     error = load_error(monkeypatch, timm_modeling, state, partial(build_model, timm_family.Timm), "resnet18.a1_in1k")
-    assert "not the weights of resnet18.a1_in1k, but of resnet50" in error and "(--model resnet50" in error
+    assert "not the weights of resnet18.a1_in1k, but of resnet50" in error and 'give model_name="resnet50' in error
 
 
 def test_checkpoint_that_fits_no_variant(monkeypatch: pytest.MonkeyPatch) -> None:

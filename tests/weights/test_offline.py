@@ -105,10 +105,10 @@ def test_offline_error_names_the_file_and_the_next_step(tmp_path: Path, command:
     looked_for, folder = MODELS[feature, model]
     expected = [
         *(f"{model}: ", "could not be downloaded (no network: the proxy 127.0.0.1:"),
-        *("cannot be reached (Connection refused)). On another machine, ", looked_for, str(tmp_path / folder)),
+        *("cannot be reached (Connection refused)). on another machine, ", looked_for, str(tmp_path / folder)),
     ]
     assert all(words in line for words in expected), line
-    assert ("give weights=PATH (--weights PATH)" in line) == (command == "extract")
+    assert ("give --weights PATH" in line) == (command == "extract")
     assert [path for path in files(tmp_path) if path not in (video, tmp_path / "torch")] == []
 
 
@@ -144,7 +144,7 @@ def test_blocking_proxy_is_not_retried(
     result = invoke("weights", "fetch", feature, "--model-name", model)
     assert caplog.messages == []  # the Hub's library logs every try
     (line,) = result.stderr.splitlines()
-    assert "503" in line and "On another machine, " in line
+    assert "503" in line and "on another machine, " in line
     assert not (tmp_path / "hub").exists()
 
 

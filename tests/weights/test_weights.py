@@ -234,12 +234,12 @@ def test_every_published_model_has_a_weights_location() -> None:
 def test_timm_model_without_weights_is_reported() -> None:
     with_weights = {name.partition(".")[0] for name in timm.list_pretrained()}
     name = next(name for name in timm.list_models() if name not in with_weights)
-    with pytest.raises(WeightsError, match=f"{name}: no published weights: give weights=PATH"):
+    with pytest.raises(WeightsError, match=f'{name}: no published weights; give weights="PATH"'):
         load("timm", model_name=name)
 
 
 def test_custom_clip_needs_weights_in_openais_format(tmp_path: Path) -> None:
-    with pytest.raises(SettingsError, match="custom needs weights=PATH"):
+    with pytest.raises(SettingsError, match='"custom" needs weights="PATH"'):
         load("clip", model_name="custom")
     torch.save({"a": torch.zeros(1)}, tmp_path / "other.pth")
     with pytest.raises(WeightsError, match=r"other\.pth: not a CLIP model in OpenAI's format"):

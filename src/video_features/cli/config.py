@@ -17,7 +17,9 @@ from typing import Any
 
 import click
 
+from .._utils.hints import render
 from ..errors import OutputError, SettingsError, VideoFeaturesError
+from ..messages import Message
 from ..models import registry
 from ..models.lookup import Selection, is_input_path, resolve_settings, select_all
 from ..runner.request import Request, check_setting_name, merge_settings
@@ -126,7 +128,7 @@ class ParsedConfig:
         settings = {**defaults, **self.settings}
         video_root = settings.pop("video_root", None)
         if video_root is not None and not self.list_files:
-            raise SettingsError("--video-root DIR needs --from-list FILE")
+            raise SettingsError(Message("{video_root} needs {file_with_video_paths}", file_with_video_paths="FILE"))
         request = Request.from_settings(features, settings, self.paths)
         if not self.list_files:
             return request
@@ -186,7 +188,7 @@ def prepend_features(args: Sequence[str]) -> list[str]:
         if not features and recipe_in_file is not None:
             features = list(find_recipe(recipe_in_file).features)
     except SettingsError as error:
-        raise click.UsageError(str(error)) from None
+        raise click.UsageError(render(error)) from None
     if not features:
         raise click.UsageError(
             f"{CONFIG_OPTION} {file}: names no feature; add `feature: NAME` to it, or run `extract FEATURE …`"

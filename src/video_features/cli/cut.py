@@ -7,7 +7,6 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -115,8 +114,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     clips: list[Clip] = []
     try:
         with logging_redirect_tqdm(), closing(job.run(observer)) as outcomes:
-            for _, outcome in outcomes:
-                clip = replace(outcome, reason=render(outcome.reason))
+            for _, clip in outcomes:
                 clips.append(clip)
                 with progress_bar_hidden():
                     if as_json:
@@ -137,7 +135,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
 
 def _describe_clip(clip: Clip) -> str:
     if clip.file is None:
-        return f"{clip.status}: {clip.reason}"
+        return f"{clip.status}: {render(clip.reason)}"
     details = [format_duration(clip.seconds)]
     if clip.frames is not None:
         details.append(pluralize(clip.frames, "frame"))

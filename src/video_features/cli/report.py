@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 import time
 from collections import Counter
@@ -19,6 +18,7 @@ from .._utils.signals import EXIT_INTERRUPTED
 from .._utils.strict_json import dump_json
 from ..errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable, failure_category, pluralize
 from ..inputs.similar_files import FileSuggester
+from ..messages import to_message
 from ..results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
 from ..runner.request import Request
 from ..storage.locations import Location, display_location
@@ -67,7 +67,7 @@ def run_and_report(
                     continue
                 if as_json:
                     for item in pending:
-                        click.echo(dump_json({"event": "outcome", **_render_outcome(item).as_json()}), err=True)
+                        click.echo(dump_json({"event": "outcome", **item.as_json()}), err=True)
                 elif not quiet or not all(map(_is_plain_skip, pending)):
                     with progress_bar_hidden():
                         printer.add(pending)
@@ -90,10 +90,6 @@ def run_and_report(
     if profile:
         _print_profile(observer.seconds, as_json)
     return EXIT_FAILED if summary.has_failures else EXIT_OK
-
-
-def _render_outcome(outcome: Outcome) -> Outcome:
-    return replace(outcome, reason=render(outcome.reason), warnings=tuple(map(render, outcome.warnings)))
 
 
 def _is_plain_skip(outcome: Outcome) -> bool:
@@ -318,7 +314,7 @@ class RunSummary:
         if self._root is not None and self._changes.total() and not is_first_run:
             yield _describe_changes(self._changes)
         for category, count in self._failures.most_common():
-            cause = re.split(r"; (?![^()]*\))", category)[0]  # drop the advice, which was printed with each video
+            cause = render(to_message(category).cause)  # the hints were printed with each video
             yield escape_unprintable(f"{count:8} failed: {cause} (e.g. {self._examples[category]})")
 
 

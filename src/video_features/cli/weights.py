@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from .._utils.hints import render
 from .._utils.signals import raise_on_interrupt
 from .._utils.strict_json import dump_json
 from ..errors import VideoFeaturesError
@@ -112,7 +113,7 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
             click.echo(f"{name} {model}  {path}  sha256 {digest}  {result}")
         except VideoFeaturesError as error:
             is_damaged = True
-            click.secho(f"{name} {model}  {error}", fg="red", err=True)
+            click.secho(f"{name} {model}  {render(error)}", fg="red", err=True)
     if not seen:
         subject = f"{feature} {model_name}" if model_name else f"the listed models of {feature or 'any feature'}"
         command = fetch_command(feature or "FEATURE", model_name)

@@ -7,11 +7,13 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Literal
 
+from .._utils.hints import render
 from ..errors import SettingsError, short_repr
 from ..media import Identity
 from ..media.source import PLAYBACK_READ_OPTIONS, ReadOptions
 from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
+from ..messages import Message, Setting, join_messages
 from ..outputs.segments import SegmentRow
 from ..settings.feature_settings import check_stream_selector
 from ..settings.validation import FPS_BOUNDS, check_number
@@ -58,6 +60,7 @@ class Clip:
     def as_json(self) -> dict[str, Any]:
         """Return a JSON-serializable dict, with the source's `path` in place of the row."""
         values = {item.name: getattr(self, item.name) for item in fields(self) if item.name != "row"}
+        values["reason"] = render(self.reason)
         return {"path": display_location(str(self.row.path)), **values, "file": self.file and str(self.file)}
 
 
@@ -143,19 +146,26 @@ class CutSettings:
         if self.size is not None:
             object.__setattr__(self, "size", _check_size(self.size))
         if self.preset not in PRESETS:
-            raise SettingsError(f"preset must be one of {', '.join(PRESETS)}, got {short_repr(self.preset)}")
+            raise SettingsError(
+                Message("{preset} must be one of {}, got {}", ", ".join(PRESETS), short_repr(self.preset))
+            )
         for name in ("audio_stream", "video_stream"):
             if getattr(self, name) is not None:
                 object.__setattr__(self, name, str(getattr(self, name)))
             check_stream_selector(self, name)
         if self.audio_stream is not None and not self.audio:
-            raise SettingsError("audio_stream selects audio that audio=False (--no-audio) drops; remove one")
+            raise SettingsError(
+                Message("{audio_stream} selects audio that {audio} drops", audio=False), hints=["remove one"]
+            )
         if self.background is not None:
             check_background(str(self.background))
         encoding = ("fps", "size", "frames", "crf", "preset", "deinterlace", "background")
-        changed = [name for name in encoding if getattr(self, name) != getattr(CutSettings, name)]
+        changed = [Setting(name) for name in encoding if getattr(self, name) != getattr(CutSettings, name)]
         if self.copy and changed:
-            raise SettingsError(f"copy does not re-encode, so it cannot apply {' or '.join(changed)}; remove one")
+            raise SettingsError(
+                Message("{copy} does not re-encode, so it cannot apply {}", join_messages(" or ", changed)),
+                hints=["remove one"],
+            )
 
     def _coerce_to_float(self, name: str, minimum: float, maximum: float) -> None:
         value = getattr(self, name)
@@ -191,8 +201,11 @@ def _check_size(size: object) -> str:
     text = str(size).lower().replace("×", "x")
     if not re.fullmatch(r"[1-9]\d{0,4}(x[1-9]\d{0,4})?", text):
         raise SettingsError(
-            f"size must be the shorter side, such as 480, or a width and height, '832x480', got {short_repr(size)}"
+            Message(
+                "{size} must be the shorter side, such as 480, or a width and height, '832x480', got {}",
+                short_repr(size),
+            )
         )
     if any(int(side) % 2 or int(side) > MAX_SIDE for side in text.split("x")):
-        raise SettingsError(f"size must be even and at most {MAX_SIDE}, as H.264 requires, got {text}")
+        raise SettingsError(Message("{size} must be even and at most {}, as H.264 requires, got {}", MAX_SIDE, text))
     return text

@@ -22,6 +22,7 @@ from ..media.seeking.range_readers import AudioReader
 from ..media.timeline.frame_ranges import ROUNDING_SECONDS, SLIDE_SECONDS
 from ..media.timeline.segments import Segment
 from ..media.video.video_track import VideoFileTrack
+from ..messages import Hint
 from ..settings import VisualSettings
 from .clip import CutSettings, TooShort, WrittenClip
 
@@ -74,7 +75,7 @@ class VideoClipEncoder:
         self._output.finish()
         if self._output.has_clipped_audio:
             self._source.warnings.add(
-                "the audio exceeds full scale, which a clip limits; copy (--copy) keeps its peaks"
+                "the audio exceeds full scale, which a clip limits", hints=[Hint("{copy} keeps its peaks", copy=True)]
             )
         if any(self.sampler.warnings()):
             self._source.warnings.add("the video timestamps have a gap, during which a clip displays one frame")
@@ -125,7 +126,8 @@ class VideoClipEncoder:
         if is_interlaced(frame) and not output.formatter.keeps_fields:
             self._source.warnings.add(
                 "interlaced frames lose their field order in a clip that is resized, rotated, cropped or partly "
-                "progressive, so motion looks combed or blurred; deinterlace (--deinterlace) avoids that"
+                "progressive, so motion looks combed or blurred",
+                hints=[Hint("{deinterlace} avoids that", deinterlace=True)],
             )
         if output.frames % ALPHA_CHECK_INTERVAL == 0 and _has_alpha(frame):
             _ = frame.rgb  # the conversion warns if it ignores transparency

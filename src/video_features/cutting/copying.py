@@ -161,13 +161,15 @@ class CopyingPass:
         audio = self._audio
         expects_audio = audio is not None and audio.start_seconds <= span.start_seconds < (audio.end_seconds or 0)
         if expects_audio and not remuxer.has_audio:
-            self._source.warnings.add(f"a copy is silent, as no audio has timestamps in its range; {REENCODE_HINT}")
+            self._source.warnings.add(
+                "a copy is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
+            )
         start, end = float(span.start_seconds), float(span.end_seconds)
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
         return WrittenClip(copy.path, self._suffix, start, end, span.frames, widened)
 
     def _error(self, cause: str) -> MediaError:
-        return MediaError(f"{self._source.location}: {cause}; {REENCODE_HINT}")
+        return MediaError(f"{self._source.location}: {cause}", hints=[REENCODE_HINT])
 
 
 def _discard(copy: _Copy) -> None:

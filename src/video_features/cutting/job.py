@@ -23,6 +23,7 @@ from ..media import Identity, identify
 from ..media.container import ffmpeg_error_text
 from ..media.encoding.video_encoder import DISK_ERRNOS
 from ..media.video_spec import Video
+from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.readers.video_names import list_stems
 from ..outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
 from ..results import Outcome
@@ -144,11 +145,12 @@ class CutJob:
         prune: bool = False,
         video_root: str | os.PathLike[str] | None = None,
     ) -> None:
-        check_not_empty("output", os.fspath(output))
+        check_not_empty(Setting("output"), os.fspath(output))
         folder = parse_location(output)
         if not isinstance(folder, Path):
             raise SettingsError(
-                f"{display_location(folder)}: output must be a local folder; upload the clips afterward"
+                Message("{}: {output} must be a local folder", display_location(folder)),
+                hints=["upload the clips afterward"],
             )
         self.folder = folder
         self.rows = read_rows(table, settings.source_fps, video_root)
@@ -158,7 +160,8 @@ class CutJob:
         self.num_unlisted = 0
         if prune and not self.rows:
             raise SettingsError(
-                f"the table has no rows, so --prune would remove all clips in {folder}; check its filter"
+                Message("the table has no rows, so {prune} would remove all clips in {}", folder),
+                hints=["check its filter"],
             )
         suggest = partial(suggest_video_root, table=table, video_root=video_root)
         self._tasks, self._unreadable = _create_tasks(self.rows, suggest)
@@ -208,10 +211,9 @@ class CutJob:
             else:
                 self.num_unlisted += 1
         if self.num_unlisted:
-            text = (
-                "%s has %s that the table does not have, also in metadata.csv; --prune (prune=True) removes such clips"
-            )
-            log.warning(text, escape_unprintable(str(folder.path)), pluralize(self.num_unlisted, "clip"))
+            where, clips = escape_unprintable(str(folder.path)), pluralize(self.num_unlisted, "clip")
+            cause = f"{where} has {clips} that the table does not have, also in metadata.csv"
+            log.warning(to_message(cause, hints=[Hint("{prune} removes such clips", prune=True)]))
 
     def _cut_source(self, tasks: Sequence[ClipTask], folder: ClipFolder, observer: Observer) -> IndexedClips:
         """Skip the finished clips of one source, and cut the others."""
@@ -281,8 +283,8 @@ class CutJob:
         folder.check_writable(entry.file)
         if not self._overwrite:
             raise OutputError(
-                f"the clip {folder.path / entry.file} was cut with a different {' and '.join(changes)}; "
-                "replace it with --overwrite (overwrite=True), or cut into another folder"
+                f"the clip {folder.path / entry.file} was cut with a different {' and '.join(changes)}",
+                hints=[either(Hint("replace it with {overwrite}", overwrite=True), "cut into another folder")],
             )
         return None
 
@@ -298,7 +300,8 @@ class CutJob:
             raise WriteError(f"{folder.path}: cannot be written ({result.strerror})") from result
         if isinstance(result, FFmpegError):
             result = MediaError(
-                f"FFmpeg cannot write this clip ({ffmpeg_error_text(result)}); try with or without --copy"
+                f"FFmpeg cannot write this clip ({ffmpeg_error_text(result)})",
+                hints=[Hint("try with or without {copy}")],
             )
         if isinstance(result, Exception):
             return _report_problem(task, "failed", result)
@@ -332,7 +335,7 @@ def _describe_settings(settings: CutSettings) -> dict[str, Any]:
     return {f"{name} setting": value for name, value in asdict(settings).items()}
 
 
-def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> tuple[list[ClipTask], dict[int, Clip]]:
+def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], Hint]) -> tuple[list[ClipTask], dict[int, Clip]]:
     """Return the files to write, and the outcomes of the rows that have invalid times or no source."""
 
     @cache
@@ -342,7 +345,7 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], str]) -> 
             return identify(path)
         except Exception as error:  # any error fails this source only
             if isinstance(error, MediaError) and _is_missing_file(path):
-                return MediaError(f"{error}; {suggest(path)}")
+                return MediaError(error, hints=[suggest(path)])
             return error
 
     tasks: dict[tuple[object, ...], ClipTask] = {}

@@ -25,6 +25,7 @@ from ..media.rendering.alpha import has_webm_alpha
 from ..media.seeking.range_readers import AudioReader, FrameReader
 from ..media.source import iter_samples
 from ..media.video.video_track import VideoFileTrack
+from ..messages import Hint
 from ..storage.locations import is_remote
 from .clip import ClipTask, CutResult, CutSettings, WrittenClip
 from .clip_encoder import VideoClipEncoder, encode_audio_clip, is_interlaced
@@ -133,7 +134,9 @@ class SourceCutter:
             video = self._select_video(source)
         except NotApplicableError as error:
             if self._settings.needs_video or not self._settings.audio:
-                raise MediaError(f"{error}; to cut audio, remove fps, size, frames and --no-audio") from None
+                raise MediaError(
+                    error, hints=[Hint("to cut audio, remove {fps}, {size}, {frames} and {audio}", audio=False)]
+                ) from None
             yield from self._cut_audio(source, stack)
             return
         warn_if_beyond_end(source, video, [task.segment for task in self._tasks])
@@ -148,7 +151,7 @@ class SourceCutter:
         elif isinstance(video, VideoFileTrack):
             yield from CopyingPass(source, video, audio, self._create_path).run(self._tasks)
         else:
-            raise MediaError(f"{source.location}: images have no video stream to copy; {REENCODE_HINT}")
+            raise MediaError(f"{source.location}: images have no video stream to copy", hints=[REENCODE_HINT])
 
     def _transcode(self, source: MediaSource, video: FrameTrack, audio: AudioReader | None) -> Iterator[CutResult]:
         def create_encoder(task: ClipTask) -> VideoClipEncoder:
@@ -179,7 +182,7 @@ class SourceCutter:
         except NotApplicableError:
             return None
         except MediaError as error:
-            raise MediaError(f"{error}; audio=False (--no-audio) cuts the video alone") from None
+            raise MediaError(error, hints=[Hint("{audio} cuts the video alone", audio=False)]) from None
         return track if isinstance(track, AudioFileTrack) else None
 
     def _open_audio_reader(self, stack: ExitStack) -> AudioReader:

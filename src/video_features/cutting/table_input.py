@@ -23,6 +23,7 @@ from ..inputs.folder_walk import walk_files
 from ..inputs.segment_tables import read_segment_table
 from ..inputs.tables.cells import has_media_suffix, path_exists
 from ..inputs.tables.path_resolution import VideoRoot
+from ..messages import Hint, Message
 from ..outputs.readers.video_names import VideoNames, describe_file
 from ..outputs.segments import SEGMENT_COLUMNS, SegmentRow
 from ..storage.locations import absolute_path, display_location, is_remote
@@ -49,17 +50,17 @@ def read_rows(table: TableInput, source_fps: float | None, video_root: PathLike 
     return [replace(row, path=moved.get(str(row.path), row.path)) for row in rows]
 
 
-def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None) -> str:
+def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None) -> Hint:
     """Return the next step for a source that does not exist."""
     if video_root is not None:
-        return (
-            f"no single file under {display_location(os.fspath(video_root))} matches; correct the row or --video-root"
+        return Hint(
+            "no single file under {} matches; correct the row or {video_root}", display_location(os.fspath(video_root))
         )
     if isinstance(table, str | os.PathLike):
         folder = str(Path(table).parent)
         if _find_longest_tail(path, folder):
-            return f"it is beside the table, so pass --video-root {escape_unprintable(folder)}"
-    return "give the folder that has the videos with --video-root DIR (video_root=)"
+            return Hint("it is beside the table, so pass {video_root}", video_root=folder)
+    return Hint("give the folder that has the videos with {video_root}", video_root="DIR")
 
 
 def _read_file(file: str, source_fps: float | None, video_root: PathLike | None) -> Sequence[SegmentRow]:
@@ -84,7 +85,9 @@ def _list_rows(table: SegmentRow | Iterable[SegmentRow], root: VideoRoot | None)
     if root is None:
         return rows
     if root.fields:
-        raise SettingsError("video_root can be a pattern only for a table in a file; give a folder")
+        raise SettingsError(
+            Message("{video_root} can be a pattern only for a table in a file"), hints=["give a folder"]
+        )
     return [replace(row, path=root.join(str(row.path))) for row in rows]
 
 

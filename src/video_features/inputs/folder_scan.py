@@ -23,6 +23,7 @@ from ..media.image_folders import (
     walk_subfolders,
 )
 from ..media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
+from ..messages import Hint, Message, to_message
 from ..outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ..storage.locations import Location, absolute_path, is_system_file
 from .folder_walk import ANY_DEPTH, FolderWalk, Glob
@@ -90,8 +91,12 @@ def expand_path(
             return _without_outputs(path, inputs, output_path) if inputs else None
         inputs = _glob(path, Glob(pattern, recursive=recursive))
         if not inputs:
-            hint = "--recursive searches subfolders, too, and the pattern '**/' finds folders of frames"
-            raise SettingsError(f"{path}: no file in it matches pattern={pattern} ({hint})")
+            hint = Hint(
+                "{recursive} searches subfolders, too, and {pattern} finds folders of frames",
+                recursive=True,
+                pattern="**/",
+            )
+            raise SettingsError(Message("{}: no file in it matches {pattern}", path, pattern=pattern), hints=[hint])
         return _without_outputs(path, inputs, output_path)
     if is_glob and not os.path.lexists(path):
         folder = next((parent for parent in path.parents if parent.is_dir()), Path())
@@ -167,14 +172,17 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     audio = walk.skipped.select_footage([path for path in files if path.suffix.lower() in AUDIO_SUFFIXES])
     walk.skipped.report(root)
     if not videos and not audio:
-        raise SettingsError(f"{root}: has no videos, nor have its subfolders; --pattern '**/' finds folders of frames")
+        raise SettingsError(
+            f"{root}: has no videos, nor have its subfolders",
+            hints=[Hint("{pattern} finds folders of frames", pattern="**/")],
+        )
     return _prefer_videos(root, videos, audio)
 
 
 def _prefer_videos(folder: Path, videos: list[Path], audio: list[Path]) -> list[Path]:
     if videos and audio:
         count = pluralize(len(audio), "audio file")
-        log.warning("%s: skipped %s next to videos; select them with --pattern", folder, count)
+        log.warning(Message("{}: skipped {} next to videos", folder, count, hints=[Hint("select them with {pattern}")]))
     return videos or audio
 
 
@@ -228,8 +236,9 @@ def _find_frame_folders(folder: Path, subfolders: list[Path], output_path: Locat
     frame_folders = set(filter(_contains_frames, candidates))
     others = candidates - frame_folders
     if frame_folders and others:
-        text = "%s: skipped %s without frames, such as %s; --pattern '**/' finds frame folders at any depth"
-        log.warning(text, folder, pluralize(len(others), "subfolder"), escape_unprintable(min(others).name))
+        count, example = pluralize(len(others), "subfolder"), escape_unprintable(min(others).name)
+        hint = Hint("{pattern} finds frame folders at any depth", pattern="**/")
+        log.warning(Message("{}: skipped {} without frames, such as {}", folder, count, example, hints=[hint]))
     return list(frame_folders)
 
 
@@ -249,8 +258,8 @@ def _first_subfolders(folder: Path) -> list[Path]:
 def _warn_skipped_frame_folders(folder: Path, skipped: Iterable[Path], output_path: Location | None = None) -> None:
     for path in skipped:
         if not _is_ignored_folder(path, output_path) and _contains_frames(path):
-            text = "%s: skipped subfolders of images, such as %s; to read them as clips, give --pattern '*/'"
-            log.warning(text, folder, escape_unprintable(path.name))
+            cause = f"{folder}: skipped subfolders of images, such as {escape_unprintable(path.name)}"
+            log.warning(to_message(cause, hints=[Hint("to read them as clips, give {pattern}", pattern="*/")]))
             return
 
 
@@ -264,8 +273,8 @@ def _warn_skipped_files(folder: Path, files: Iterable[Path]) -> None:
     if len(skipped) > len(names):
         names.append("…")
     suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(ARCHIVE_SUFFIXES))
-    step = f"to read such files, give a pattern, as in --pattern '*{max(suffixes)}'" if suffixes else "unpack them"
-    log.warning("%s: skipped %s (%s); %s", folder, pluralize(len(skipped), "file"), ", ".join(names), step)
+    step = Hint("to read such files, give {pattern}", pattern=f"*{max(suffixes)}") if suffixes else "unpack them"
+    log.warning(Message("{}: skipped {} ({})", folder, pluralize(len(skipped), "file"), ", ".join(names), hints=[step]))
 
 
 def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_path: Location | None) -> None:
@@ -276,7 +285,12 @@ def _warn_skipped_subfolders(folder: Path, suffixes: tuple[str, ...], output_pat
         for path in islice(walk_subfolders(root, outputs), MAX_SCANNED_ENTRIES):
             name, suffix = path.relative_to(root), path.suffix.lower()
             if suffix in suffixes and path.is_file() and not find_path_rule(name) and not _is_output(path):
-                log.warning("%s: skipped subfolders, with %s; --recursive (-r) includes them", folder, name)
+                log.warning(
+                    to_message(
+                        f"{folder}: skipped subfolders, with {name}",
+                        hints=[Hint("{recursive} includes them", recursive=True)],
+                    )
+                )
                 return
 
 
@@ -311,9 +325,12 @@ def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location 
     others = [path for path in files if not is_in_outputs(os.path.dirname(path))]  # noqa: PTH120  # a Path is slower
     count = len(files) - len(others)
     if count:
-        text = (
-            f"{folder}: skipped {pluralize(count, 'file')} in output_path={output_path}; "
-            "to read its files, give that folder itself"
+        text = Message(
+            "{}: skipped {} in {output_path}",
+            folder,
+            pluralize(count, "file"),
+            output_path=output_path,
+            hints=["to read its files, give that folder itself"],
         )
         if not others:
             raise SettingsError(text)

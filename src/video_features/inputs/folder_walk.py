@@ -14,6 +14,7 @@ from pathlib import Path, PurePath
 from typing import NamedTuple
 
 from ..errors import SettingsError, escape_unprintable
+from ..messages import Message
 from ..storage.locations import Location, absolute_path
 from .skip_rules import SkippedEntries, find_path_rule, find_rule
 
@@ -41,7 +42,7 @@ class Glob:
         parts = PurePath(text).parts
         if not parts or PurePath(text).anchor or any(ANY_DEPTH in part and part != ANY_DEPTH for part in parts):
             cause = "it must be a relative path, and ** a whole name in it"
-            raise SettingsError(f"pattern={pattern}: cannot be matched in a folder ({cause})")
+            raise SettingsError(Message("{pattern}: cannot be matched in a folder ({})", cause, pattern=pattern))
         self.parts = (ANY_DEPTH, *parts) if recursive and parts[0] != ANY_DEPTH else parts
         self.prefix = tuple(takewhile(lambda part: not glob.has_magic(part), self.parts[:-1]))
         self.is_for_folders = text.endswith("/") or parts[-1] == ANY_DEPTH

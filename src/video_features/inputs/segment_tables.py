@@ -26,6 +26,7 @@ from ..errors import MediaError, SettingsError, escape_unprintable
 from ..media import MediaSource
 from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
+from ..messages import Message
 from ..outputs.readers.saved_videos import SavedVideo, split_path
 from ..outputs.readers.video_names import Match, VideoNames, describe_file, list_stems
 from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
@@ -166,9 +167,9 @@ class SegmentFile:
             if is_remote(file) or path_exists(os.path.expanduser(file)):  # noqa: PTH111  # never raises
                 raise
             expected = f"{', '.join(SEGMENTING_FEATURES)}, or a table of path, start_seconds and end_seconds"
-            raise SettingsError(f"{error}; expected {expected}") from None  # perhaps a typo, such as `shot`
+            raise SettingsError(error, hints=[f"expected {expected}"]) from None  # perhaps a typo, such as `shot`
         if not videos:
-            raise SettingsError(f"segments={file}: has no segments")
+            raise SettingsError(Message("{segments}: has no segments", segments=file))
         self.fits_any_video = self.is_label_file
         self._file = file
         self._segments = defaultdict[str, list[Segment]](list)  # by the video's name in the table
@@ -191,7 +192,7 @@ class SegmentFile:
             try:
                 match.check_unambiguous(name)
             except SettingsError as error:
-                raise SettingsError(f"segments={self._file}: {error}") from None
+                raise SettingsError(Message("{segments}: {}", error, segments=self._file)) from None
 
     def _match(self, files: Sequence[SavedVideo]) -> dict[str, Match]:
         """Match the names that may mean these files. In some datasets, every file is named `video.mp4`."""
@@ -235,24 +236,38 @@ class SegmentFile:
             if self.fits_any_video or {path.name, path.stem} & {*video_stems(self._file)}:
                 return [segment for segments in self._segments.values() for segment in segments]
             raise MediaError(
-                f"{source.location}: segments={self._file} names no video, so among several it applies only to the one "
-                "with the same stem; give this video alone, or use a table with a path column"
+                Message(
+                    "{}: {segments} names no video, so among several it applies only to the one with the same stem",
+                    source.location,
+                    segments=self._file,
+                ),
+                hints=["give this video alone, or use a table with a path column"],
             )
         matches = self._match_source(source)
         names = [name for name, match in matches.items() if match.videos]
         foreign = [display_location(name) for name in names if matches[name].is_foreign]
         if len(foreign) > 1:
             raise MediaError(
-                f"{source.location}: {foreign[0]} and {foreign[1]} in segments={self._file} may both be this video; "
-                "use its path, and remove the other's rows"
+                Message(
+                    "{}: {} and {} in {segments} may both be this video",
+                    source.location,
+                    foreign[0],
+                    foreign[1],
+                    segments=self._file,
+                ),
+                hints=["use its path, and remove the other's rows"],
             )
         if foreign:
             log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {foreign[0]}"))
         if names:
             return [segment for name in names for segment in self._segments[name]]
         raise MediaError(
-            f"{source.location}: segments={self._file} has no row with its path, the end of its path or its name; "
-            "add one, or leave the video out"
+            Message(
+                "{}: {segments} has no row with its path, the end of its path or its name",
+                source.location,
+                segments=self._file,
+            ),
+            hints=["add one, or leave the video out"],
         )
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from ..errors import escape_unprintable
 from ..media.video_spec import TIME_RANGE_PATTERN
+from ..messages import to_message
 from ..storage.locations import is_remote
 
 MAX_LOOKUPS = 10  # per run: more missing files than that are not typos
@@ -37,7 +38,9 @@ class FileSuggester:
             return message
         self._num_lookups += 1
         similar = _find_similar_file(Path(path))
-        return message if similar is None else f"{message}; did you mean {escape_unprintable(str(similar))}?"
+        if similar is None:
+            return message
+        return to_message(message, hints=[f"did you mean {escape_unprintable(str(similar))}?"])
 
 
 def _find_similar_file(path: Path) -> Path | None:

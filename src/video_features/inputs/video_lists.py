@@ -23,6 +23,7 @@ from ..errors import MediaError, MissingInputError, OutputError, SettingsError, 
 from ..media.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video
+from ..messages import Hint, Message, either
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..storage import open_storage
 from ..storage.locations import (
@@ -108,7 +109,7 @@ def iter_list(
     """Like `read_list`, but yield the videos while the file is being read."""
     name = os.fspath(file)
     if not name.strip():
-        raise SettingsError(f"file_with_video_paths: {EMPTY_PATH_MESSAGE}")
+        raise SettingsError(Message("{file_with_video_paths}: {}", EMPTY_PATH_MESSAGE))
     where = "standard input" if name == "-" else display_location(name)
     entries = _read_entries(name, _ListReader(name, video_root, source_fps), where)
     yield from (entry.video for entry in entries)
@@ -133,7 +134,8 @@ def iter_annotated_videos(
 def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
     """Return the rows of a `segments` file, and whether it is a label file. Tables with unusable times are rejected."""
     reader = _ListReader(file, None, source_fps, needs_times=True, allow_names=True)
-    videos = [entry.video for entry in _read_entries(file, reader, f"segments={display_location(file)}")]
+    where = Message("{segments}", segments=display_location(file))
+    videos = [entry.video for entry in _read_entries(file, reader, where)]
     return videos, reader.is_label_file
 
 
@@ -146,8 +148,11 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
     folder = Path(file).expanduser().parent
     root = folder if path_exists(str(folder / first)) else "DIR"
     raise MediaError(
-        f"{file}: no such file as {first}, nor any other in the list; relative paths start at the working directory, "
-        f"so give the folder of the videos with --video-root {root}"
+        f"{file}: no such file as {first}, nor any other in the list",
+        hints=[
+            "relative paths start at the working directory",
+            Hint("give the folder of the videos with {video_root}", video_root=root),
+        ],
     )
 
 
@@ -157,9 +162,11 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
         with _open(name) as opened:
             yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader.is_name))
     except (SettingsError, OutputError) as error:
-        raise SettingsError(f"{where}: {error}") from None
+        raise SettingsError(Message("{}: {}", where, error)) from None
     except UnicodeError as error:
-        raise SettingsError(f"{where}: not valid text ({error}); save the list as UTF-8") from None
+        raise SettingsError(
+            Message("{}: not valid text ({})", where, error), hints=["save the list as UTF-8"]
+        ) from None
     except FileNotFoundError:
         raise MissingInputError(f"{where}: no such file") from None
     except OSError as error:
@@ -216,9 +223,12 @@ class _ListReader:
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
         self._fps = parse_cell_fps(source_fps)
         if source_fps is not None and self._fps is None:
-            raise SettingsError(f"source_fps must be a number of frames per second, got {short_repr(source_fps)}")
+            raise SettingsError(
+                Message("{source_fps} must be a number of frames per second, got {}", short_repr(source_fps))
+            )
         self._has_decimal_commas = False
-        self._warn = functools.cache(lambda text: log.warning("%s: %s", escape_unprintable(file), text))  # once each
+        where = escape_unprintable(file)
+        self._warn = functools.cache(lambda text: log.warning(Message("{}: {}", where, text)))  # once each
         self._origins = _TimecodeOrigins(self._warn)
 
     @property
@@ -254,7 +264,7 @@ class _ListReader:
                         self._has_decimal_commas = row.separator == ";" and has_commas
                     video = self._to_video(columns, row)
                 except SettingsError as error:
-                    raise SettingsError(f"{row.place}: {error}") from None
+                    raise SettingsError(Message("{}: {}", row.place, error)) from None
                 if nested:  # as in ActivityNet's annotations, whose features cover entire videos
                     self._warn(f"ignoring the time ranges nested in {nested!r}; to use them, {CONVERT_HINT}")
                 yield _Entry(video, row, columns)
@@ -281,10 +291,14 @@ class _ListReader:
             if self._allow_names:
                 return stems[-1]
             location = display_location(folder)
-            remedy = f", and no video {stems[-1]}.* in {location}; give the video as --video-root"
+            remedy = Message(
+                ", and no video {}.* in {}", stems[-1], location, hints=[Hint("give the video as {video_root}")]
+            )
         listed = short_repr(", ".join(names))
         expected = "path,start_seconds,end_seconds,id"
-        raise SettingsError(f"expected columns such as {expected}; found none that names videos among {listed}{remedy}")
+        raise SettingsError(
+            Message("expected columns such as {}; found none that names videos among {}{}", expected, listed, remedy)
+        )
 
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
         """Return {role: column}, warning if more of each video will be read than the user may expect."""
@@ -297,9 +311,12 @@ class _ListReader:
         is_bare_name = "path" in columns and column_words(path) != {"path"} and "/" not in cell_text(rows[0][path])
         if folder and is_bare_name and not fields:
             pattern = f"{{{folder}}}/{{{path}}}"
-            raise SettingsError(f"{folder!r} may be the folder of {path!r}; give {pattern} as video_root, or remove it")
+            raise SettingsError(
+                f"{folder!r} may be the folder of {path!r}",
+                hints=[either(Hint("give {} as {video_root}", pattern), "remove it")],
+            )
         if TIME_ROLES & set(map(column_role, fields)):
-            self._warn("video_root names one file per segment, so each file is read in full")
+            self._warn(Message("{video_root} names one file per segment, so each file is read in full"))
             return {role: name for role, name in columns.items() if role in ("path", "id")}
         if "start" in columns and {"end", "length"} & columns.keys():
             return columns
@@ -324,7 +341,7 @@ class _ListReader:
         try:
             start, end = self._parse_times(columns, row, path)
         except SettingsError as error:
-            raise SettingsError(f"{path}: {error}") from None
+            raise SettingsError(Message("{}: {}", path, error)) from None
         return Video(path, start, end, name or None)
 
     def _resolve_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
@@ -345,8 +362,11 @@ class _ListReader:
             raise SettingsError(f"{path} is a web page, not a file; list the paths of the files instead")
         is_name = column_role(column) in ("video_id", "id") and not looks_like_path(path) and not path_exists(path)
         if is_name and not self._allow_names:
-            example = f"video_root=videos, or a pattern such as videos/{{{column}}}.mp4 (--video-root)"
-            raise SettingsError(f"{path} is the name of a video, not a file; give the location of the files: {example}")
+            pattern = f"videos/{{{column}}}.mp4"
+            hint = Hint(
+                "give the location of the files: {video_root}, or a pattern such as {}", pattern, video_root="videos"
+            )
+            raise SettingsError(f"{path} is the name of a video, not a file", hints=[hint])
         return path
 
     def _parse_times(self, columns: dict[str, str], row: TableRow, path: str) -> tuple[float | None, float | None]:
@@ -401,7 +421,7 @@ class _ListReader:
         try:
             return parse_cell_seconds(cell, column_unit(name), fps, commas=self._has_decimal_commas)
         except SettingsError as error:
-            raise SettingsError(f"{name}={cell}: {error}") from None
+            raise SettingsError(Message("{}={}: {}", name, cell, error)) from None
         except (ValueError, ArithmeticError):
             raise SettingsError(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
 
@@ -417,7 +437,7 @@ def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
     """Return the cell for a pattern field. {youtube_id} also matches `YouTubeID`, or falls back to the path column."""
     same = [name for name in cells if column_words(name) == column_words(field)]
     if not same and column_role(field) not in PATH_ROLES:
-        raise SettingsError(f"video_root: no column {{{field}}} among {short_repr(', '.join(cells))}")
+        raise SettingsError(Message("{video_root}: no column {{{}}} among {}", field, short_repr(", ".join(cells))))
     return cell_text(cells[field if field in same else same[0]]) if same else path
 
 

@@ -143,12 +143,12 @@ class Container:
             return av.open(self._file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **options)
         except (*FFMPEG_ERRORS, ValueError) as error:
             if ENCRYPTED_MP4_ENTRY.search(self.read_first_bytes(HEADER_BYTES)):
-                raise MediaError(f"{self.location}: encrypted; decrypt the file first") from error
+                raise MediaError(f"{self.location}: encrypted", hints=["decrypt the file first"]) from error
             with self.open_binary() as file:
                 if _lacks_moov(file):
                     raise MediaError(
-                        f"{self.location}: incomplete: the index at its end (moov) is missing; "
-                        "download or copy the file again"
+                        f"{self.location}: incomplete: the index at its end (moov) is missing",
+                        hints=["download or copy the file again"],
                     ) from error
             raise MediaError(
                 f"{self.location}: not a video or audio file that FFmpeg can read ({ffmpeg_error_text(error)})"
@@ -217,8 +217,8 @@ def iter_packets(container: InputContainer, *streams: Any, ends: dict[Any, int] 
 
 def decoding_error(location: str, decoded_until: Fraction | None, error: Exception) -> MediaError:
     return MediaError(
-        f"{location}: decoding failed after {float(decoded_until or 0):.2f} s ({ffmpeg_error_text(error)}); "
-        "is the file damaged or truncated?"
+        f"{location}: decoding failed after {float(decoded_until or 0):.2f} s ({ffmpeg_error_text(error)})",
+        hints=["is the file damaged or truncated?"],
     )
 
 

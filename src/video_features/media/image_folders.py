@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError, pluralize
+from ..messages import Hint, name_choices
 from ..storage.locations import describe_stat_error, is_system_file
 
 log = logging.getLogger(__name__)
@@ -59,7 +60,7 @@ class FolderImages(NamedTuple):
     paths: list[Path]  # in natural order: 2.jpg before 10.jpg
     empty: list[Path]  # empty files after the last image
     other_media: str  # the videos, or else audio files, in the same folder, such as "2 videos"; "" if there are none
-    hint: str  # how to read those instead
+    hint: Hint  # how to read those instead
 
 
 def list_images(folder: Path, location: str) -> FolderImages:
@@ -80,33 +81,36 @@ def list_images(folder: Path, location: str) -> FolderImages:
     if unsupported:
         more = f" and {pluralize(len(unsupported) - 1, 'other')}" if len(unsupported) > 1 else ""
         raise MediaError(
-            f"{location}: Pillow cannot read {unsupported[0].name}{more}; convert them to PNG, in another folder"
+            f"{location}: Pillow cannot read {unsupported[0].name}{more}",
+            hints=["convert them to PNG, in another folder"],
         )
     if not images:
-        raise MediaError(f"{location}: a folder with no images in it; {_suggest_inputs(folder)}")
+        raise MediaError(f"{location}: a folder with no images in it", hints=[_suggest_inputs(folder)])
     sizes = [_image_file_size(path) for path in images]
     count = max((k for k, size in enumerate(sizes, 1) if size), default=0)  # up to the last file that is not empty
     if 0 in sizes[:count] or not count:
-        raise MediaError(f"{images[sizes.index(0)]}: an empty file in place of an image; copy the image again")
+        raise MediaError(
+            f"{images[sizes.index(0)]}: an empty file in place of an image", hints=["copy the image again"]
+        )
     videos = select(PLAYLIST_SUFFIXES) or select(VIDEO_SUFFIXES)  # next to a playlist, videos may be its segments
     gifs = select(PREVIEW_SUFFIXES)
     if not videos and len(gifs) > 1 and gifs != images:  # too many for a preview
         videos = gifs
     others = videos or select(AUDIO_SUFFIXES)
     noun = "video" if videos else "audio file"
-    patterns = " or ".join(sorted({f"'*{path.suffix.lower()}'" for path in others}))
-    hint = f"--pattern {patterns} selects the {noun}s"
+    patterns = sorted({f"*{path.suffix.lower()}" for path in others})
+    hint = Hint("{} selects the {}s", name_choices("pattern", patterns), noun)
     other_media = pluralize(len(others), noun) if others else ""
     return FolderImages(images[:count], images[count:], other_media, hint)
 
 
-def _suggest_inputs(folder: Path) -> str:
+def _suggest_inputs(folder: Path) -> Hint:
     """Say how to read the contents of the subfolders: videos and audio files, or else folders of frames."""
     paths = islice(walk_subfolders(folder), MAX_SCANNED_ENTRIES)
     suffixes = {path.suffix.lower() for path in paths if not is_system_file(path.relative_to(folder))}
     if suffixes.isdisjoint((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *PREVIEW_SUFFIXES)) and suffixes & {*IMAGE_SUFFIXES}:
-        return "for the folders of frames in it, pass --pattern '**/'"
-    return "for the videos or audio files in it, pass --recursive"
+        return Hint("for the folders of frames in it, pass {pattern}", pattern="**/")
+    return Hint("for the videos or audio files in it, pass {recursive}", recursive=True)
 
 
 def _image_file_size(path: Path) -> int:

@@ -126,5 +126,6 @@ def _check_not_archive(head: bytes, location: str) -> None:
     for signature, (name, command) in ARCHIVE_SIGNATURES.items():
         if re.match(signature, head, re.DOTALL):
             raise MediaError(
-                f"{location}: an archive ({name}), not a video; unpack it with {command}, and pass the unpacked files"
+                f"{location}: an archive ({name}), not a video",
+                hints=[f"unpack it with {command}, and pass the unpacked files"],
             )

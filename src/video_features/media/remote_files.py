@@ -163,8 +163,8 @@ def _check_not_html(url: str, fs: Any, path: str, final_url: str) -> None:
         location, final = display_location(url), display_location(final_url)
         redirect = "" if final == location else f", from {final}"
         raise MediaError(
-            f"{location}: expected video or audio, but the server sent a web page (text/html){redirect}; does the URL "
-            "need a login, or is it the page that embeds the video?"
+            f"{location}: expected video or audio, but the server sent a web page (text/html){redirect}",
+            hints=["does the URL need a login, or is it the page that embeds the video?"],
         )
 
 
@@ -204,8 +204,8 @@ def _copy_response(url: str, fs: Any, path: str, copy: IO[bytes], limit: int) ->
 def _too_large_error(url: str, limit: int) -> MediaError:
     return MediaError(
         f"{display_location(url)}: the server {url_host(url)} does not support range requests, and the file exceeds "
-        f"the {max(limit, 0) / 1e9:.1f} GB limit for a temporary file in {tempfile.gettempdir()}; download the file "
-        "and pass its path"
+        f"the {max(limit, 0) / 1000000000.0:.1f} GB limit for a temporary file in {tempfile.gettempdir()}",
+        hints=["download the file and pass its path"],
     )
 
 

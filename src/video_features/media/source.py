@@ -17,7 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ..errors import MediaError, escape_unprintable
-from ..messages import AnyHint, Message, to_message
+from ..messages import AnyHint, Hint, Message, to_message
 from .identity import Identity
 from .timeline.segments import Segment
 from .timestamps import FrameTimes
@@ -212,8 +212,8 @@ class SourceWarnings:
         bits = next((bits for bits in LOW_BIT_DEPTHS if 0 < self._peak_16_bit < 1 << bits), None)
         if bits is not None:
             self.add(
-                f"the 16-bit frames use only their lower {bits} bits, so they are read as nearly black; "
-                f"bit_depth={bits} (--bit-depth {bits}) or the camera's bit depth scales them to the full range"
+                f"the 16-bit frames use only their lower {bits} bits, so they are read as nearly black",
+                hints=[Hint("{bit_depth} or the camera's bit depth scales them to the full range", bit_depth=bits)],
             )
 
     def texts(self) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ from typing import Any
 from av.stream import Disposition
 
 from ..errors import MediaError, NotApplicableError, pluralize
+from ..messages import Hint, Message, Setting
 from .checks.encryption import detect_encryption, encryption_message
 from .container import Container, iter_packets
 
@@ -82,8 +83,8 @@ def _match_streams(
     if not matches:
         available = ", ".join(f"{stream.type} stream {_describe_stream(stream)}" for stream in container.handle.streams)
         raise MediaError(
-            f"{container.location}: no {kind} stream matches {kind}_stream={selector}; pass the index or language of "
-            f"one of these: {available or 'the file has no streams'}"
+            Message("{}: no {} stream matches {}", container.location, kind, Setting(f"{kind}_stream", selector)),
+            hints=[f"pass the index or language of one of these: {available or 'the file has no streams'}"],
         )
     return matches
 
@@ -103,8 +104,8 @@ def _select_best(
     others = [_describe_stream(stream, stills) for stream in streams if stream is not best]
     if others and not container.is_heif:  # there, the others are the cover and the alpha channel
         container.warnings.add(
-            f"using {kind} stream {_describe_stream(best, stills)} of {len(streams)}, not {', '.join(others)}; "
-            f"{kind}_stream selects another"
+            f"using {kind} stream {_describe_stream(best, stills)} of {len(streams)}, not {', '.join(others)}",
+            hints=[Hint("{} selects another", Setting(f"{kind}_stream"))],
         )
     return best
 

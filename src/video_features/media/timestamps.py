@@ -238,7 +238,8 @@ class AudioAligner:
         if is_beyond_the_end or ahead > MAX_GAP_SECONDS:
             raise MediaError(
                 f"{self.location}: the audio timestamps jump from {float(position):.2f} s to "
-                f"{float(position + ahead):.2f} s; is the file damaged?"
+                f"{float(position + ahead):.2f} s",
+                hints=["is the file damaged?"],
             )
         self._gaps.add(position, ahead)
         return ahead

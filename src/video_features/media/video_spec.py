@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from ..errors import SettingsError, short_repr
+from ..messages import Message
 from ..storage.locations import EMPTY_PATH_MESSAGE, URL_PREFIX, display_location, to_stored_location
 from .identity import Source, as_source
 from .timeline.segments import Segment, make_segment
@@ -49,7 +50,7 @@ class Video:
         try:
             _ = self.segment
         except SettingsError as error:
-            raise SettingsError(f"{self.shown}: {error}") from None
+            raise SettingsError(Message("{}: {}", self.shown, error)) from None
         for name in ("start_seconds", "end_seconds"):
             seconds = getattr(self, name)
             if seconds is not None and not isinstance(seconds, (int, float)):

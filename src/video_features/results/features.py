@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, SupportsIndex, overload
 import numpy as np
 import numpy.typing as npt
 
+from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from ..errors import Fault, OutputError, SettingsError, short_repr
 from ..storage.locations import Location, display_location
@@ -394,7 +395,7 @@ class Outcome:
             "feature": self.feature,
             **self._get_name_item(),
             "location": self.location,
-            "reason": self.reason,
+            "reason": render(self.reason),
             "error": self.error,
             **({"fault": self.fault} if self.fault else {}),
             **({"worker": self.worker} if self.worker else {}),
@@ -402,7 +403,7 @@ class Outcome:
             "elapsed_seconds": round(self.elapsed_seconds, 3),
             "video_seconds": round(self.video_seconds, 3),
             "files": [display_location(path) for path in self.files],
-            **({"warnings": list(self.warnings)} if self.warnings else {}),
+            **({"warnings": list(map(render, self.warnings))} if self.warnings else {}),
             **({"change": self.change} if self.change else {}),
         }
 

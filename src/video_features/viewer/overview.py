@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from .._utils.hints import shell_quote
+from .._utils.hints import render, shell_quote
 from ..analysis.duplicates.find_duplicates import find_duplicates_in
 from ..analysis.search.catalog_items import CatalogFeatures
 from ..analysis.search.ranking import SearchHit
@@ -149,4 +149,4 @@ def _find_samples(catalog: Catalog, features: list[CatalogFeatures]) -> dict[str
     options = ["--feature", features[0].model] if len(catalog.spaces) > 1 else []
     command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(catalog.root), *options))
     counts = {"videos": len(result.keep), "shots": result.shots}
-    return {"samples": samples, **counts, "warnings": result.warnings, "command": command}
+    return {"samples": samples, **counts, "warnings": list(map(render, result.warnings)), "command": command}

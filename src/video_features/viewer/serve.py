@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from .._utils.signals import POLL_SECONDS, raise_on_interrupt
 from ..errors import SettingsError, missing_extra_message
+from ..messages import Hint
 from .catalog import Catalog
 from .payloads import ViewerApi
 from .transcoding import PreviewTranscoder
@@ -97,4 +98,6 @@ def _listen(host: str, port: int | None) -> socket.socket:
         except OSError as error:
             listener.close()
             cause = error.strerror or error
-    raise SettingsError(f"cannot listen on {host}:{candidate} ({cause}); choose another port with --port")
+    raise SettingsError(
+        f"cannot listen on {host}:{candidate} ({cause})", hints=[Hint("choose another port with {port}")]
+    )

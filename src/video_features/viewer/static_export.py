@@ -14,6 +14,7 @@ from typing import Any
 from .._utils.logs import log_and_ignore
 from ..analysis.search.catalog_items import CatalogVideo
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
+from ..messages import Hint, Message
 from ..outputs.readers.guard_inputs import folder_inputs
 from ..results.vectors import SPEECH
 from ..storage import Storage
@@ -133,6 +134,8 @@ def _find_video(catalog: Catalog, name: str | None) -> CatalogVideo:
         return matches[0]
     if not videos:
         raise SettingsError(f"{display_location(catalog.root)}: no video has features yet; see `video-features status`")
-    cause = "--output writes one video" if matches else f"no saved features for {escape_unprintable(str(name))}"
+    cause = (
+        Message("{output} writes one video") if matches else f"no saved features for {escape_unprintable(str(name))}"
+    )
     names = ", ".join(escape_unprintable(video.name) for video in (matches or videos)[:5])
-    raise SettingsError(f"{cause}: pass --video NAME, such as {names}")
+    raise SettingsError(cause, hints=[Hint("pass {video}, such as {}", names, video="NAME")])

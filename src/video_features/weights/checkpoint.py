@@ -10,10 +10,9 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from .._compat.decorators import legacy_fields, legacy_keywords
-from .._utils.hints import shell_quote
 from .._utils.logs import log_and_ignore
-from .._utils.option_names import preferred_option
 from ..errors import WeightsError, one_line_message
+from ..messages import Hint, Message, Setting
 from .file_sniffing import sniff_file
 from .shards import is_checkpoint_index, tensors_by_shard
 
@@ -141,8 +140,7 @@ class ModelVariants:
         names = " or ".join(matches[:MAX_SUGGESTIONS])
         if len(matches) > MAX_SUGGESTIONS:
             names += " …"
-        option = f"{preferred_option(self.setting)} {shell_quote(matches[0])}"
-        return f", but of {names}: give {self.setting}={matches[0]} ({option})"
+        return Message(", but of {}", names, hints=[Hint("give {}", Setting(self.setting, matches[0]))])
 
 
 @legacy_keywords({"network": "model"})
@@ -174,7 +172,7 @@ def load_state_dict_strict(
     problems = _load_matching(model, state, published_name, aliases)
     if problems:
         hint = "" if others is None else others.hint(state, published_name, aliases)
-        raise WeightsError(f"{path}: not the weights of this model{hint}; {problems}")
+        raise WeightsError(Message("{}: not the weights of this model{}; {}", path, hint, problems))
 
 
 def _load_matching(

@@ -12,6 +12,7 @@ from pathlib import Path
 from .._compat.decorators import legacy_fields
 from .._utils.hints import shell_quote
 from ..errors import WeightsError, one_line_message
+from ..messages import Hint, Message, Setting, either
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import torch_hub_folder
 from ..storage.locations import NOT_UTF8, display_location, why_not_a_file
@@ -161,7 +162,7 @@ def resolve_weights(
     """
     check_weights_path(weights, model=model)
     if not (weights.path or weights.url or weights.repository):
-        raise WeightsError(f"{model}: no published weights{_setting_hint(setting, prefix=':')}")
+        raise WeightsError(f"{model}: no published weights", hints=_suggest_own_file(setting))
     path = find_local_weights(weights)
     if path is None:
         log.debug("%s: not cached, so downloading from %s", model, display_location(weights.source))
@@ -300,8 +301,8 @@ def _get_download_path(weights: Weights) -> Path:
     return path.parent / f"url-{short_hash(weights.url, 16)}" / path.name
 
 
-def _setting_hint(setting: str | None, *, prefix: str) -> str:
-    return "" if setting is None else f"{prefix} give {setting}=PATH (--{setting} PATH)"
+def _suggest_own_file(setting: str | None) -> list[Hint]:
+    return [] if setting is None else [Hint("give {}", Setting(setting, "PATH"))]
 
 
 def _download(weights: Weights, model: str, setting: str | None, command: str) -> Path:
@@ -310,14 +311,14 @@ def _download(weights: Weights, model: str, setting: str | None, command: str) -
             return _download_url(weights)
         return download_checkpoint(weights.repository, weights.filenames, weights.revision)
     except WeightsError as error:
-        raise WeightsError(f"{model}: {error}{_setting_hint(setting, prefix=', or')}") from error
+        raise WeightsError(Message("{}: {}", model, error), hints=_suggest_own_file(setting)) from error
     except Exception as error:  # the libraries raise errors of many types: DNS, HTTP, disk, digest
         from ..storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
 
         advice = f"; {CERTIFICATE_ADVICE}" if is_certificate_error(error) else ""
-        problem = f"{_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}."
-        alternatives = _manual_download_hint(weights, command) + _setting_hint(setting, prefix=", or")
-        failure = DownloadError(f"{model}: {problem} On another machine, {alternatives}.")
+        problem = f"{_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}"
+        manual = f"on another machine, {_manual_download_hint(weights, command)}"
+        failure = DownloadError(f"{model}: {problem}", hints=[either(manual, *_suggest_own_file(setting))])
         failure.problem = problem
         raise failure from error
 

@@ -82,7 +82,7 @@ def test_frame_rates_of_the_sets_may_differ() -> None:
     ("options", "words"),
     [
         ({"against": "."}, "share outputs"),
-        ({"against": "out", "prefer": "raw"}, "--prefer does not apply with --against"),
+        ({"against": "out", "prefer": "raw"}, "prefer does not apply with against="),
         ({"prefer": "ra"}, "none of the extracted videos is in this folder"),
     ],
 )

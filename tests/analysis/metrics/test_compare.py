@@ -69,7 +69,7 @@ def test_other_cpu_architecture_is_reported(format: str, caplog: pytest.LogCaptu
 )
 def test_mismatched_features_need_force(overrides: dict[str, Any], conflict: str) -> None:
     write_run(Path("other"), VIDEOS, **overrides)
-    with pytest.raises(SettingsError, match=f"{conflict}.*--force"):
+    with pytest.raises(SettingsError, match=f"{conflict}.*force=True"):
         compare("real", "other")
     forced = compare("real", "other", force=True)
     assert forced.forced == (conflict,) and conflict in forced.scores["fd"].sentence
@@ -121,7 +121,7 @@ def test_other_formats_and_summaries_give_equal_results(place: str, request: pyt
         (VIDEOS * np.nan, {}, "v0.mp4: its output has NaN"),
         (VIDEOS[:, :0], {}, "other: no saved features"),
         (VIDEOS, {"scores": "prd"}, "did you mean prdc"),
-        (VIDEOS, {"scores": "clip_score"}, "pass --texts FILE"),
+        (VIDEOS, {"scores": "clip_score"}, 'pass texts="FILE"'),
         (VIDEOS, {"texts": {"v0": "a dog"}}, "no text for 7 videos, such as 'v1'"),
         (VIDEOS, {"reference": "theirs.npz"}, "not written by `compare --output`"),
         (VIDEOS, {"generated": None}, "pass a second folder"),

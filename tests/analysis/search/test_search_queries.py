@@ -103,7 +103,7 @@ def test_nothing_matches_an_improbable_text(model: tuple[Path, Any], caplog: pyt
     closest = search(folder, "rain", min_probability=0)
     assert closest and search(folder, image="cyan.png") and not caplog.text
     assert list(search(folder, "rain")) == list(closest) and 'nothing matches "rain"' in caplog.text
-    assert not search(folder, "rain", min_probability=0.01) and "lower --min-probability" in caplog.text
+    assert not search(folder, "rain", min_probability=0.01) and "lower min_probability" in caplog.text
     with serving(folder) as address:
         assert fetch_when_indexed(address, "api/features/0/search?text=rain")["nothing_matches"]
     with serving(Path("out")) as address:
@@ -171,7 +171,7 @@ def test_ignored_transparency_is_reported(caplog: pytest.LogCaptureFixture) -> N
 
 
 def test_video_is_not_a_query_image(model: tuple[Path, Any]) -> None:
-    with pytest.raises(SettingsError, match="pass it as --like"):
+    with pytest.raises(SettingsError, match="pass it as like"):
         search("out", image=model[0] / "videos" / "a.mp4")
 
 
@@ -265,7 +265,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
     write_features(out, video, "vggish", np.eye(4), sample_rate=16_000)
     write_features(out, video, "s3d", np.eye(8), settings={"stack_size": 64})
     assert search(out, "rain") and places(search(out, image="cyan.png", top=1)) == [("b", 1.5)]
-    with pytest.raises(SettingsError, match=r'--feature "hf_image tiny" or --feature "s3d" or --feature "vggish"$'):
+    with pytest.raises(SettingsError, match=r'feature="hf_image tiny" or feature="s3d" or feature="vggish"$'):
         search(out, like="a@1")
     assert places(search(out, like="a@1", feature="s3d", top=1)) == [("a", 1.25)]
     with pytest.raises(SettingsError, match=r"no embeddings of 'speech'"):
@@ -291,7 +291,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         ({"text": "rain", "contact_sheet": "hits.csv"}, r"\.jpg or \.png"),
         ({"image": "missing.png"}, "missing.png: no such file"),
         ({"image": "good.csv"}, "good.csv: the image cannot be read"),
-        ({"image": "cyan.png", "min_probability": 0.5}, "use --min-score"),
+        ({"image": "cyan.png", "min_probability": 0.5}, "use min_score"),
         ({"like": "a@50-60"}, "no embeddings from 50.00 s"),
         ({"like": "c@1"}, "no such file, nor a video .* a name like a.mp4"),
         ({"like": "a@1-2-3"}, "expected a time or a range"),
@@ -303,7 +303,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         ({"text": "good.csv"}, "pass it as --queries"),
         ({"queries": "good.csv", "output": "./good.csv"}, "is an input, and is never overwritten"),
         ({"image": "cyan.png", "contact_sheet": "cyan.png"}, "is an input, and is never overwritten"),
-        ({"said": "rain", "min_probability": 0.5}, "use --min-score"),
+        ({"said": "rain", "min_probability": 0.5}, "use min_score"),
         ({"like": "a@50"}, "no embeddings at 50.00 s"),
     ],
 )

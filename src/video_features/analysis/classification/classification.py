@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.hints import render
 from ...errors import SettingsError, escape_unprintable, missing_extra_message
 from ...outputs.segments import SegmentTable, protect_inputs
 from ...storage.locations import display_location
@@ -102,7 +103,7 @@ class Classification:
             "folds": self.folds,
             "held_out_videos": self.num_held_out,
             "predictions": self.predictions.to_dicts(),
-            "warnings": list(self.warnings),
+            "warnings": list(map(render, self.warnings)),
         }
 
     def save_classifier(self, location: str | os.PathLike[str]) -> None:

@@ -14,6 +14,7 @@ import numpy as np
 
 from ..._compat.decorators import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
+from ...messages import Hint, Message, either, to_message
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import open_index
@@ -124,11 +125,15 @@ def classify(
     """
     guard = _guard_files(folder, labels, classifier, output, figure, save_classifier)
     if labels is None and classifier is None:
-        raise SettingsError("give either --labels, to train a classifier, or --classifier, to apply a saved one")
+        raise SettingsError(
+            Message("give either {labels}, to train a classifier, or {classifier}, to apply a saved one")
+        )
     if labels is None and figure is not None:
-        raise SettingsError("--figure shows an evaluation, which needs --labels")
+        raise SettingsError(Message("{figure} shows an evaluation, which needs {labels}"))
     if classifier is not None and (background is not None or group is not None):
-        raise SettingsError("--background and --group are for training; a saved classifier keeps its own classes")
+        raise SettingsError(
+            Message("{background} and {group} are for training"), hints=["a saved classifier keeps its own classes"]
+        )
     _check_choice("method", method, list(METHODS))
     _check_choice("overlap", overlap, get_args(Overlap))
     _check_choice("per", per or "step", get_args(Per))
@@ -137,7 +142,7 @@ def classify(
     check_number("neighbors", neighbors, minimum=1, is_integer=True)
     check_number("smooth_seconds", smooth_seconds or 0, minimum=0)
     if balance and method != "linear":
-        raise SettingsError("--balance needs --method linear")
+        raise SettingsError(Message("{balance} needs {method}", method="linear"))
     _require_scikit_learn()
     index = open_index(folder)
     feature_sets = index.select_embeddings(feature)
@@ -173,9 +178,14 @@ def classify(
     predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
     warnings = [*known.warnings, *chosen.warnings]
     for warning in warnings:
-        log.warning(escape_unprintable(warning))
+        log.warning(to_message(warning).map_text(escape_unprintable))
     if output is not None and not videos:
-        log.warning("every video has labels, so there are no predictions; --predict all predicts these videos too")
+        log.warning(
+            Message(
+                "every video has labels, so there are no predictions",
+                hints=[Hint("{predict} predicts these videos too", predict="all")],
+            )
+        )
     result = Classification(
         feature=chosen.feature,
         evaluations=tuple(chosen.evaluations),
@@ -240,7 +250,10 @@ def _train(
 
     training, held_out = labels.split()
     if not training.ranges:
-        raise SettingsError("only held-out videos have features; extract those in train/CLASS, or give --classifier")
+        raise SettingsError(
+            "only held-out videos have features",
+            hints=[either("extract those in train/CLASS", Hint("give {classifier}"))],
+        )
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
     usable = _select_usable(all_samples, labels.warnings)
     warnings = [text for samples in all_samples for text in samples.warnings]
@@ -338,7 +351,7 @@ def _evaluate_saved(
     )
     if len(samples.labels) == 0:
         hints = samples.warnings or ["extract the labeled videos with the same command as the training videos"]
-        raise SettingsError("; ".join([f"no time step of {name} has a label", *hints]))
+        raise SettingsError(f"no time step of {name} has a label", hints=hints)
     evaluation = evaluate_held_out(samples, classifier.method, classifier.parameters, classifier.classes)
     warnings = list(_iter_held_out_caveats(classifier, samples))
     return _EvaluatedClassifier(
@@ -362,7 +375,9 @@ def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Ite
 def _resolve_per(per: Per | None, labels: Labels) -> Per:
     has_times = not all(labeled.is_whole_video for labeled in labels)
     if per == "video" and has_times:
-        raise SettingsError("--per video needs labels without times; omit it to classify each time step")
+        raise SettingsError(
+            Message("{per} needs labels without times", per="video"), hints=["omit it to classify each time step"]
+        )
     return per or ("step" if has_times else "video")
 
 
@@ -373,8 +388,10 @@ def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]
         classes = [str(samples.labels[0]) for samples in all_samples if len(samples.labels)]
         cause = f"all labeled time steps have the class {classes[0]!r}" if classes else "no time step has a label"
         warnings = [*label_warnings, *(text for samples in all_samples for text in samples.warnings)]
-        hints = warnings or ["label a second class, or make one of the unlabeled time with --background NAME"]
-        raise SettingsError("; ".join([cause, *hints]))
+        hint = either(
+            "label a second class", Hint("make one of the unlabeled time with {background}", background="NAME")
+        )
+        raise SettingsError(cause, hints=warnings or [hint])
     return usable
 
 
@@ -382,9 +399,10 @@ def _get_only_feature(candidates: Sequence[Samples]) -> Samples:
     """Without an evaluation, nothing can choose among several features: raises SettingsError for them."""
     if len(candidates) > 1:
         label = candidates[0].feature_set.provenance.model_label
-        key = f" --key {candidates[0].key}" if label != candidates[0].name else ""
+        key = Message(" with {key}", key=candidates[0].key) if label != candidates[0].name else ""
         raise SettingsError(
-            f'ranking features needs each class in two videos or groups; choose one, such as --feature "{label}"{key}'
+            "ranking features needs each class in two videos or groups",
+            hints=[Hint("choose one, such as {feature}{}", key, feature=label)],
         )
     return candidates[0]
 

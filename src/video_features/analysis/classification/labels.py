@@ -27,6 +27,7 @@ from ...errors import MissingInputError, SettingsError, pluralize
 from ...inputs.folder_walk import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
+from ...messages import Hint, Message, Setting, either
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.index import OutputIndex
@@ -157,7 +158,9 @@ def read_labels(
             raise SettingsError(f"labels must be a file, a folder or a SegmentTable, got {type(source).__name__}")
         elif os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
             if group_column is not None:
-                raise SettingsError("--group names a column, and folders have none; use a table with path and label")
+                raise SettingsError(
+                    Message("{group} names a column, and folders have none"), hints=["use a table with path and label"]
+                )
             _add_folder_names(labels, parse_location(source))
             folder_names.add(PurePath(source).name.lower())
         else:
@@ -258,8 +261,14 @@ def _add_folder_names(labels: Labels, folder: Location) -> None:
         raise MissingInputError(f"{display_location(folder)}: no such folder")
     if not class_folders:
         raise SettingsError(
-            f"{display_location(root)}: none of the extracted videos, such as {videos[0].path}, is in a subfolder "
-            "of it; pass the folder that has one subfolder of videos per class, or label files as --labels DIR/*"
+            f"{display_location(root)}: none of the extracted videos, such as {videos[0].path}, is in a "
+            "subfolder of it",
+            hints=[
+                either(
+                    "pass the folder that has one subfolder of videos per class",
+                    Hint("the label files in it as {labels}"),
+                )
+            ],
         )
     if has_splits:
         _add_splits(labels, root, class_folders)
@@ -386,8 +395,8 @@ def _find_by_ending(video: SavedVideo, root: Path) -> list[str]:
 def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str, group_column: str | None) -> None:
     if not table:
         raise SettingsError(f"{name}: has no rows")
-    label_column = _find_column(table, label_column, name, "--label-column")
-    group_column = group_column and _find_column(table, group_column, name, "--group")
+    label_column = _find_column(table, label_column, name, "label_column")
+    group_column = group_column and _find_column(table, group_column, name, "group")
     videos = labels.index.match_paths(row.path for row in table)
     missing = []
     for row in table:
@@ -397,8 +406,8 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
             missing.append(label)
         elif group_column and is_missing_cell(group_column, group):
             raise SettingsError(
-                f"{name}: a row of {row.path} has no {group_column} (the cell is {group or 'empty'}); "
-                "fill it in, or omit --group"
+                f"{name}: a row of {row.path} has no {group_column} (the cell is {group or 'empty'})",
+                hints=[Hint("fill it in, or omit {group}")],
             )
         elif not videos[row.path]:
             labels.unmatched.add(display_location(row.path))
@@ -422,13 +431,17 @@ def _read_cell_as_written(row: SegmentRow, column: str) -> str:
     return spelling
 
 
-def _find_column(table: SegmentTable, column: str, name: str, option: str) -> str:
-    """Return a column as the table spells it, ignoring case. `name` and `option` are for the error message."""
+def _find_column(table: SegmentTable, column: str, name: str, setting: str) -> str:
+    """Return a column as the table spells it, ignoring case. `name` and `setting` are for the error message."""
     matches = [other for other in table.columns if other.casefold() == column.casefold()]
     if not table.columns:
         raise SettingsError(f"{name}: has no column {column!r}; add it")
     if not matches:
-        raise SettingsError(f"{name}: {unknown_name_message('column', column, table.columns)} (set with {option})")
+        raise SettingsError(
+            Message(
+                "{}: {} (set with {})", name, unknown_name_message("column", column, table.columns), Setting(setting)
+            )
+        )
     return column if column in matches else matches[0]
 
 
@@ -464,9 +477,11 @@ def _choose_label(ranges: Sequence[LabeledRange], overlap: Overlap, video: str) 
     first, *others = sorted(ranges, key=lambda labeled: labeled.seconds)
     for other in others:
         if other.label != first.label and (overlap == "refuse" or other.seconds == first.seconds):
-            shortest = ", or --overlap shortest to prefer the shorter range" if other.seconds > first.seconds else ""
+            hints = [Hint("use {overlap} for a class of both", overlap="combine")]
+            if other.seconds > first.seconds:
+                hints.append(Hint("{overlap} to prefer the shorter range", overlap="shortest"))
             raise SettingsError(
-                f"{video}: the labels {first.describe()} and {other.describe()} overlap; "
-                f"use --overlap combine for a class of both{shortest}"
+                f"{video}: the labels {first.describe()} and {other.describe()} overlap",
+                hints=[either(*hints)],
             )
     return first.label

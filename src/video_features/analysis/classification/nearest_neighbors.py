@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from ...messages import Hint, Message
 from ...results.vectors import Vectors, l2_normalize, sample_evenly
 from .base import Method, Parameters, Probabilities, Targets
 
@@ -31,5 +32,10 @@ class NearestNeighbors(Method):
         return probabilities
 
     def get_warnings(self, num_samples: int) -> list[str]:
-        message = f"knn keeps {MAX_REFERENCES:,} evenly spaced of the {num_samples:,} samples; --method linear uses all"
+        message: str = Message(
+            "knn keeps {:,} evenly spaced of the {:,} samples",
+            MAX_REFERENCES,
+            num_samples,
+            hints=[Hint("{method} uses all", method="linear")],
+        )
         return [message] if num_samples > MAX_REFERENCES else []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ...errors import OutputError, SettingsError
+from ...messages import Hint, either
 from ...outputs.provenance import Provenance
 from ...outputs.readers.feature_set import FeatureSet
 from ...storage.locations import canonical_location, display_location
@@ -32,8 +33,10 @@ def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) ->
     here, there = display_location(checked.root), display_location(against.root)
     if _list_files(checked) & _list_files(against):
         raise SettingsError(
-            f"{here} and {there} share outputs: extract each set into its own folder, or omit --against to find "
-            "duplicates within one set"
+            f"{here} and {there} share outputs",
+            hints=[
+                either("extract each set into its own folder", Hint("omit {against} to find duplicates within one set"))
+            ],
         )
     left, right = _get_settings(checked.provenance), _get_settings(against.provenance)
     warnings = []

@@ -6,6 +6,7 @@ from dataclasses import astuple, dataclass
 from typing import Any
 
 from ..._compat.decorators import legacy_fields
+from ..._utils.hints import render
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
 from ...storage import Storage
@@ -102,6 +103,7 @@ class Duplicates:
         """Return the result as a JSON-serializable dict."""
         return {
             **vars(self),
+            "warnings": tuple(map(render, self.warnings)),
             "samples": [{**vars(sample), "pairs": _to_dicts(sample.pairs)} for sample in self.samples],
             "pairs": _to_dicts(self.pairs),
             "keep": [

@@ -16,6 +16,7 @@ import numpy as np
 from ..._compat.decorators import legacy_keywords
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
+from ...messages import Message, Setting
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
@@ -89,15 +90,20 @@ def find_duplicates(
         raise SettingsError(unknown_name_message("format", format, REPORT_FORMATS))
     report_folder = None
     if output is not None:
-        check_not_empty("output", fspath(output))
+        check_not_empty(Setting("output"), fspath(output))
         find_dataset_format(f"pairs.{format}")  # fail early if an extra is missing
         if threshold is None:
-            raise SettingsError("--output needs a threshold; omit both to get sample pairs that help choose one")
+            raise SettingsError(
+                Message("{output} needs a threshold"), hints=["omit both to get sample pairs that help choose one"]
+            )
         guard = WriteGuard(folder_inputs(folder), folder_inputs(against))
         report_folder = open_report_folder(output, format, guard)
     folders = [prefer] if isinstance(prefer, str | PathLike) else list(prefer)
     if folders and against is not None:
-        raise SettingsError("--prefer does not apply with --against, whose videos are always kept; omit one of them")
+        raise SettingsError(
+            Message("{prefer} does not apply with {against}, whose videos are always kept", against=against),
+            hints=["omit one of them"],
+        )
     feature_set, other = _open_sets(folder, against, feature)
     result = find_duplicates_in(
         feature_set,
@@ -138,7 +144,9 @@ def find_duplicates_in(
         try:
             blanks = compute_blank_embeddings(feature_set.provenance, key)
         except VideoFeaturesError as error:
-            warnings.append(f"blank frames and silence are compared too; recognizing them needs the model: {error}")
+            warnings.append(
+                Message("blank frames and silence are compared too; recognizing them needs the model: {}", error)
+            )
     both = replace(feature_set, videos=[*feature_set.videos, *others])
     vectors, videos = store_embeddings(both, key, blanks, progress=progress, ranks=ranks)
     warnings += _describe_omissions(feature_set, against, videos)
@@ -178,7 +186,7 @@ def find_duplicates_in(
 def _check_fraction(name: str, value: float) -> None:
     check_number(name, value, minimum=0, maximum=1)
     if value == 0:
-        raise SettingsError(f"{name} must be above 0, or every video would be a duplicate")
+        raise SettingsError(Message("{} must be above 0, or every video would be a duplicate", Setting(name)))
 
 
 def _open_sets(
@@ -191,7 +199,7 @@ def _open_sets(
     index.warn_about_changed()
     if against is None:
         return get_single_feature_set(first), None
-    check_not_empty("against", fspath(against))
+    check_not_empty(Setting("against"), fspath(against))
     other_index = open_index(against)
     second = other_index.select_embeddings(feature)
     other_index.warn_about_missing()
@@ -235,13 +243,13 @@ def _rank_by_folder(videos: Sequence[SavedOutput], folders: Sequence[str | PathL
     ranks = dict.fromkeys(videos, len(folders))
     for rank in reversed(range(len(folders))):  # so that earlier folders overwrite later ones
         folder = fspath(folders[rank])
-        check_not_empty("prefer", folder)
+        check_not_empty(Setting("prefer"), folder)
         root = parse_location(canonical_location(str(parse_location(folder))))
         inside = [video for video in videos if _is_below(root, video.source)]
         if not inside:
             raise SettingsError(
-                f"--prefer {display_location(folder)}: none of the extracted videos is in this folder; pass a folder "
-                f"of the video files, which have paths such as {videos[0].source}"
+                Message("{prefer}: none of the extracted videos is in this folder", prefer=display_location(folder)),
+                hints=[f"pass a folder of the video files, which have paths such as {videos[0].source}"],
             )
         ranks.update(dict.fromkeys(inside, rank))
     return ranks

@@ -9,6 +9,7 @@ from statistics import median
 from typing import Any
 
 from ...errors import SettingsError, pluralize
+from ...messages import Hint, Message, either
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet
@@ -66,7 +67,9 @@ class SetMetadata:
         if len(shapes[key]) > 2:
             remarks.append(f"features of shape {tuple(shapes[key][1:])} are averaged over all axes but the last")
         if requested_key is None and len(shapes) > 1:
-            remarks.append(f"using {key} out of {' and '.join(shapes)}; choose another with --key")
+            remarks.append(
+                Message("using {} out of {}", key, " and ".join(shapes), hints=[Hint("choose another with {key}")])
+            )
         durations = [sidecar.source.length_seconds for sidecar in sidecars if sidecar.source.length_seconds]
         seconds = median(durations) if durations else None
         dim = feature_set.get_embedding_dim(key)
@@ -100,9 +103,12 @@ def check_comparable(sets: Sequence[SetMetadata], force: bool) -> tuple[str, ...
     if not can_force:
         mismatches.append(f"dimension: {first.width} in {first.location}, {last.width} in {last.location}")
     if mismatches and not (force and can_force):
+        hints: list[str | Hint] = ["extract all videos with the same command"]
+        if can_force:
+            hints.append(Hint("override this check with {force}", force=True))
         raise SettingsError(
-            f"the features were extracted differently and are not comparable ({'; '.join(mismatches)}). "
-            f"Extract all videos with the same command{', or override this check with --force' if can_force else ''}"
+            f"the features were extracted differently and are not comparable ({'; '.join(mismatches)})",
+            hints=[either(*hints)],
         )
     return tuple(mismatches)
 

@@ -13,6 +13,7 @@ import numpy as np
 
 from ..._compat.decorators import legacy_keywords
 from ...errors import SettingsError, pluralize
+from ...messages import Hint, Message
 from ...outputs.provenance import FIRST_REVISION, PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.guard_inputs import folder_inputs
@@ -85,11 +86,11 @@ def compare(
     """
     classes = _parse_metrics(metrics or ())
     if ddof not in (None, 0, 1):
-        raise SettingsError(f"ddof must be 0 or 1, got {ddof}")
+        raise SettingsError(Message("{ddof} must be 0 or 1, got {}", ddof))
     if sample_rows != math.inf:  # all embeddings
         check_number("sample_rows", sample_rows, minimum=2)
     if output is not None and not fspath(output).endswith(SUMMARY_SUFFIX):
-        raise SettingsError(f"--output must end with {SUMMARY_SUFFIX}, got {fspath(output)!r}")
+        raise SettingsError(Message("{output} must end with {}, got {!r}", SUMMARY_SUFFIX, fspath(output)))
     guard = WriteGuard(reference, generated, texts, folder_inputs(reference), folder_inputs(generated))
     guard.check(output)
 
@@ -104,7 +105,10 @@ def compare(
         classes = [cls for cls in defaults if not _describe_missing_input(cls, real, fake)]
     if not classes and output is None:
         raise SettingsError(
-            "pass a second folder, --output to save a summary, or a single-set metric such as --metrics consistency"
+            Message(
+                "pass a second folder, {output} to save a summary, or a single-set metric such as {metrics}",
+                metrics="consistency",
+            )
         )
     for cls in classes:
         if missing := _describe_missing_input(cls, real, fake):
@@ -178,8 +182,8 @@ def _load_video_texts(
     missing = [video.name for video in sets[-1].videos if video not in matched]
     if missing:
         raise SettingsError(
-            f"texts: no text for {pluralize(len(missing), 'video')}, such as {missing[0]!r}; "
-            f"the first entry is for {next(iter(texts), '')!r}"
+            Message("{texts}: no text for {}, such as {!r}", pluralize(len(missing), "video"), missing[0]),
+            hints=[f"the first entry is for {next(iter(texts), '')!r}"],
         )
     return matched
 
@@ -244,7 +248,7 @@ def _iter_caveats(
     sets: Sequence[ComparedSet], metrics: Sequence[Metric], sample_rows: int, with_baseline: Sequence[Metric]
 ) -> Iterator[str]:
     """Yield warnings about results that are less reliable than they look."""
-    yield from (f"{side.metadata.location}: {remark}" for side in sets for remark in side.metadata.remarks)
+    yield from (Message("{}: {}", side.metadata.location, remark) for side in sets for remark in side.metadata.remarks)
     for side in sets:
         legacy = (provenance for provenance in side.metadata.made_by if provenance.revision == FIRST_REVISION)
         if any(has_legacy_i3d_padding(provenance.feature, provenance.settings) for provenance in legacy):
@@ -267,7 +271,12 @@ def _iter_caveats(
         yield from _iter_distance_caveats(sets[0], sets[1], metrics, with_baseline)
     if 0 < sample_rows < max(side.count_samples() for side in sets):
         names = ", ".join(metric.name for metric in metrics if metric.sampled_sets)
-        yield f"{names}: computed on {sample_rows:,} random embeddings; raise --sample-rows to use more"
+        yield Message(
+            "{}: computed on {:,} random embeddings",
+            names,
+            sample_rows,
+            hints=[Hint("raise {sample_rows} to use more")],
+        )
 
 
 def _iter_distance_caveats(

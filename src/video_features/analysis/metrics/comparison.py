@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from ..._utils.hints import render
+
 
 @dataclass(frozen=True)
 class Score:
@@ -60,7 +62,7 @@ class Comparison:
 
     def as_json(self) -> dict[str, Any]:
         """Return the comparison as a JSON-serializable dict."""
-        return asdict(self)
+        return {**asdict(self), "warnings": tuple(map(render, self.warnings))}
 
 
 def format_score(value: float) -> str:

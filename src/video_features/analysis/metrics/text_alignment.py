@@ -15,6 +15,7 @@ import numpy as np
 from ...errors import SettingsError, short_repr
 from ...inputs.tables.cells import cell_text
 from ...inputs.tables.table_readers import read_text_rows
+from ...messages import Hint
 from ...models.loading import build_extractor
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
@@ -41,7 +42,10 @@ class ClapScore(PerVideoMetric):
         provenance = context.provenance
         texts = sorted(set(context.texts.values()))
         if not texts:
-            raise SettingsError(f"{self.name} needs a text per video: pass --texts FILE with columns video and text")
+            raise SettingsError(
+                f"{self.name} needs a text per video",
+                hints=[Hint("pass {texts} with columns video and text", texts="FILE")],
+            )
         if not provenance.weights:
             raise SettingsError(f"{self.name}: the outputs have no metadata that names their model; extract them again")
         encode = TextEmbedder(build_extractor(provenance.feature, restore_model_settings(provenance)))

@@ -13,6 +13,7 @@ from pathlib import PurePath
 from PIL import Image, ImageDraw, ImageFont, ImageOps
 
 from ...errors import MediaError, NotApplicableError, SettingsError, escape_unprintable
+from ...messages import Hint
 from ...outputs.segments import SegmentRow
 from ...storage.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
@@ -43,7 +44,9 @@ def write_contact_sheet(
     columns = min(MAX_COLUMNS, max(2, *(len(rows) for _, rows in hits)))
     row_counts = [math.ceil(len(rows) / columns) for _, rows in hits]
     if sum(max(1, count) for count in row_counts) > MAX_ROWS:
-        raise SettingsError(f"a contact sheet holds {MAX_ROWS} rows of {MAX_COLUMNS} hits; use a lower --top")
+        raise SettingsError(
+            f"a contact sheet holds {MAX_ROWS} rows of {MAX_COLUMNS} hits", hints=[Hint("use a lower {top}")]
+        )
     size = MARGIN + columns * CELL_WIDTH, MARGIN + len(hits) * HEADING_HEIGHT + sum(row_counts) * CELL_HEIGHT
     sheet = Image.new("RGB", size, "white")
     top = MARGIN

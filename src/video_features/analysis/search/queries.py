@@ -30,12 +30,14 @@ from ...errors import (
     escape_unprintable,
     one_line_message,
     pluralize,
+    strip_location,
 )
 from ...media import RGB, iter_samples, open_source
 from ...media.formats.stills import render_image
 from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings
 from ...media.video_spec import Video
+from ...messages import Hint, Message, either, name_choices, to_message
 from ...models.registry import family
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
@@ -132,8 +134,10 @@ def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: st
         advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
         raise SettingsError(f"{folder}: none of its models ({', '.join(models)}) can embed {needs}; {advice}")
     if len(models) > 1:
-        choices = " or ".join(f'--feature "{model}"' for model in models)
-        raise SettingsError(f"{folder} has several features that fit the query; choose one with {choices}")
+        choices = name_choices("feature", models)
+        raise SettingsError(
+            f"{folder} has several features that fit the query", hints=[Hint("choose one with {}", choices)]
+        )
     folders = " or ".join(display_location(split_location(group.first.output.files[0])[0]) for group in fitting)
     raise SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
 
@@ -169,7 +173,7 @@ def compute_query_vectors(index: OutputIndex, saved: CatalogFeatures, queries: S
                 vectors[query] = _embed_moment(index, saved, query.video)
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
-            raise SettingsError(f"{escape_unprintable(query.label)}: {error}") from error
+            raise SettingsError(Message("{}: {}", escape_unprintable(query.label), error)) from error
     return np.stack([vectors[query] for query in queries])
 
 
@@ -326,7 +330,7 @@ def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) ->
     else:
         frame, warnings = _read_file(_find_file(image), options)
     warnings.finish()
-    return frame, [f"{text.partition('; ')[0]}; {IMAGE_ADVICE}" for text in warnings.texts()]
+    return frame, [f"{to_message(text).cause}; {IMAGE_ADVICE}" for text in warnings.texts()]
 
 
 def _find_file(location: str) -> Path:
@@ -355,11 +359,13 @@ def _read_file(path: Path, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
             source.warnings.is_quiet = True
             track = source.frame_track(options)
             if not (is_known_format or track.is_picture):
-                raise SettingsError("this is a video, not an image; to search with it, pass it as --like")
+                raise SettingsError(
+                    "this is a video, not an image", hints=[Hint("to search with it, pass it as {like}")]
+                )
             return next(iter_samples(source, track)).rgb, source.warnings
     except MediaError as error:
-        reason = str(error).partition(f"{path.name}: ")[2] or str(error)
-        raise SettingsError(f"the image cannot be read ({reason})") from error
+        reason = strip_location(to_message(error), display_location(path))
+        raise SettingsError(Message("the image cannot be read ({})", reason)) from error
 
 
 def _check_header(file: Path | IO[bytes]) -> str | None:
@@ -399,12 +405,12 @@ def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems]
     root, folder = index.root, index.name
     models = list(dict.fromkeys(space.first.model for space in spaces))
     if models:
-        choices = " or ".join(f'--feature "{model}"' for model in models)
-        return f"{folder} has no embeddings of {feature!r}; use {choices}"
+        choices = name_choices("feature", models)
+        return Message("{} has no embeddings of {!r}", folder, feature, hints=[Hint("use {}", choices)])
     features = sorted({output.feature for output in index.listing.outputs if output.entry.kind_text})
-    spoken = "use --said to find spoken words, or " if SPEECH in features else ""
+    spoken = [Hint("use {said} to find spoken words")] if SPEECH in features else []
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-    return f"{folder} has no embeddings, only {' and '.join(features)}; {spoken}{advice}"
+    return Message("{} has no embeddings, only {}", folder, " and ".join(features), hints=[either(*spoken, advice)])
 
 
 def _suggest_extraction(root: Location, command: str) -> str:

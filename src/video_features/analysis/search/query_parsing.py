@@ -20,6 +20,7 @@ from PIL import Image
 from ...errors import SettingsError, short_repr
 from ...inputs.tables.cells import has_media_suffix, parse_time_pair, try_parse_time
 from ...media.video_spec import Video
+from ...messages import Message, Setting
 from ...outputs.segments import SegmentRow
 from ...storage.locations import display_location
 from ...storage.text_files import read_text_file
@@ -83,7 +84,7 @@ def read_queries(file: str | PathLike[str]) -> list[Query]:
                 raise SettingsError('expected one of query, image, like and said, as in {"query": "a dog"}')
             queries.append(_parse_query(*arguments[0], number))
         except SettingsError as error:
-            raise SettingsError(f"{name}, line {number}: {error}") from None
+            raise SettingsError(Message("{}, line {}: {}", name, number, error)) from None
     if not queries:
         raise SettingsError(f"{name}: no queries; write one per line")
     return queries
@@ -130,7 +131,9 @@ def _parse_query(name: str, value: object, number: int) -> Query:
     if name == "like":
         return _parse_moment(value)
     if not isinstance(value, str) or not value.strip():
-        raise SettingsError(f"{name} must be one or more non-empty strings, got {short_repr(value)}")
+        raise SettingsError(
+            Message("{} must be one or more non-empty strings, got {}", Setting(name), short_repr(value))
+        )
     if name == "said":
         return SpokenQuery(value)
     option = _get_option_for_file(value)

@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from ..._compat.decorators import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
+from ...messages import Hint, Message, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, open_index
 from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, protect_inputs, save_segments
@@ -145,9 +146,11 @@ def search(
     if queries is not None:
         all_queries += read_queries(queries)
     if not all_queries:
-        raise SettingsError("nothing to search for: give a text, or --image, --like, --said or --queries")
+        raise SettingsError(
+            "nothing to search for", hints=[either("give a text", Hint("{image}, {like}, {said} or {queries}"))]
+        )
     if min_probability and not any(isinstance(query, TextQuery) for query in all_queries):
-        raise SettingsError("min_probability applies only to texts; use --min-score")
+        raise SettingsError(Message("{min_probability} applies only to texts"), hints=[Hint("use {min_score}")])
     images = [query.image for query in all_queries if isinstance(query, ImageQuery)]
     examples = [query.video.path for query in all_queries if isinstance(query, MomentQuery)]
     guard = WriteGuard(folder_inputs(folder), queries, *images, *examples)
@@ -215,7 +218,9 @@ def _search_embeddings(
     has_text = any(isinstance(query, TextQuery) for query in queries)
     to_probability = load_probability_function(space.first) if has_text else None
     if options.min_probability and to_probability is None:
-        raise SettingsError("min_probability needs a calibrated model such as SigLIP; use --min-score")
+        raise SettingsError(
+            Message("{min_probability} needs a calibrated model such as SigLIP"), hints=[Hint("use {min_score}")]
+        )
     outputs = [ListedOutput(space.items, position, cache) for position in space.positions]
     new = _list_uncached(index, outputs, cache, CLASSES_CHUNK)
     with closing(ChunkWriter(cache)) as writer:
@@ -257,7 +262,7 @@ def _index_readable(
         except OutputError as error:
             return error
         except ValueError as error:
-            return OutputError(f"{display_location(saved.output.files[0])}: {error}")
+            return OutputError(Message("{}: {}", display_location(saved.output.files[0]), error))
         return None
 
     results = open_storage(root).map(try_to_add, with_progress_bar(new, "Indexing", progress)) if new else ()
@@ -281,9 +286,10 @@ def _to_probable_rows(
     warn_below = MATCH_PROBABILITY if threshold is None else threshold
     if rows and rows[0].probability < warn_below:
         # The hits are kept by default: a single word, such as "woman", is improbable even if it ranks correctly.
-        advice = "lower --min-probability" if threshold else "the hits are only the closest moments"
-        message = 'nothing matches "%s" with confidence (best probability %.2g); %s. Full descriptions score higher'
-        log.warning(message, escape_unprintable(query.label), rows[0].probability, advice)
+        label, best = escape_unprintable(query.label), rows[0].probability
+        cause = f'nothing matches "{label}" with confidence (best probability {best:.2g})'
+        advice = Hint("lower {min_probability}") if threshold else "the hits are only the closest moments"
+        log.warning(to_message(cause, hints=[advice, "full descriptions score higher"]))
     return [row for row in rows if row.probability >= (threshold or 0)]
 
 

@@ -13,6 +13,7 @@ import numpy as np
 from ...errors import SettingsError
 from ...extraction import Extractor, Stream
 from ...extraction.zero_shot import Calibration
+from ...messages import Message
 from ...results.vectors import Vectors
 from ...storage import Storage
 from ...storage.text_files import read_text_file
@@ -100,7 +101,10 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
         raise SettingsError(
-            f"{stream.model} has no text encoder, or none for this --pool; use clip, embeddinggemma, pe_av, "
-            "hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video with X-CLIP or VideoPrism LVT"
+            Message("{} has no text encoder, or none for this {pool}", stream.model),
+            hints=[
+                "use clip, embeddinggemma, pe_av, hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video "
+                "with X-CLIP or VideoPrism LVT"
+            ],
         )
     return stream, stream.load_text_encoder(extractor.get_runner(stream).local_weights.path)

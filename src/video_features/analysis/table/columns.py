@@ -13,6 +13,7 @@ import numpy.typing as npt
 
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
+from ...messages import Hint, name_choices
 from ...outputs.readers.index import OutputIndex
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.time_ranges import TimeRanges, find_steps, find_words
@@ -218,8 +219,10 @@ def find_pairs_file(root: Location) -> str | None:
     names = [f"pairs.{format}" for format in REPORT_FORMATS]
     files = [str(join_location(folder, name)) for name in names if name in listing]
     if len(files) > 1:
-        choices = " or ".join(f"--duplicates {display_location(file)}" for file in files)
-        raise SettingsError(f"{display_location(folder)} has two tables of pairs; choose one with {choices}")
+        choices = name_choices("duplicates", map(display_location, files))
+        raise SettingsError(
+            f"{display_location(folder)} has two tables of pairs", hints=[Hint("choose one with {}", choices)]
+        )
     return files[0] if files else None
 
 

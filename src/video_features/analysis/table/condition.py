@@ -18,6 +18,7 @@ from itertools import product
 from typing import Literal
 
 from ...errors import SettingsError, short_repr
+from ...messages import Message
 from ...outputs.segments import parse_cell
 
 QUOTED = re.compile(r"""'(?:[^']|'')*'|`(?:[^`]|``)*`|"((?:[^"]|"")*)\"""")
@@ -105,8 +106,11 @@ def reject_python_syntax(where: str) -> None:
     for token in (match[0].lower() for match in TOKEN.finditer(where)):
         if token == "~" or (token in COMPARISONS and has_comparison[-1]):
             raise SettingsError(
-                f"--where {short_repr(where)}: chained comparisons, &, | and ~ mean something else in SQL than in "
-                'Python; use and, or, not and between, as in "brightness between 0.1 and 0.9 and seconds > 2"'
+                Message(
+                    "{where} {}: chained comparisons, &, | and ~ mean something else in SQL than in Python",
+                    short_repr(where),
+                ),
+                hints=['use and, or, not and between, as in "brightness between 0.1 and 0.9 and seconds > 2"'],
             )
         if token == "(":
             has_comparison.append(False)
@@ -266,9 +270,16 @@ class TypeChecker:
             content = self._columns[value.column]
             if content.first_word or (value.is_derived and content.first_text):
                 raise SettingsError(
-                    f"--where {short_repr(self._where)}: {value.column} is used as a number, but is text: "
-                    f"{content.first_word or content.first_text}; compare it with a text in single quotes, or replace "
-                    "such cells with numbers or leave them empty"
+                    Message(
+                        "{where} {}: {} is used as a number, but is text: {}",
+                        short_repr(self._where),
+                        value.column,
+                        content.first_word or content.first_text,
+                    ),
+                    hints=[
+                        "compare it with a text in single quotes, or replace such cells with numbers or leave "
+                        "them empty"
+                    ],
                 )
             if content.first_text:
                 kind = "NUMERIC" if content.has_large_integers else "REAL"

@@ -15,6 +15,7 @@ import numpy as np
 
 from ...errors import OutputError, SettingsError, escape_unprintable, one_line_message, short_repr
 from ...inputs.segment_tables import is_missing_cell
+from ...messages import Message
 from ...outputs.segments import Header, SegmentRow, parse_cell
 from ...settings.validation import find_close_names
 from ...storage.locations import NOT_UTF8, display_location
@@ -126,7 +127,7 @@ class RowStore:
             yield from cursor
         except (sqlite3.Error, sqlite3.Warning, ValueError) as error:
             raise SettingsError(
-                f"--where {short_repr(self._where)}: {self._explain_sqlite_error(str(error))}"
+                Message("{where} {}: {}", short_repr(self._where), self._explain_sqlite_error(str(error)))
             ) from None
 
     def _explain_sqlite_error(self, message: str) -> str:
@@ -135,12 +136,14 @@ class RowStore:
         name = message.removeprefix("no such column: ")
         close = find_close_names(name, self._names)
         if name.lower() in self._hints:
-            advice = f"{self._hints[name.lower()]}."
+            advice: str = Message("{}.", self._hints[name.lower()])
         elif close:
             advice = f"did you mean {' or '.join(close)}?"
         else:
             advice = f"if it is a text, write '{name}'."
-        return escape_unprintable(f"no column {name}; {advice} The columns are {', '.join(self._names)}")
+        return Message("no column {}; {} The columns are {}", name, advice, ", ".join(self._names)).map_text(
+            escape_unprintable
+        )
 
     def __iter__(self) -> Iterator[SegmentRow]:
         rows = self._iter_spooled()

@@ -8,6 +8,7 @@ from functools import cached_property
 
 from ..._utils.hints import shell_quote
 from ...errors import OutputError, SettingsError, pluralize
+from ...messages import Hint, name_choices
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.saved_videos import SavedVideo
@@ -84,8 +85,10 @@ class SavedRun:
         """Return the only label. Raises SettingsError if there are several."""
         label, *others = labels
         if others:
-            choices = " or ".join(f'--feature "{choice}"' for choice in (label, *others))
-            raise SettingsError(f"{self.name} has several features for {purpose}; choose one with {choices}")
+            choices = name_choices("feature", (label, *others))
+            raise SettingsError(
+                f"{self.name} has several features for {purpose}", hints=[Hint("choose one with {}", choices)]
+            )
         return label
 
     def suggest_extraction(self, features: str, folder: str | None = None) -> str:

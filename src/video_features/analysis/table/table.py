@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple, get_args
 from ..._compat.decorators import legacy_keywords
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
+from ...messages import Hint, Message
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import open_index
 from ...outputs.segments import (
@@ -146,13 +147,21 @@ def _check_arguments(
     if per not in (None, *get_args(Per)):
         raise SettingsError(unknown_name_message("per", per, get_args(Per)))
     if segments == SHOTS:  # as for `extract`
-        raise SettingsError("--segments takes a table; for one row per shot, use --per shot")
+        raise SettingsError(
+            Message("{segments} takes a table"), hints=[Hint("for one row per shot, use {per}", per="shot")]
+        )
     if segments is None and per == "segment":
-        raise SettingsError("--per segment needs a table of time ranges: pass --segments FILE")
+        raise SettingsError(
+            Message("{per} needs a table of time ranges", per="segment"),
+            hints=[Hint("pass {segments}", segments="FILE")],
+        )
     if segments is not None and per not in (None, "segment"):
-        raise SettingsError(f"--segments gives one row per segment, not per {per}; omit one of --segments and --per")
+        raise SettingsError(
+            Message("{segments} gives one row per segment, not per {}", per),
+            hints=[Hint("omit one of {segments} and {per}")],
+        )
     for text in texts:
         if not (isinstance(text, str) and text.strip()):
-            raise SettingsError(f"--text needs words to compare with, got {short_repr(text)}")
+            raise SettingsError(Message("{text} needs words to compare with, got {}", short_repr(text)))
     if where is not None and not (isinstance(where, str) and where.strip()):
-        raise SettingsError(f'--where needs a condition, such as "seconds > 2", got {short_repr(where)}')
+        raise SettingsError(Message('{where} needs a condition, such as "seconds > 2", got {}', short_repr(where)))

@@ -14,6 +14,7 @@ import numpy as np
 from ..._utils.hints import shell_quote
 from ...errors import SettingsError, escape_unprintable, pluralize
 from ...media.timeline.segments import Segment
+from ...messages import Hint, Message, name_choices
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.saved_videos import SavedVideo
 from ...outputs.segments import SegmentRow, SegmentTable
@@ -57,8 +58,8 @@ class TableBuilder:
         pairs_file: str | None,
     ) -> None:
         if not run.find_labels(feature):
-            choices = " or ".join(f'--feature "{label}"' for label in run.by_label)
-            raise SettingsError(f"{run.name} has no feature {feature!r}; use {choices}")
+            choices = name_choices("feature", run.by_label)
+            raise SettingsError(f"{run.name} has no feature {feature!r}", hints=[Hint("use {}", choices)])
         self._run = run
         self._segments = segments
         self._rows_label = self._choose_rows_label(per, feature)
@@ -118,8 +119,8 @@ class TableBuilder:
             **dict.fromkeys(("duplicate_group", "is_duplicate"), f"first run `{duplicates}`"),
             **dict.fromkeys(("prediction", "probability"), predictions),
             "transcript": run.suggest_extraction(SPEECH),
-            "similarity": "it needs --text",
-            "similarity_2": "it needs a second --text",
+            "similarity": Message("it needs {text}"),
+            "similarity_2": Message("it needs a second {text}"),
             "duration": "use seconds for the row, or source_seconds for its video",
         }
 
@@ -217,7 +218,8 @@ def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVi
         if not matched:
             raise SettingsError(
                 f"{index.name} has none of the table's videos, such as {example}, but paths such as "
-                f"{index.videos[0].path}; correct the paths or --video-root"
+                f"{index.videos[0].path}",
+                hints=[Hint("correct the paths or {video_root}")],
             )
         count = pluralize(len(unmatched), "row")
         log.warning("%s has no features for %s, such as %s: the added cells are empty", index.name, count, example)

@@ -7,9 +7,10 @@ import sys
 
 import click
 
+from ..._utils.hints import render
 from ..._utils.logs import log_traceback
 from ..._utils.signals import raise_on_interrupt
-from ...errors import SettingsError, VideoFeaturesError, format_exception
+from ...errors import SettingsError, error_message
 from ...models import lookup, registry
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
@@ -64,7 +65,7 @@ def _report_model(name: str, selection: lookup.Selection, settings: dict[str, st
         report = check_model(selection.feature, settings)
     except Exception as error:  # report any failure, and continue with the other models
         log_traceback(log, f"{name} failed", error)
-        reason = str(error) if isinstance(error, VideoFeaturesError) else format_exception(error)
+        reason = render(error_message(error))
         click.secho(sanitize_message(f"{name:13} FAILED: {reason}"), fg="red")
         return False
     if report.failures:

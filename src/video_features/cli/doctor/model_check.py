@@ -11,6 +11,7 @@ from typing import Any
 import av
 import numpy as np
 
+from ..._utils.hints import render
 from ...analysis.search.text_embeddings import TextEmbedder
 from ...api import load
 from ...errors import WeightsError
@@ -93,7 +94,7 @@ def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
     try:
         encode = TextEmbedder(extractor)
     except (SettingsError, WeightsError) as error:
-        report.failures.append(f"extraction runs, but its text encoder does not load: {error}")
+        report.failures.append(f"extraction runs, but its text encoder does not load: {render(error)}")
         return
     embeddings = encode(["a dog jumps over a fence"])
     if not np.isfinite(embeddings).all():

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from ...errors import SettingsError
 from ...media.timeline.frame_ranges import frame_number_to_seconds
 from ...media.timeline.timecodes import Timecode
+from ...messages import Hint, either
 from ...outputs.segments import is_missing
 from ...storage.locations import URL_PREFIX
 
@@ -110,7 +111,10 @@ def parse_cell_seconds(
     if not commas and unit in ("", "s") and PLAIN_NUMBER.fullmatch(text):  # fast path
         return Decimal(text)
     if fps is None and (unit == "frames" or TIMECODE.fullmatch(text)):
-        raise SettingsError("this counts frames, but the frame rate is unknown; add an fps column, or give source_fps")
+        raise SettingsError(
+            "this counts frames, but the frame rate is unknown",
+            hints=[either("add an fps column", Hint("give {source_fps}"))],
+        )
     text = " ".join(unicodedata.normalize("NFKC", text).replace("\u2212", "-").split())  # also １．５
     sign = -1 if text.startswith("-") else 1
     text = text.removeprefix("-")

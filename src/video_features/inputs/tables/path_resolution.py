@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ...errors import SettingsError
 from ...media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
+from ...messages import Hint, Message
 from ...storage.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
 from .cells import has_media_suffix, path_exists
 
@@ -46,12 +47,14 @@ class VideoRoot:
 
     def __init__(self, value: str) -> None:
         if not value.strip():
-            raise SettingsError("video_root is empty; was a shell variable unset?")
+            raise SettingsError(Message("{video_root} is empty"), hints=["was a shell variable unset?"])
         self.text = os.path.expanduser(value)  # noqa: PTH111
         try:
             self._parts = [] if path_exists(self.text) else list(string.Formatter().parse(self.text))
         except ValueError as error:
-            raise SettingsError(f"video_root={value}: not a pattern ({error}); write {{{{ for a brace") from None
+            raise SettingsError(
+                Message("{video_root}: not a pattern ({})", error, video_root=value), hints=["write {{ for a brace"]
+            ) from None
         self.fields = [field for _, field, _, _ in self._parts if field is not None]  # empty unless it is a pattern
 
     def fill(self, get_cell: Callable[[str], str]) -> str:
@@ -64,7 +67,7 @@ class VideoRoot:
                 text + _format_cell(cells.get(field or "", ""), spec or "") for text, field, spec, _ in self._parts
             )
         except ValueError as error:
-            raise SettingsError(f"video_root: a cell does not fit the pattern ({error})") from None
+            raise SettingsError(Message("{video_root}: a cell does not fit the pattern ({})", error)) from None
 
     def join(self, path: str) -> str:
         """Join a relative path to the folder, adding a missing extension if exactly one such file exists."""
@@ -93,7 +96,9 @@ def find_video_by_stem(stems: Sequence[str], folder: str) -> str | None:
     for stem, suffixes in product(stems, (VIDEO_SUFFIXES, AUDIO_SUFFIXES)):
         matches = [path for path in files if stem in (path.stem, path.name) and path.suffix.lower() in suffixes]
         if len(matches) > 1:
-            raise SettingsError(f"its video may be {matches[0]} or {matches[1]}; give one as --video-root")
+            raise SettingsError(
+                f"its video may be {matches[0]} or {matches[1]}", hints=[Hint("give one as {video_root}")]
+            )
         if matches:
             return str(matches[0])
     return None

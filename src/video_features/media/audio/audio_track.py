@@ -230,7 +230,8 @@ class AudioFileTrack(FileTrack[AudioChunk]):
         if declared > MAX_DECLARED_FRAME_SECONDS and declared > MAX_DURATION_RATIO * length:
             raise MediaError(
                 f"{self.container.location}: the timestamps stretch {float(length):.2f} s of audio to "
-                f"{float(declared):.2f} s; is the file damaged?"
+                f"{float(declared):.2f} s",
+                hints=["is the file damaged?"],
             )
 
     def _is_consecutive(self, pts: int, rate: int) -> bool:

@@ -8,6 +8,7 @@ import numpy as np
 import numpy.typing as npt
 from av.audio.layout import AudioLayout
 
+from ...messages import Hint
 from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack
 from .audio_track import AudioFileTrack
 from .channel_layouts import measure_downmix_weights
@@ -119,5 +120,6 @@ class _PhaseCancellationDetector:
             self._has_warned = True
             self._first.warnings.add(
                 f"from {float(self._first.seconds):.2f} s on, the channels cancel each other out, as if one were "
-                "inverted, so the mix is nearly silent; use channels=left"
+                "inverted, so the mix is nearly silent",
+                hints=[Hint("use {channels}", channels="left")],
             )

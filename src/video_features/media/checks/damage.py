@@ -11,6 +11,7 @@ from fractions import Fraction
 from itertools import islice
 
 from ...errors import MediaError, pluralize
+from ...messages import Hint, Setting
 from ..file_track import decode_track
 from ..source import Frame
 from ..timeline.segments import Segment, format_seconds
@@ -62,10 +63,11 @@ class DamagedFrameHandler:
             self._fallback.close()
         if self._has_damage and self._policy != "fail":
             summary = f"{pluralize(self._count, 'frame')} of the video {'is' if self._count == 1 else 'are'} damaged"
-            action = "the previous frame is used instead" if self._policy == "drop" else "damaged=drop skips them"
+            replaced = "; the previous frame is used instead" if self._policy == "drop" else ""
             self._track.container.warnings.add(
-                f"{summary}, the first at {format_seconds(self._first_seconds)}, probably by packet loss; {action}. "
-                "Frames up to the next keyframe may have artifacts"
+                f"{summary}, the first at {format_seconds(self._first_seconds)}, probably by packet loss{replaced}. "
+                "Frames up to the next keyframe may have artifacts",
+                hints=[] if replaced else [Hint("{damaged} skips the damaged frames", damaged="drop")],
             )
 
     def _apply_policy(self, sample: Frame | MediaError) -> Iterator[Frame | MediaError]:
@@ -86,7 +88,10 @@ class DamagedFrameHandler:
             self._has_ended = True
             yield MediaError(
                 f"{self._track.container.location}: the frame at {format_seconds(self._first_seconds)} is damaged, "
-                "probably by packet loss; damaged=keep uses such frames, and damaged=drop skips them"
+                "probably by packet loss",
+                hints=[
+                    Hint("{damaged} uses such frames, and {} skips them", Setting("damaged", "drop"), damaged="keep")
+                ],
             )
         elif self._policy != "drop":
             yield sample

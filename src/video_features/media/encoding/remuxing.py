@@ -26,6 +26,7 @@ from av.video.reformatter import VideoReformatter
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
+from ...messages import Hint
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import detach_custom_layouts
 from ..container import MP4, iter_packets
@@ -43,7 +44,7 @@ from .video_encoder import DISK_ERRNOS, open_output
 log = logging.getLogger(__name__)
 
 CHECKED_FRAMES = 32  # decoded to verify the order of the timestamps
-REENCODE_HINT = "remove copy (--copy) to re-encode it"
+REENCODE_HINT = Hint("remove {copy} to re-encode it", copy=True)
 MP4_CODECS = {"h264", "hevc", "av1", "vp9", "mpeg4", "aac", "mp3", "opus", "flac", "ac3", "eac3", "alac"}
 # By FFmpeg's demuxer name, for codecs that neither Matroska nor MOV holds.
 SOURCE_SUFFIXES = {
@@ -233,16 +234,18 @@ def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: 
             if _survives_copy(video, audio, suffix, scratch):
                 if suffix not in (".mov", ".mkv") and has_container_aspect(video):
                     source.warnings.add(
-                        f"these codecs need a {suffix} file, which loses the aspect ratio; {REENCODE_HINT}"
+                        f"these codecs need a {suffix} file, which loses the aspect ratio", hints=[REENCODE_HINT]
                     )
                 return suffix
     finally:
         scratch.unlink(missing_ok=True)
-    raise MediaError(f"{source.location}: no container holds a copy of {' with '.join(codecs)}; {REENCODE_HINT}")
+    raise MediaError(f"{source.location}: no container holds a copy of {' with '.join(codecs)}", hints=[REENCODE_HINT])
 
 
 def _timestamp_error(track: VideoFileTrack) -> MediaError:
-    return MediaError(f"{track.container.location}: copying needs reliable timestamps, which it lacks; {REENCODE_HINT}")
+    return MediaError(
+        f"{track.container.location}: copying needs reliable timestamps, which it lacks", hints=[REENCODE_HINT]
+    )
 
 
 def _decodes_in_order(track: VideoFileTrack) -> bool:

@@ -69,7 +69,7 @@ def _read_webp_durations(file: IO[bytes], location: str) -> list[Fraction]:
     if expected > file_bytes + 1:
         raise MediaError(f"{location}: truncated: an animated WebP of {expected} bytes, found {file_bytes}")
     if not durations:
-        raise MediaError(f"{location}: an animated WebP without frames; is the file damaged?")
+        raise MediaError(f"{location}: an animated WebP without frames", hints=["is the file damaged?"])
     return durations
 
 
@@ -146,5 +146,6 @@ class Animation(Stills):
         except Exception as error:  # for damaged files, Pillow raises errors of any type
             yield MediaError(
                 f"{self.location}: Pillow cannot decode it after {float(decoded_until):.2f} s "
-                f"({one_line_message(error)}); is the file damaged or truncated?"
+                f"({one_line_message(error)})",
+                hints=["is the file damaged or truncated?"],
             )

@@ -110,7 +110,7 @@ class HlsPlaylist(io.BytesIO):
         """
         target = self._targets.get(placeholder.removeprefix("crypto+"))
         if target is None:  # FFmpeg also accepts unquoted URIs, which have no placeholder
-            raise MediaError(f"{self._location}: a playlist (HLS) with an invalid URI; is it damaged?")
+            raise MediaError(f"{self._location}: a playlist (HLS) with an invalid URI", hints=["is it damaged?"])
         start = int(options["offset"]) if "offset" in options else None
         end = int(options["end_offset"]) if "end_offset" in options else None
         if isinstance(target, bytes):
@@ -141,14 +141,18 @@ class HlsPlaylist(io.BytesIO):
             self._warnings.add(f"reading one of {len(variants)} variants, {size}; to read another, pass its playlist")
         audio = [line for line in lines if _is_audio_rendition(line, attributes.get("AUDIO"))]
         if len(audio) > MAX_AUDIO_RENDITIONS:
-            raise MediaError(f"{self._location}: a playlist (HLS) with {len(audio)} audio tracks; {SAVE_AS_FILE_HINT}")
+            raise MediaError(
+                f"{self._location}: a playlist (HLS) with {len(audio)} audio tracks", hints=[SAVE_AS_FILE_HINT]
+            )
 
         def inline(uri: str) -> str:
             url = self._resolve(uri, base)
             content = read_remote(url, 0, MAX_PLAYLIST_BYTES + 1) if is_remote(url) else Path(url).read_bytes()
             text = _decode_playlist(content, self._location)
             if VARIANT_TAG in text:
-                raise MediaError(f"{self._location}: a playlist (HLS) that is nested too deeply; {SAVE_AS_FILE_HINT}")
+                raise MediaError(
+                    f"{self._location}: a playlist (HLS) that is nested too deeply", hints=[SAVE_AS_FILE_HINT]
+                )
             return self._add_placeholder(self._rewrite_media_playlist(text, _follow_redirects(url)), ".m3u8")
 
         return "\n".join(["#EXTM3U", *(_replace_uris(line, inline) for line in audio), best, inline(best_uri)]).encode()
@@ -170,7 +174,9 @@ class HlsPlaylist(io.BytesIO):
         for line in lines:
             drm = _parse_attributes(line).get("KEYFORMAT", "identity") if line.startswith(KEY_TAG) else "identity"
             if drm != "identity":
-                raise MediaError(f"{self._location}: encrypted; only licensed players can get its key ({drm})")
+                raise MediaError(
+                    f"{self._location}: encrypted", hints=[f"only licensed players can get its key ({drm})"]
+                )
             if not line.startswith("#"):
                 output.append(to_placeholder(line))
             elif line.startswith((KEY_TAG, MAP_TAG)):
@@ -203,7 +209,8 @@ class HlsPlaylist(io.BytesIO):
         if is_remote(uri):
             raise MediaError(
                 f"{self._location}: not a video or audio file that FFmpeg can read, but a local playlist (HLS) of "
-                f"remote segments; pass its URL, or {SAVE_AS_FILE_HINT}"
+                "remote segments",
+                hints=[f"pass its URL, or {SAVE_AS_FILE_HINT}"],
             )
         folder = to_local_path(base).parent
         path = folder / to_local_path(uri)
@@ -239,7 +246,9 @@ class _SegmentOpener:
 
 def _decode_playlist(content: bytes, location: str) -> str:
     if len(content) > MAX_PLAYLIST_BYTES:
-        raise MediaError(f"{location}: a playlist of more than {MAX_PLAYLIST_BYTES >> 20} MB; {SAVE_AS_FILE_HINT}")
+        raise MediaError(
+            f"{location}: a playlist of more than {MAX_PLAYLIST_BYTES >> 20} MB", hints=[SAVE_AS_FILE_HINT]
+        )
     return content.decode("utf-8-sig", errors="surrogateescape")
 
 

@@ -18,6 +18,7 @@ import numpy.typing as npt
 from PIL import Image, ImageOps
 
 from ...errors import MediaError, NotApplicableError, missing_extra_message, one_line_message, pluralize
+from ...messages import Hint, Message
 from ..checks.placeholders import describe_pointer_file
 from ..identity import Identity
 from ..image_folders import list_images
@@ -96,9 +97,13 @@ class Stills:
 
     def frame_track(self, options: ReadOptions) -> Stills:
         if options.video_stream is not None:
-            raise MediaError(f"{self.location}: {self.kind} has no streams to choose from: remove video_stream")
+            raise MediaError(
+                f"{self.location}: {self.kind} has no streams to choose from", hints=[Hint("remove {video_stream}")]
+            )
         if options.deinterlace:
-            raise MediaError(f"{self.location}: {self.kind} cannot be deinterlaced: remove deinterlace")
+            raise MediaError(
+                f"{self.location}: {self.kind} cannot be deinterlaced", hints=[Hint("remove {deinterlace}")]
+            )
         options = ReadOptions(tone_map=options.tone_map, bit_depth=options.bit_depth, background=options.background)
         if options != DEFAULT_READ_OPTIONS and options not in self._other_tracks:
             track = copy.copy(self)
@@ -156,11 +161,15 @@ class ImageFolder(Stills):
         self._images, empty, other_media, hint = list_images(Path(identity.location), identity.location)
         if other_media and fps is None:
             count = len(self._images)
-            instead = "; source_fps, such as 25, reads the images as frames of one video" if count > 1 else ""
-            raise MediaError(f"{identity.location}: {other_media} and {pluralize(count, 'image')}; {hint}{instead}")
+            hints = [hint]
+            if count > 1:
+                hints.append(Hint("{source_fps}, such as 25, reads the images as frames of one video"))
+            raise MediaError(f"{identity.location}: {other_media} and {pluralize(count, 'image')}", hints=hints)
         super().__init__(len(self._images), identity, fps=fps, segment=segment)
         if other_media:
-            self.warnings.add(f"source_fps is set, so reading the images and ignoring {other_media}; {hint}")
+            self.warnings.add(
+                Message("{source_fps} is set, so reading the images and ignoring {}", other_media), hints=[hint]
+            )
         if empty:
             self.warnings.add(f"skipped {pluralize(len(empty), 'empty file')} after the last image: {empty[0].name}")
         for left, right in pairwise(self._images):
@@ -178,7 +187,9 @@ class ImageFolder(Stills):
             open_image = partial(_get_image_opener(path), path)
             with open_image() as image, ExitStack() as copies:
                 if _has_multiple_frames(image, path):
-                    raise MediaError(f"{path}: a multi-frame image in a folder of frames; pass the file itself")
+                    raise MediaError(
+                        f"{path}: a multi-frame image in a folder of frames", hints=["pass the file itself"]
+                    )
                 return render_image(image, lambda: copies.enter_context(open_image()), tags, self._renderer, str(path))
         except MediaError:
             raise
@@ -214,7 +225,9 @@ class FrameArray(Stills):
 
 def require_fps(fps: float | None, location: str, kind: str) -> Fraction:
     if fps is None:
-        raise MediaError(f"{location}: {kind} has no frame rate of its own: set source_fps, such as 25")
+        raise MediaError(
+            f"{location}: {kind} has no frame rate of its own", hints=[Hint("set {source_fps}, such as 25")]
+        )
     return as_fraction(fps)
 
 
@@ -254,7 +267,10 @@ def render_image(
         renderer.apply_bit_depth([pixels[..., :3].astype(np.uint16) * 255])  # only to check; PPM rounds its values up
         return renderer.render(pixels, tags)
     if match[1] in ("LA", "RGBa"):
-        raise MediaError(f"{location}: bit_depth does not support this 16-bit alpha format; save it without alpha")
+        raise MediaError(
+            Message("{}: {bit_depth} does not support this 16-bit alpha format", location),
+            hints=["save it without alpha"],
+        )
     # Pillow keeps only the upper byte of 16-bit color. With the opposite byte order, that is the lower one.
     lower = _pixels(_with_raw_mode(reopen(), raw_mode[:-1] + OPPOSITE_BYTE_ORDER[match[2]]))
     pixels = _pixels(_with_raw_mode(image, raw_mode)).astype(np.uint16) << 8 | lower

@@ -43,8 +43,8 @@ class TiffStack(Animation):
         declared = re.search(r"^images=(\d+)", description, re.MULTILINE) if description.startswith("ImageJ=") else None
         if declared and int(declared[1]) > len(pages):
             raise MediaError(
-                f"{identity.location}: an ImageJ stack of {declared[1]} images, of which the file lists {len(pages)}; "
-                "save it as an image sequence, and pass that folder"
+                f"{identity.location}: an ImageJ stack of {declared[1]} images, of which the file lists {len(pages)}",
+                hints=["save it as an image sequence, and pass that folder"],
             )
         super().__init__(file, PIL.Image.open, [seconds] * max(1, len(pages)), identity, segment, pages)
         match = TIME_POINTS.search(description)

@@ -12,6 +12,7 @@ from av.codec.context import CodecContext
 from av.video.frame import VideoFrame
 
 from ...errors import MediaError
+from ...messages import Hint
 from ..container import FFMPEG_ERRORS, HEADER_BYTES, Container, decoding_error, iter_packets
 
 LIBVPX_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
@@ -34,7 +35,8 @@ def create_webm_alpha_decoder(container: Container, stream: Any) -> Any:
         decoder = CodecContext.create(LIBVPX_DECODERS[stream.codec_context.codec.canonical_name], "r")
     except ValueError as error:
         raise MediaError(
-            f"{container.location}: this FFmpeg lacks libvpx, which decodes alpha in WebM; omit --background"
+            f"{container.location}: this FFmpeg lacks libvpx, which decodes alpha in WebM",
+            hints=[Hint("omit {background}")],
         ) from error
     for name in ("colorspace", "color_range", "color_primaries", "color_trc"):
         setattr(decoder, name, getattr(stream.codec_context, name))

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import IO, Any, NamedTuple
 
+from ...messages import Hint
 from ..container import MATROSKA, MP4, Container
 from ..parsers.container_elements import (
     Element,
@@ -66,7 +67,9 @@ def choose_crop(container: Container, stream: Any, *, apply: bool) -> Margins | 
         container.warnings.add(f"{declared}, which does not fit into them; the crop is ignored")
         return None
     if not apply:
-        container.warnings.add(f"{declared}, but full frames are read; container_crop (--container-crop) applies it")
+        container.warnings.add(
+            f"{declared}, but full frames are read", hints=[Hint("{container_crop} applies it", container_crop=True)]
+        )
     return margins if apply else None
 
 

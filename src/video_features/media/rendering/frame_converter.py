@@ -67,8 +67,8 @@ class FrameConverter:
             self._display = (0, _read_orientation(decode_first_frame(container, stream)))
         elif alpha_stream.frames > 1:
             raise MediaError(
-                f"{container.location}: background does not support animated AVIF or HEIC; remove it, or save the "
-                "frames as PNG files and pass their folder"
+                f"{container.location}: background does not support animated AVIF or HEIC",
+                hints=["remove it, or save the frames as PNG files and pass their folder"],
             )
         else:
             self._alpha_frame = self._crop(decode_first_frame(container, alpha_stream))

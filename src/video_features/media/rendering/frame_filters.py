@@ -11,6 +11,7 @@ from av.filter import Graph
 from av.video.frame import VideoFrame
 
 from ...errors import MediaError
+from ...messages import Hint, Message, Setting
 from ..container import FFMPEG_ERRORS, ffmpeg_error_text
 from ..source import ReadOptions
 from .container_crop import Margins
@@ -37,7 +38,7 @@ class Deinterlacer:
         input_format = decoded.format.name, decoded.width, decoded.height
         if input_format != self._input:
             yield from self.flush()
-            self._graph = _build_graph(self._location, "deinterlace", decoded, ("yadif", "mode=send_frame"))
+            self._graph = _build_graph(self._location, Setting("deinterlace"), decoded, ("yadif", "mode=send_frame"))
             self._input = input_format
         self._waiting.append((decoded.pts, decoded.dts, decoded.time_base, decoded.duration))
         self._count += 1
@@ -77,7 +78,7 @@ class Cropper:
     def crop(self, decoded: VideoFrame) -> VideoFrame:
         input_format = decoded.format.name, decoded.width, decoded.height
         if self._graph is None or input_format != self._input:
-            self._graph = _build_graph(self._location, "container_crop", decoded, self._filter)
+            self._graph = _build_graph(self._location, Setting("container_crop"), decoded, self._filter)
             self._input = input_format
         self._graph.push(decoded)
         return cast(VideoFrame, self._graph.pull())
@@ -118,12 +119,12 @@ class Scaler:
     ) -> VideoFrame:
         """Return a resized RGB frame. With `is_hdr`, convert accurately, using the tagged matrix or else BT.2020."""
         width, height = _square_pixel_size(decoded.width, decoded.height, self._aspect, is_transposed=is_transposed)
-        setting = "colours=tagged" if self._aspect == 1 else "square_pixels"
+        setting = Setting("colours", "tagged") if self._aspect == 1 else Setting("square_pixels")
         if self._shorter_side is not None:
             width, height = _size_with_shorter_side(
                 width, height, self._shorter_side, round_to_nearest=self._through_jpeg
             )
-            setting = "preprocessing"
+            setting = Setting("preprocessing")
         matrix = COLOR_MATRICES.get(int(decoded.colorspace), "bt2020") if is_hdr else self.get_color_matrix(decoded)
         key = decoded.format.name, decoded.width, decoded.height, width, height, matrix, format
         try:
@@ -148,7 +149,8 @@ def create_scaler(stream: Any, options: ReadOptions, location: str) -> Scaler | 
     if not Fraction(1, MAX_PIXEL_ASPECT) <= ratio <= MAX_PIXEL_ASPECT:
         raise MediaError(
             f"{location}: the file declares a pixel aspect ratio of {ratio.numerator}:{ratio.denominator}, expected "
-            f"at most {MAX_PIXEL_ASPECT}:1; remove square_pixels"
+            f"at most {MAX_PIXEL_ASPECT}:1",
+            hints=[Hint("remove {square_pixels}")],
         )
     is_tagged = options.colours == "tagged"
     if ratio == 1 and options.shorter_side is None and not is_tagged:
@@ -170,7 +172,7 @@ def _size_with_shorter_side(width: int, height: int, side: int, *, round_to_near
     return (side, longer) if width <= height else (longer, side)
 
 
-def _build_graph(location: str, setting: str, decoded: VideoFrame, *filters: tuple[str, str]) -> Graph:
+def _build_graph(location: str, setting: Setting, decoded: VideoFrame, *filters: tuple[str, str]) -> Graph:
     """Build a graph of (name, options) filters for frames like `decoded`. Errors blame the given setting."""
     graph = Graph()
     try:
@@ -181,8 +183,11 @@ def _build_graph(location: str, setting: str, decoded: VideoFrame, *filters: tup
         nodes = [graph.add(name, options) for name, options in filters]
         graph.link_nodes(source, *nodes, graph.add("buffersink")).configure()
     except (*FFMPEG_ERRORS, ValueError) as error:
+        frames = f"{decoded.width}×{decoded.height} frames ({decoded.format.name})"
         raise MediaError(
-            f"{location}: FFmpeg cannot convert its {decoded.width}×{decoded.height} frames "
-            f"({decoded.format.name}) for {setting} ({ffmpeg_error_text(error)}); remove {setting}"
+            Message(
+                "{}: FFmpeg cannot convert its {} for {} ({})", location, frames, setting, ffmpeg_error_text(error)
+            ),
+            hints=[Hint("remove {}", setting)],
         ) from error
     return graph

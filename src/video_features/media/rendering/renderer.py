@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 from PIL import ImageColor
 
+from ...messages import Hint, Message
 from ..source import RGB, ReadOptions, SourceWarnings
 
 MIN_OPAQUE_ALPHA = 250  # of 255; lossy codecs do not preserve full opacity exactly
@@ -60,8 +61,8 @@ class Renderer:
             return False
         if self.options.tone_map is None:
             self._warnings.add(
-                f"HDR ({TRANSFER_NAMES[tags.transfer]}) is read as SDR, so frames look washed out; "
-                "tone_map=mobius (--tone-map mobius) converts them"
+                f"HDR ({TRANSFER_NAMES[tags.transfer]}) is read as SDR, so frames look washed out",
+                hints=[Hint("{tone_map} converts them", tone_map="mobius")],
             )
         return self.options.tone_map is not None
 
@@ -73,14 +74,17 @@ class Renderer:
             self._warnings.note_16_bit_peak(peak)
             return
         if peak >> bits:
-            self._warnings.add(f"values exceed bit_depth={bits} and are clipped; raise bit_depth or remove it")
+            self._warnings.add(
+                Message("values exceed {bit_depth} and are clipped", bit_depth=bits),
+                hints=[Hint("raise {bit_depth} or remove it")],
+            )
         for plane in planes:
             plane[...] = np.minimum(plane, (1 << bits) - 1) << (16 - bits)
 
     def warn_about_transparency(self) -> None:
         self._warnings.add(
-            "transparency (the alpha channel) is ignored, so transparent areas show their hidden color, often black; "
-            "background=white (--background white) or another color fills them"
+            "transparency (the alpha channel) is ignored, so transparent areas show their hidden color, often black",
+            hints=[Hint("{background} or another color fills them", background="white")],
         )
 
     def render(self, pixels: npt.NDArray[Any], tags: ColorTags) -> RGB:

@@ -10,6 +10,7 @@ from fractions import Fraction
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
+from ...messages import Message
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..source import FrameTrack
 from ..timestamps import FrameTimes
@@ -34,10 +35,13 @@ def report_full_decode(track: VideoFileTrack) -> None:
         return
     kind = _find_unsupported_kind(track) or _find_need_for_every_frame(track)
     if kind is not None:
-        log_once(f"keyframes: all frames are decoded {kind}")
+        log_once(Message("{keyframes}: all frames are decoded {}", kind))
     elif was_indexed(track) and get_keyframe_times(track) is None:
         track.container.warnings.add(
-            "keyframes: all frames are decoded, as the file's packets or timestamps are too unreliable to skip any"
+            Message(
+                "{keyframes}: all frames are decoded, as the file's packets or timestamps are too unreliable to skip "
+                "any"
+            )
         )
 
 
@@ -55,8 +59,8 @@ def _find_unsupported_kind(track: VideoFileTrack) -> str | None:
 def _find_need_for_every_frame(track: VideoFileTrack) -> str | None:
     """Return which option makes the decoder read every frame, as the end of a log message, or None."""
     if track.needs_every_frame:
-        return "with deinterlace" if track.options.deinterlace else "for WebM with an alpha channel"
-    return None if track.options.damaged == "keep" else f"with damaged={track.options.damaged}"
+        return Message("with {deinterlace}") if track.options.deinterlace else "for WebM with an alpha channel"
+    return None if track.options.damaged == "keep" else Message("with {damaged}", damaged=track.options.damaged)
 
 
 def get_keyframe_times(track: FrameTrack) -> FrameTimes | None:

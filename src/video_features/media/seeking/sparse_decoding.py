@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
+from ...messages import Message
 from ..container import FFMPEG_ERRORS, iter_packets
 from ..file_track import decode_track
 from ..source import Frame, FramePredicate, KeyframePredicate
@@ -144,8 +145,10 @@ class _SparseReader:
         unwanted = sum(run.stop - run.first for run in self._runs) - len(indices)
         if isinstance(wants, KeyframePredicate) and 2 * unwanted > len(packets.pts):
             log_once(
-                "keyframes: most frames of some videos are decoded, "
-                "as their keyframes are further apart than max_gap_seconds or than their segments are long"
+                Message(
+                    "{keyframes}: most frames of some videos are decoded, as their keyframes are further apart than "
+                    "{max_gap_seconds} or than their segments are long"
+                )
             )
         self._needed = iter(indices)  # display indices of the needed frames that are still to come
         self._unread: Iterator[Packet[Any]] = self._demux()

@@ -14,6 +14,7 @@ from av.video.frame import VideoFrame
 
 from ..._utils.log_once import log_once
 from ...errors import MediaError
+from ...messages import Message
 from ..container import FFMPEG_ERRORS, Container, ffmpeg_error_text, iter_packets
 from ..rendering.frame_converter import YUV420_FORMATS, frame_signature, get_gpu_planes
 
@@ -50,7 +51,9 @@ def create_gpu_decoder(gpu: int, container: Container, stream: Any) -> GpuDecode
                     f"{NVDEC_LIBRARY} is missing; install this part of NVIDIA's driver or, in a container, set "
                     "NVIDIA_DRIVER_CAPABILITIES=compute,utility,video"
                 )
-    log_once(f"decoder=nvdec: the CPU decodes some videos in {codec} ({stream.pix_fmt}): {reason}")
+    log_once(
+        Message("{decoder}: the CPU decodes some videos in {} ({}): {}", codec, stream.pix_fmt, reason, decoder="nvdec")
+    )
     return None
 
 

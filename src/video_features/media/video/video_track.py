@@ -130,8 +130,9 @@ class VideoFileTrack(VideoTrackMetadata):
         declared = None if self.container.format in FORMATS_WITHOUT_DECLARED_END else self.end_seconds
         if declared is None or end > declared + MAX_MISSING_SECONDS:
             raise MediaError(
-                f"{self.container.location}: according to its timestamps, one frame lasts from "
-                f"{float(start):.2f} s to {float(end):.2f} s; is the file damaged?"
+                f"{self.container.location}: according to its timestamps, one frame lasts from {float(start):.2f} s "
+                f"to {float(end):.2f} s",
+                hints=["is the file damaged?"],
             )
 
 

@@ -18,6 +18,7 @@ from torch.overrides import TorchFunctionMode
 
 from ...errors import WeightsError, one_line_message
 from ...extraction.heads import TwoPassClassifier, WithHead
+from ...messages import Message
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from .._patches.modeling_patches import PatchEncoder
@@ -76,11 +77,15 @@ def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) ->
             model = build_without_init(create_model)
     except (RuntimeError, KeyError, ValueError) as error:
         hint = _find_candidates(name).hint(state)
-        raise WeightsError(f"{path}: not the weights of {name}{hint}; {one_line_message(error)}") from error
+        raise WeightsError(
+            Message("{}: not the weights of {}{}; {}", path, name, hint, one_line_message(error))
+        ) from error
     missing = [key for key, tensor in model.state_dict(keep_vars=True).items() if id(tensor) not in recorder.targets]
     if missing:
         hint = _find_candidates(name).hint(state)
-        raise WeightsError(f"{path}: not the weights of {name}{hint}; missing: {', '.join(missing[:3])} …")
+        raise WeightsError(
+            Message("{}: not the weights of {}{}; missing: {} …", path, name, hint, ", ".join(missing[:3]))
+        )
     model.pretrained_cfg.pop("state_dict", None)
     return model
 
