@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from support.media_files import gray_frames, tones, write_audio, write_video
 from video_features import extract, plan, status
 from video_features.cli.main import cli
-from video_features.viewer.catalog import Catalog
+from video_features.viewer.folder_contents import FolderContents
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 BOTH = "colour,loudness"
@@ -92,7 +92,7 @@ def test_undecodable_video_track_is_a_failure(tmp_path: Path) -> None:
 
 def test_viewer_does_not_list_inapplicable_features_as_pending(files: list[Path], tmp_path: Path) -> None:
     list(extract(files, BOTH, output_path=tmp_path / "out"))
-    videos = Catalog(tmp_path / "out").videos.values()
+    videos = FolderContents(tmp_path / "out").videos.values()
     assert [(video.unfinished, video.failures) for video in videos] == [({}, {})] * 2
 
 

@@ -44,7 +44,7 @@ from video_features.extraction import WithHead
 from video_features.inputs.videos import Task
 from video_features.media import fingerprint
 from video_features.outputs.datasets import dataset
-from video_features.viewer.catalog import Catalog
+from video_features.viewer.folder_contents import FolderContents
 
 DESTINATIONS = ["numpy", "parquet", "lance", "numpy in object storage"]
 
@@ -935,7 +935,7 @@ def test_dry_run_predicts_the_summary(caplog: pytest.LogCaptureFixture) -> None:
 
 def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
     def look() -> Any:
-        videos = Catalog("out").videos.values()
+        videos = FolderContents("out").videos.values()
         shown = [(video.location, video.failures, video.unfinished) for video in videos]
         return [(report.done, report.failed.total(), report.began) for report in status("out")], shown
 
@@ -968,7 +968,7 @@ def test_folder_that_was_refused_does_not_stay_failed() -> None:
     assert "recursive=True" in run()[0].reason
     run(recursive=True)
     assert [(report.videos, report.done) for report in status("out")] == [(1, 1)]
-    assert [video.failures for video in Catalog("out").videos.values()] == [{}]
+    assert [video.failures for video in FolderContents("out").videos.values()] == [{}]
 
 
 @pytest.mark.slow

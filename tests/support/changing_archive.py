@@ -51,7 +51,7 @@ from video_features import (
 from video_features.cli.main import cli
 from video_features.runtimes.thread_pools import get_thread_pools
 from video_features.storage.disk_cache import cache_folder
-from video_features.viewer.catalog import Catalog
+from video_features.viewer.folder_contents import FolderContents
 
 FORMATS = ("numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "lance")
 FOLDERS = ("cat", "dog", "dog/young")
@@ -394,7 +394,8 @@ class Archive:
             "table": [(row.path,) for row in table(outputs)],
             "search": [(hit.path, round(hit.score, 4)) for hit in hits],
             "view": [
-                (video.location, *video.failures, *video.unfinished) for video in Catalog(outputs).videos.values()
+                (video.location, *video.failures, *video.unfinished)
+                for video in FolderContents(outputs).videos.values()
             ],
         }
         kept = {name: sorted(row for row in rows if gone.isdisjoint(row)) for name, rows in answers.items()}

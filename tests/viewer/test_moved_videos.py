@@ -12,7 +12,7 @@ import pytest
 from support.media_files import write_video
 from support.viewer_run import fetch, serving
 from video_features import SettingsError, Video, extract, search
-from video_features.viewer.catalog import Catalog
+from video_features.viewer.folder_contents import FolderContents
 from video_features.viewer.payloads import ViewerApi
 from video_features.viewer.static_export import export_viewer
 
@@ -57,7 +57,7 @@ def test_a_missing_video_is_marked_and_reported_once(caplog: pytest.LogCaptureFi
     Path("project/videos/day2/blue.mp4").unlink()
     search(OUT, like=["red.mp4@1", "blue.mp4@1"])
     assert caplog.text.count("blue.mp4: not found") == 1
-    with closing(ViewerApi(Catalog(OUT, Catalog(OUT)))) as api:
+    with closing(ViewerApi(FolderContents(OUT, FolderContents(OUT)))) as api:
         assert [video["is_missing"] for video in api.run()["videos"]] == [True, False]
     assert caplog.text.count("blue.mp4: not found") == 2, "a rescan does not repeat it"
 
@@ -68,8 +68,8 @@ def test_a_missing_video_is_marked_and_reported_once(caplog: pytest.LogCaptureFi
 def test_tables_and_exports_name_videos_by_path_end_or_id(name: str) -> None:
     rename_red()
     Path("labels.csv").write_text(f"video,start,end,label\n{name},1,2,flower\n")
-    with closing(ViewerApi(Catalog(OUT), ["labels.csv"])) as api:
-        (blue,), (rose,) = (api.table_lanes(id) for id in api.catalog.videos)
+    with closing(ViewerApi(FolderContents(OUT), ["labels.csv"])) as api:
+        (blue,), (rose,) = (api.table_lanes(id) for id in api.contents.videos)
     assert not blue["lanes"] and [item["label"] for item in rose["lanes"][0]["ranges"]] == ["flower"]
     page = export_viewer(OUT, Path("page"), name)
     assert page.with_name("video.mp4").read_bytes() == Path("project/videos/day1/rose.mp4").read_bytes()
@@ -80,7 +80,7 @@ def test_an_ambiguous_name_in_a_table_is_refused() -> None:
     update()
     Path("labels.csv").write_text("video,start,end,label\nred.mp4,0,1,flower\n")
     with pytest.raises(SettingsError, match=r"red\.mp4 may be .*day1.red\.mp4 or .*day2.red\.mp4"):
-        ViewerApi(Catalog(OUT), ["labels.csv"])
+        ViewerApi(FolderContents(OUT), ["labels.csv"])
 
 
 @pytest.mark.parametrize("settings", [{"recursive": False}, {"on_extraction": "save_parquet"}, {"extraction_fps": 2}])

@@ -22,7 +22,7 @@ SEARCH = "api/features/0/search?text=5"
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("TORCH_HOME", str(tmp_path / "cache"))
-    monkeypatch.setattr("video_features.viewer.catalog.MIN_RESCAN_SECONDS", 0)
+    monkeypatch.setattr("video_features.viewer.folder_contents.MIN_RESCAN_SECONDS", 0)
     for number, rows in enumerate(ROWS):
         write_features(tmp_path / "out", tmp_path / f"{number:02}.mp4", "clip", rows * (1 + number), seconds=300)
     return tmp_path / "out"

@@ -34,7 +34,7 @@ from video_features.outputs.run_log import RunLog, RunMetadata, outcome_to_log_e
 from video_features.outputs.segments import SegmentRow, render_segments
 from video_features.settings import RunSettings
 from video_features.storage.claims import ClaimManager
-from video_features.viewer.catalog import Catalog
+from video_features.viewer.folder_contents import FolderContents
 from video_features.viewer.payloads import ViewerApi
 from video_features.viewer.static_export import export_viewer
 from video_features.viewer.transcoding import write_preview
@@ -241,7 +241,7 @@ def test_search_tolerates_nan_and_empty_features(run: Path, tmp_path: Path) -> N
             assert fetch(address, f"api/videos/{video['id']}/lanes")[1][0]["lanes"]
 
 
-def test_catalog_lists_pending_and_failed_features(run: Path, tmp_path: Path) -> None:
+def test_viewer_lists_pending_and_failed_features(run: Path, tmp_path: Path) -> None:
     """A run has two videos: one in progress, one pending. Features of another model exist."""
     videos = [Video(run.parent / "videos" / name) for name in ("a.mp4", "old.mkv")]
     write_features(tmp_path, Path(videos[0].path), "timm", np.eye(4), "net")
@@ -254,7 +254,7 @@ def test_catalog_lists_pending_and_failed_features(run: Path, tmp_path: Path) ->
     with ClaimManager(tmp_path, 60).claim([tmp_path / OutputPaths.for_video("a", provenance).sidecar]) or pytest.fail(
         "claimed by another"
     ):
-        a, old = Catalog(tmp_path).videos.values()
+        a, old = FolderContents(tmp_path).videos.values()
     assert [saved.title for saved in a.features] == ["timm net"]
     assert f"process {os.getpid()}" in a.unfinished["clip RN50"] and old.unfinished == {"clip RN50": ""}
     assert old.failures == {"timm net": "too short"}
@@ -263,14 +263,14 @@ def test_catalog_lists_pending_and_failed_features(run: Path, tmp_path: Path) ->
 def test_duration_without_metadata(run: Path, tmp_path: Path) -> None:
     write_features(tmp_path, run.parent / "videos" / "a.mp4", "clip", np.eye(4), duration_seconds=None)
     write_features(tmp_path, tmp_path / "gone.mp4", "clip", np.eye(4), duration_seconds=None)
-    api = ViewerApi(Catalog(tmp_path))
+    api = ViewerApi(FolderContents(tmp_path))
     assert [api.video(number)["seconds"] for number in (0, 1)] == [4, 4]
 
 
 def test_only_the_open_video_is_kept_in_memory(run: Path) -> None:
-    api = ViewerApi(Catalog(run))
+    api = ViewerApi(FolderContents(run))
     api.lanes(1)
-    features = weakref.ref(api.catalog.get_video(1).features[0].features)
+    features = weakref.ref(api.contents.get_video(1).features[0].features)
     api.lanes(0)
     assert features() is None
 
@@ -287,7 +287,7 @@ def test_queries_use_the_recorded_model_settings(run: Path, tmp_path: Path) -> N
     write_features(
         tmp_path / "out", tmp_path / "a.mp4", "timm", np.eye(4), "net", {"timm": {**file, "source": "https://x/y"}}
     )
-    settings = [queries._model_settings(saved) for saved in Catalog(tmp_path / "out").features.values()]
+    settings = [queries._model_settings(saved) for saved in FolderContents(tmp_path / "out").features.values()]
     assert settings == [
         {"model_name": "RN50", "weights": file["file"]},
         {"model_name": str(folder)},
@@ -308,11 +308,11 @@ def test_query_image_honors_exif_orientation(run: Path, tmp_path: Path, monkeypa
     turned[0x0112] = 6
     file = io.BytesIO()
     Image.new("RGB", (60, 40)).save(file, "JPEG", exif=turned)
-    queries.embed_image_query(Catalog(run).get_features(0), file.getvalue())
+    queries.embed_image_query(FolderContents(run).get_features(0), file.getvalue())
     assert shapes == [(1, 60, 40, 3)]
     write_features(tmp_path, tmp_path / "a.mp4", "vggish", np.eye(4), sample_rate=16_000)
     with pytest.raises(SettingsError, match="vggish is an audio model"):
-        queries.embed_image_query(Catalog(tmp_path).get_features(0), file.getvalue())
+        queries.embed_image_query(FolderContents(tmp_path).get_features(0), file.getvalue())
 
 
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP"])
@@ -335,7 +335,7 @@ def test_a_signal_ends_the_command_and_leaves_no_files(name: str, run: Path, tmp
 
 def test_missing_videos_and_empty_folders_are_reported(run: Path, tmp_path: Path) -> None:
     with pytest.raises(OutputError, match="no saved features"):
-        Catalog(tmp_path)
+        FolderContents(tmp_path)
     write_features(tmp_path, tmp_path / "gone.mp4", "clip", np.ones((2, 4), np.float32))
     write_features(tmp_path, tmp_path / "none.mp4", "clip", np.ones((0, 4), np.float32))
     with serving(tmp_path) as address:

@@ -24,6 +24,12 @@ def _moved(module: str, names: str) -> dict[str, str]:
 ALIASES: dict[str, dict[str, str]] = {
     "models._flow": {"build_flow_stream": "_compat.families:build_flow_stream"},
     # Renamed
+    "analysis.search.folder_items": {
+        "CatalogFeatures": "FeatureItem",
+        "CatalogItems": "FolderItems",
+        "CatalogVideo": "VideoItem",
+    },
+    "viewer.folder_contents": {"Catalog": "FolderContents"},
     "extraction": {
         "Card": "ModelCard",
         "PictureTransform": "ImageTransform",
@@ -141,6 +147,7 @@ MOVED_MODULES = {
     "analysis.metrics.bootstrap": "analysis.metrics.base",
     "analysis.metrics.caveats": "analysis.metrics.compare",
     "analysis.metrics.metric_registry": "analysis.metrics.compare",
+    "analysis.search.catalog_items": "analysis.search.folder_items",
     "analysis.search.class_search": "viewer.search_api",
     "analysis.search.feature_choice": "analysis.search.queries",
     "analysis.table.duplicate_columns": "analysis.table.columns",
@@ -217,8 +224,9 @@ MOVED_MODULES = {
     "storage.http.hub_retries": "storage.http.retries",
     "storage.http.proxies": "storage.http.connection",
     "viewer.access_guard": "viewer.app",
+    "viewer.catalog": "viewer.folder_contents",
     "viewer.duplicate_samples": "viewer.overview",
-    "viewer.folder_watcher": "viewer.catalog",
+    "viewer.folder_watcher": "viewer.folder_contents",
     "viewer.segment_lanes": "viewer.payloads",
     "weights.checkpoint_formats": "weights.unpickler",
     "weights.revisions": "weights.hub_cache",

@@ -63,23 +63,23 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         return api.search.find_similar(id, request.query_params, request.state.body)
 
     def preview(request: Request, id: int) -> object:
-        job = previews.get_or_start(api.catalog.get_video(id).location)
+        job = previews.get_or_start(api.contents.get_video(id).location)
         return {"share": job.progress, "is_ready": job.is_ready, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        table = SegmentTable(parse_rows(api.catalog, request.state.body))
+        table = SegmentTable(parse_rows(api.contents, request.state.body))
         media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
         return Response(render_segments(table, format, table.columns), media_type=media_type)
 
     def clips(request: Request) -> Response:
-        archive, failed = cut_into_archive(parse_rows(api.catalog, request.state.body))
+        archive, failed = cut_into_archive(parse_rows(api.contents, request.state.body))
         blocks = iter(lambda: archive.read(DOWNLOAD_BLOCK_BYTES), b"")
         headers = {"X-Failed-Clips": str(failed)}
         return StreamingResponse(blocks, 200, headers, "application/zip", BackgroundTask(archive.close))
 
     def media(request: Request, id: int) -> Response:
         """Serve the video if browsers can play it, or else its preview. Both support range requests."""
-        video = api.catalog.get_video(id)
+        video = api.contents.get_video(id)
         if video.path:
             media_type = get_browser_media_type(video.path)
             if media_type:
@@ -92,16 +92,16 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
     def figure(request: Request, id: int, format: str) -> Response:
         if format not in FIGURE_TYPES:
             raise SettingsError(f"{format}: expected svg or png")
-        feature_item = api.catalog.get_features(id)
+        feature_item = api.contents.get_features(id)
         return Response(render_lanes(feature_item, api.palettes(feature_item), format), media_type=FIGURE_TYPES[format])
 
     @lru_cache(THUMBNAIL_CACHE_SIZE)
     def frame(id: int, seconds: float) -> bytes:
-        return render_frame(api.catalog.get_video(id), seconds)
+        return render_frame(api.contents.get_video(id), seconds)
 
     @lru_cache(THUMBNAIL_CACHE_SIZE)
     def filmstrip(id: int) -> bytes:
-        return render_filmstrip(api.catalog.get_video(id))
+        return render_filmstrip(api.contents.get_video(id))
 
     routes = [
         _route("/", lambda request: FileResponse(STATIC / "index.html")),

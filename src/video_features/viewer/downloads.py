@@ -14,7 +14,7 @@ from .._utils.hints import render
 from ..cutting import cut
 from ..errors import MediaError, SettingsError
 from ..outputs.segments import SegmentRow
-from .catalog import Catalog
+from .folder_contents import FolderContents
 
 # The keys of a search result that are saved, and the columns of `search` that they stand for.
 HIT_COLUMNS = {"query": "query", "rank": "rank", "score": "score", "best": "best_seconds"}
@@ -22,11 +22,11 @@ HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label")}
 FAILURES_FILE = "failed.txt"
 
 
-def parse_rows(catalog: Catalog, content: bytes) -> list[SegmentRow]:
+def parse_rows(contents: FolderContents, content: bytes) -> list[SegmentRow]:
     """Parse a JSON list of {video, start, end}. A request names videos by id, so it cannot name any other file."""
     rows = []
     for span in json.loads(content):
-        video = catalog.get_video(span["video"])
+        video = contents.get_video(span["video"])
         columns = {column: span[key] for key, column in HIT_COLUMNS.items() if span.get(key, "") != ""}
         rows.append(SegmentRow(video.key, span["start"], span["end"], columns, video.fps))
     return rows

@@ -13,14 +13,14 @@ import numpy as np
 
 from .._utils.hints import render, shell_quote
 from ..analysis.duplicates.find_duplicates import find_duplicates_in
-from ..analysis.search.catalog_items import CatalogFeatures
+from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.ranking import SearchHit
 from ..analysis.search.search_index import IndexEntry, IndexSnapshot, sample_steps
 from ..errors import escape_unprintable
 from ..outputs.readers.feature_set import FeatureSet
 from ..results.vectors import l2_normalize, sample_evenly
 from ..storage.locations import display_location
-from .catalog import Catalog
+from .folder_contents import FolderContents
 
 MAX_MAP_POINTS = 6000
 NUM_NEIGHBORS = 5  # more than one, so that an outlier with a duplicate is still an outlier
@@ -115,30 +115,30 @@ class DuplicateSampler:
     """Finds sample pairs of duplicates for each embedding space, in the background: a large run takes minutes."""
 
     def __init__(self) -> None:
-        self._latest: dict[str, tuple[list[CatalogFeatures], Future[dict[str, Any]]]] = {}
+        self._latest: dict[str, tuple[list[FeatureItem], Future[dict[str, Any]]]] = {}
 
-    def get(self, catalog: Catalog, space: str, timeout: float, *, refresh: bool) -> dict[str, Any]:
+    def get(self, contents: FolderContents, space: str, timeout: float, *, refresh: bool) -> dict[str, Any]:
         """Return the samples, or {} after `timeout`. `refresh` recomputes them if they failed or the run changed."""
-        features = catalog.spaces[space]
+        features = contents.spaces[space]
         previous, future = self._latest.get(space, (None, None))
         if future is None or (refresh and future.done() and (previous != features or future.exception())):
             future = Future()
             self._latest[space] = features, future
             threading.Thread(
-                target=_find_samples_into, args=(catalog, features, future), name="duplicates", daemon=True
+                target=_find_samples_into, args=(contents, features, future), name="duplicates", daemon=True
             ).start()
         return future.result() if wait([future], timeout).done else {}
 
 
-def _find_samples_into(catalog: Catalog, features: list[CatalogFeatures], future: Future[dict[str, Any]]) -> None:
+def _find_samples_into(contents: FolderContents, features: list[FeatureItem], future: Future[dict[str, Any]]) -> None:
     try:
-        future.set_result(_find_samples(catalog, features))
+        future.set_result(_find_samples(contents, features))
     except Exception as error:  # re-raised in the request
         future.set_exception(error)
 
 
-def _find_samples(catalog: Catalog, features: list[CatalogFeatures]) -> dict[str, Any]:
-    result = find_duplicates_in(FeatureSet(catalog.root, [item.output for item in features]))
+def _find_samples(contents: FolderContents, features: list[FeatureItem]) -> dict[str, Any]:
+    result = find_duplicates_in(FeatureSet(contents.root, [item.output for item in features]))
     ids = {display_location(item.video.key): item.video.id for item in features}
     samples = []
     for sample in result.samples:
@@ -146,7 +146,7 @@ def _find_samples(catalog: Catalog, features: list[CatalogFeatures]) -> dict[str
         for pair in pairs:
             pair.update(video=ids[pair["video"]], twin=ids[pair["twin"]])
         samples.append({**vars(sample), "pairs": pairs})
-    options = ["--feature", features[0].model] if len(catalog.spaces) > 1 else []
-    command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(catalog.root), *options))
+    options = ["--feature", features[0].model] if len(contents.spaces) > 1 else []
+    command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(contents.root), *options))
     counts = {"videos": len(result.keep), "shots": result.shots}
     return {"samples": samples, **counts, "warnings": list(map(render, result.warnings)), "command": command}

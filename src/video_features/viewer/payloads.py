@@ -18,7 +18,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .._utils.hints import render
-from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
+from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
 from ..inputs.segment_tables import is_missing_cell, read_segment_table
@@ -29,7 +29,7 @@ from ..results.transcript import get_words, restore_spacing, split_sentences
 from ..results.vectors import SPEECH, is_flow
 from ..storage.atomic_write import short_hash
 from ..storage.locations import display_location, is_remote
-from .catalog import Catalog, FolderWatcher
+from .folder_contents import FolderContents, FolderWatcher
 from .overview import DuplicateSampler, class_totals, find_video_neighbors, map_points, spans_in_region
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
 from .thumbnails import get_video_seconds, video_has_audio
@@ -48,13 +48,13 @@ MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
 class ViewerApi:
     """One method per JSON endpoint. An unknown video or feature id raises SettingsError."""
 
-    def __init__(self, catalog: Catalog, segments: Sequence[str | PathLike[str]] = ()) -> None:
+    def __init__(self, contents: FolderContents, segments: Sequence[str | PathLike[str]] = ()) -> None:
         self._tables = [SegmentLane(file) for file in segments]
         for table in self._tables:
-            table.check_videos(catalog.index)
-        self._watcher = FolderWatcher(catalog)
+            table.check_videos(contents.index)
+        self._watcher = FolderWatcher(contents)
         self._server_id = secrets.token_hex(4)  # lets an open tab detect a restart, which reassigns the ids
-        self._loaded: list[CatalogFeatures] = []
+        self._loaded: list[FeatureItem] = []
         self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by embedding space
         self._overview = lru_cache(maxsize=2)(_overview_payload)
         self._sampler = DuplicateSampler()
@@ -62,35 +62,35 @@ class ViewerApi:
         self.close = self._watcher.close
 
     @property
-    def catalog(self) -> Catalog:
-        return self._watcher.catalog
+    def contents(self) -> FolderContents:
+        return self._watcher.contents
 
     def run(self, known_version: str = "") -> JsonObject:
         """Return the videos and the searchable models, or just the version if the client is up to date."""
         version = f"{self._server_id}-{self._watcher.changes}"
-        catalog = self.catalog
+        contents = self.contents
         if known_version:  # a rescan would slow down the first response
             self._watcher.refresh()
         if version == known_version:
             return {"version": version}
-        searchable = sorted((group[0] for group in catalog.spaces.values()), key=lambda item: not item.is_visual)
+        searchable = sorted((group[0] for group in contents.spaces.values()), key=lambda item: not item.is_visual)
         return {
             "version": version,
             "server": self._server_id,
-            "is_whole": catalog.is_complete,
-            "folder": escape_unprintable(display_location(catalog.root)),
-            "videos": [video_summary(video) for video in catalog.videos.values()],
+            "is_whole": contents.is_complete,
+            "folder": escape_unprintable(display_location(contents.root)),
+            "videos": [video_summary(video) for video in contents.videos.values()],
             "searchable": list(_searchable_payload(searchable)),
-            "has_speech": bool(catalog.transcripts),
+            "has_speech": bool(contents.transcripts),
         }
 
     def silent_videos(self) -> list[int]:
         """Return the ids of the videos known to have no audio. The first call opens every video."""
-        return [video.id for video in self.catalog.videos.values() if video_has_audio(video) is False]
+        return [video.id for video in self.contents.videos.values() if video_has_audio(video) is False]
 
     def overview(self, feature_id: int) -> JsonObject:
         """Return the indexing progress and, once there is an index, the overview."""
-        index = self._watcher.get_index(self.catalog.get_features(feature_id).space)
+        index = self._watcher.get_index(self.contents.get_features(feature_id).space)
         index.wait(INDEX_WAIT_SECONDS)
         response: JsonObject = {"indexed": index.progress}
         if snapshot := index.snapshot:
@@ -98,16 +98,16 @@ class ViewerApi:
         return response
 
     def duplicates(self, feature_id: int, *, refresh: bool) -> JsonObject:
-        space = self.catalog.get_features(feature_id).space
-        return self._sampler.get(self.catalog, space, INDEX_WAIT_SECONDS, refresh=refresh)
+        space = self.contents.get_features(feature_id).space
+        return self._sampler.get(self.contents, space, INDEX_WAIT_SECONDS, refresh=refresh)
 
     def region(self, feature_id: int, low: Sequence[float], high: Sequence[float]) -> list[JsonObject]:
         """Return the time ranges between two corners of the map."""
-        snapshot = self._watcher.get_index(self.catalog.get_features(feature_id).space).snapshot
+        snapshot = self._watcher.get_index(self.contents.get_features(feature_id).space).snapshot
         return [hit_payload(hit) for hit in spans_in_region(snapshot, low, high)] if snapshot else []
 
     def video(self, video_id: int) -> JsonObject:
-        video = self.catalog.get_video(video_id)
+        video = self.contents.get_video(video_id)
         return {
             **video_summary(video),
             "seconds": round(get_video_seconds(video), 3),
@@ -118,7 +118,7 @@ class ViewerApi:
 
     def lanes(self, video_id: int, start: float = 0, end: float = np.inf) -> list[JsonObject]:
         """Return the lanes of each feature within a time range. Only this video's features stay in memory."""
-        features = self.catalog.get_video(video_id).features
+        features = self.contents.get_video(video_id).features
         previous, self._loaded = self._loaded, features
         for item in set(previous) - set(features):
             item.unload()
@@ -127,21 +127,21 @@ class ViewerApi:
 
     def table_lanes(self, video_id: int) -> list[JsonObject]:
         """Return a lane for each segment table, in the form of a feature without an id."""
-        catalog = self.catalog
-        video = catalog.get_video(video_id)
-        return [_table_payload(table, catalog, video) for table in self._tables]
+        contents = self.contents
+        video = contents.get_video(video_id)
+        return [_table_payload(table, contents, video) for table in self._tables]
 
     def transcript(self, feature_id: int) -> JsonObject:
         """Return the sentences as lists of [start, end, word with its leading space], or the `problem` with them."""
         try:
-            speech = self.catalog.get_features(feature_id).features
+            speech = self.contents.get_features(feature_id).features
         except OutputError as error:
             return {"sentences": [], "problem": render(error)}
         pieces = restore_spacing(get_words(speech))
         words = list(zip(_to_list(speech.start_seconds), _to_list(speech.end_seconds), pieces, strict=True))
         return {"sentences": [[words[index] for index in sentence.words] for sentence in split_sentences(speech)]}
 
-    def palettes(self, item: CatalogFeatures) -> dict[str, Palette]:
+    def palettes(self, item: FeatureItem) -> dict[str, Palette]:
         """Return the palettes that an embedding space shares: the map's or, until it exists, the first video's."""
         if not item.metadata:
             return {}
@@ -154,12 +154,12 @@ class ViewerApi:
 
     def values(self, feature_id: int, seconds: float) -> list[JsonObject]:
         """Return the curves of a feature around a time, at full resolution."""
-        lanes = self.catalog.get_features(feature_id).lanes
+        lanes = self.contents.get_features(feature_id).lanes
         return [_lane_payload(lane) for lane in lanes.iter_curves_around(seconds, PLAYHEAD_STEPS)]
 
     def similarity(self, feature_id: int) -> JsonObject:
         """Return the self-similarity matrix as bytes, with 0 for the cosine similarity `low` and 255 for 1."""
-        item = self.catalog.get_features(feature_id)
+        item = self.contents.get_features(feature_id)
         if not item.is_searchable:
             raise SettingsError(f"{item.title}: similarity needs one embedding per time step")
         edges, matrix = item.lanes.compute_similarity(next(iter(item.features.values)), MAX_SIMILARITY_SIZE)
@@ -169,7 +169,7 @@ class ViewerApi:
 
     def flow_at(self, feature_id: int, seconds: float) -> npt.NDArray[np.floating[Any]]:
         """Return the optical flow field (2, H, W) nearest to a time."""
-        item = self.catalog.get_features(feature_id)
+        item = self.contents.get_features(feature_id)
         features = item.features
         for values in features.values.values():
             if is_flow(values.shape) and len(values):
@@ -218,9 +218,9 @@ class SegmentLane:
             example = escape_unprintable(display_location(unknown[0]))
             log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
 
-    def iter_ranges(self, catalog: Catalog, video: CatalogVideo, video_seconds: float) -> Iterator[LabeledRange]:
+    def iter_ranges(self, contents: FolderContents, video: VideoItem, video_seconds: float) -> Iterator[LabeledRange]:
         """Yield the rows of a video, ordered by their start."""
-        rows = self._get_rows_by_video(catalog).get(video, [])
+        rows = self._get_rows_by_video(contents).get(video, [])
         layer_ends: list[float] = [0.0] * MAX_LAYERS
         for row in sorted(rows, key=lambda row: row.start_seconds or 0):
             start = row.start_seconds or 0
@@ -232,10 +232,10 @@ class SegmentLane:
             details = ", ".join(f"{name} {text}" for name, text in cells.items() if text)
             yield LabeledRange(start, end, label, details, self._colors[label], layer)
 
-    def _match_rows(self, catalog: Catalog) -> dict[CatalogVideo, list[SegmentRow]]:
-        by_video = defaultdict[CatalogVideo, list[SegmentRow]](list)
-        for path, match in catalog.index.match_all(self._rows).items():
-            videos = {catalog.get_video_for(video) for video in match.videos}
+    def _match_rows(self, contents: FolderContents) -> dict[VideoItem, list[SegmentRow]]:
+        by_video = defaultdict[VideoItem, list[SegmentRow]](list)
+        for path, match in contents.index.match_all(self._rows).items():
+            videos = {contents.get_video_for(video) for video in match.videos}
             if len(videos) == 1:  # a running extraction can make a name ambiguous
                 by_video[videos.pop()] += self._rows[path]
         return by_video
@@ -244,7 +244,7 @@ class SegmentLane:
         return _format_cell(row, self._label_column)
 
 
-def video_summary(video: CatalogVideo) -> JsonObject:
+def video_summary(video: VideoItem) -> JsonObject:
     """Return a video's item in the video list."""
     return {
         "id": video.id,
@@ -261,7 +261,7 @@ def video_summary(video: CatalogVideo) -> JsonObject:
 
 
 def lanes_payload(
-    item: CatalogFeatures, bins: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
+    item: FeatureItem, bins: int, start: float = 0, end: float = np.inf, palettes: dict[str, Palette] | None = None
 ) -> JsonObject:
     """Return a feature with its lanes, or with the `problem` that prevents drawing them."""
     title = escape_unprintable(item.title)
@@ -272,15 +272,15 @@ def lanes_payload(
         return {**header, "lanes": [], "problem": render(error)}
 
 
-def _table_payload(table: SegmentLane, catalog: Catalog, video: CatalogVideo) -> JsonObject:
-    ranges = [vars(span) for span in table.iter_ranges(catalog, video, get_video_seconds(video))]
+def _table_payload(table: SegmentLane, contents: FolderContents, video: VideoItem) -> JsonObject:
+    ranges = [vars(span) for span in table.iter_ranges(contents, video, get_video_seconds(video))]
     header = {"id": None, "title": table.title, "is_searchable": False, "sees_pictures": False}
     if not ranges:
         return {**header, "lanes": [], "problem": "The table has no rows for this video."}
     return {**header, "lanes": [{"ranges": ranges}]}
 
 
-def _searchable_payload(features: Sequence[CatalogFeatures]) -> Iterator[JsonObject]:
+def _searchable_payload(features: Sequence[FeatureItem]) -> Iterator[JsonObject]:
     """Number repeated titles: a model can appear twice, with different weights or layers."""
     seen = Counter[str]()
     for item in features:
@@ -305,7 +305,7 @@ def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
     }
 
 
-def _feature_summary(item: CatalogFeatures) -> JsonObject:
+def _feature_summary(item: FeatureItem) -> JsonObject:
     num_steps = None
     with suppress(OutputError):  # reported with the lanes
         num_steps = item.num_steps
@@ -332,7 +332,7 @@ def _lane_payload(lane: Lane) -> JsonObject:
     }
 
 
-def _playback_payload(video: CatalogVideo) -> dict[str, str]:
+def _playback_payload(video: VideoItem) -> dict[str, str]:
     """Report whether the original or a transcoded preview is played, or why neither is."""
     if video.path is not None:
         return {"playing": "original" if get_browser_media_type(video.path) else "preview"}

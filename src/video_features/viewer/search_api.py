@@ -13,13 +13,13 @@ import numpy as np
 
 from .._utils.hints import render
 from ..analysis.search import queries
-from ..analysis.search.catalog_items import CatalogFeatures
+from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.ranking import SearchHit, rank_hits
 from ..analysis.search.search_index import IndexEntry
 from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
 from ..errors import OutputError, SettingsError, escape_unprintable
 from ..results.vectors import Vectors, l2_normalize
-from .catalog import FolderWatcher
+from .folder_contents import FolderWatcher
 
 MAX_DISTINCT_HITS = 24
 MAX_HITS = 500  # including near duplicates
@@ -40,7 +40,7 @@ class SearchApi:
 
     def list_text_searchable(self) -> list[int]:
         """Return the ids of the features that support text search. The first call may take seconds."""
-        groups = self._watcher.catalog.spaces.values()
+        groups = self._watcher.contents.spaces.values()
         return [group[0].id for group in groups if queries.supports_text_search(group[0])]
 
     def find_similar(self, feature_id: int, params: Mapping[str, str], image: bytes = b"") -> JsonObject:
@@ -51,8 +51,8 @@ class SearchApi:
                 run is searched in a shortlist of videos only.
             image: The content of an image file, to search by instead.
         """
-        catalog = self._watcher.catalog
-        item = catalog.get_features(feature_id)
+        contents = self._watcher.contents
+        item = contents.get_features(feature_id)
         index = self._watcher.get_index(item.space)
         # A model without a text encoder is searched by the names of its predicted classes.
         is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(item))
@@ -63,7 +63,7 @@ class SearchApi:
             index.wait(INDEX_WAIT_SECONDS)
         progress = index.progress
         entries = index.entries()
-        state: JsonObject = {"indexed": progress, "is_final": catalog.is_complete and progress == 1}
+        state: JsonObject = {"indexed": progress, "is_final": contents.is_complete and progress == 1}
         if query is None:
             hits = _search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
             has_classes = any(entry.labels for entry in entries)
@@ -88,15 +88,22 @@ class SearchApi:
 
     def find_spoken(self, text: str) -> JsonObject:
         """Find a phrase in the transcripts. `problems` lists those that cannot be read."""
-        catalog = self._watcher.catalog
+        contents = self._watcher.contents
         pattern = compile_phrase(text)
         errors: list[OutputError] = []
-        hits = list(islice(find_phrase_in_all(catalog.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1))
+        hits = list(
+            islice(find_phrase_in_all(contents.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1)
+        )
         problems = [render(error) for error in errors]
         spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]
-        return {"spans": spans, "has_more": len(hits) > MAX_HITS, "problems": problems, "is_final": catalog.is_complete}
+        return {
+            "spans": spans,
+            "has_more": len(hits) > MAX_HITS,
+            "problems": problems,
+            "is_final": contents.is_complete,
+        }
 
-    def _embed_query(self, item: CatalogFeatures, params: Mapping[str, str], image: bytes) -> tuple[Vectors, list[str]]:
+    def _embed_query(self, item: FeatureItem, params: Mapping[str, str], image: bytes) -> tuple[Vectors, list[str]]:
         """Return the query's embedding, and the warnings to display with its results."""
         if image or "text" in params:
             with self._model_lock:

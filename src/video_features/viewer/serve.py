@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from .._utils.signals import POLL_SECONDS, raise_on_interrupt
 from ..errors import SettingsError, missing_extra_message
 from ..messages import Hint
-from .catalog import Catalog
+from .folder_contents import FolderContents
 from .payloads import ViewerApi
 from .transcoding import PreviewTranscoder
 
@@ -68,7 +68,7 @@ def prepare_server(
         raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     limit = None if segments else INITIAL_OUTPUTS  # the paths in a table are checked against all videos
-    api = ViewerApi(Catalog(folder, limit=limit), segments)
+    api = ViewerApi(FolderContents(folder, limit=limit), segments)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.logs import log_and_ignore
-from ..analysis.search.catalog_items import CatalogVideo
+from ..analysis.search.folder_items import VideoItem
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..messages import Hint, Message
 from ..outputs.readers.guard_inputs import folder_inputs
@@ -20,7 +20,7 @@ from ..results.vectors import SPEECH
 from ..storage import Storage
 from ..storage.locations import display_location
 from ..storage.write_guard import GuardedFolder, WriteGuard
-from .catalog import Catalog
+from .folder_contents import FolderContents
 from .payloads import ViewerApi, lanes_payload, video_summary
 from .thumbnails import render_filmstrip
 from .transcoding import get_browser_media_type, write_preview
@@ -48,8 +48,8 @@ def export_viewer(
     `name` is the video's path, the end of its path or its ID. It is optional if there is only one video.
     Each of the `segments` files adds a lane. Raises OutputError if `output` has other files of the same names.
     """
-    api = ViewerApi(Catalog(folder), segments)
-    video = _find_video(api.catalog, name)
+    api = ViewerApi(FolderContents(folder), segments)
+    video = _find_video(api.contents, name)
     media_type = get_browser_media_type(video.path) if video.path else None
     video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
     assets = [f"static/{path.name}" for path in sorted(STATIC.iterdir()) if path.is_file() and path.name != PAGE_FILE]
@@ -96,7 +96,7 @@ def export_viewer(
     return output / PAGE_FILE
 
 
-def _write_video(video: CatalogVideo, target: GuardedFolder, name: str, *, can_copy: bool) -> bool:
+def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy: bool) -> bool:
     """Copy the video, or transcode it if browsers cannot play it. Returns False if it is unreadable."""
     try:
         with target.write(name) as temporary:
@@ -125,15 +125,17 @@ def _is_exported(storage: Storage, name: str) -> bool:
     return RESPONSES_TAG.encode() in page and (name == PAGE_FILE or f'"{name}"'.encode() in page)
 
 
-def _find_video(catalog: Catalog, name: str | None) -> CatalogVideo:
-    videos = [video for video in catalog.videos.values() if video.features]
+def _find_video(contents: FolderContents, name: str | None) -> VideoItem:
+    videos = [video for video in contents.videos.values() if video.features]
     matches = videos
     if name is not None:
-        matches = list(dict.fromkeys(map(catalog.get_video_for, catalog.index.match(name).videos)))
+        matches = list(dict.fromkeys(map(contents.get_video_for, contents.index.match(name).videos)))
     if len(matches) == 1:
         return matches[0]
     if not videos:
-        raise SettingsError(f"{display_location(catalog.root)}: no video has features yet; see `video-features status`")
+        raise SettingsError(
+            f"{display_location(contents.root)}: no video has features yet; see `video-features status`"
+        )
     cause = (
         Message("{output} writes one video") if matches else f"no saved features for {escape_unprintable(str(name))}"
     )

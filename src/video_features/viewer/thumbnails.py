@@ -11,7 +11,7 @@ import numpy.typing as npt
 from PIL import Image
 
 from .._utils.logs import log_and_ignore
-from ..analysis.search.catalog_items import CatalogFeatures, CatalogVideo
+from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..errors import (
     MediaError,
     NotApplicableError,
@@ -35,12 +35,12 @@ FRAME_HEIGHT, FLOW_HEIGHT, STRIP_HEIGHT = 180, 270, 72
 STRIP_FRAMES = 6
 
 
-def render_frame(video: CatalogVideo, seconds: float) -> bytes:
+def render_frame(video: VideoItem, seconds: float) -> bytes:
     """Return the frame displayed at a time, as JPEG. Raises MediaError if the video cannot be read."""
     return _to_jpeg(_resize(read_frame_at(video.location, seconds), FRAME_HEIGHT))
 
 
-def render_filmstrip(video: CatalogVideo) -> bytes:
+def render_filmstrip(video: VideoItem) -> bytes:
     """Return evenly spaced frames side by side, as JPEG."""
     duration = get_video_seconds(video)
     frames = (read_frame_at(video.location, (k + 0.5) * duration / STRIP_FRAMES) for k in range(STRIP_FRAMES))
@@ -52,7 +52,7 @@ def render_flow(flow: npt.NDArray[np.floating]) -> bytes:
     return _to_jpeg(_resize(flow_to_image(flow), FLOW_HEIGHT))
 
 
-def render_lanes(item: CatalogFeatures, palettes: dict[str, Palette], format: str) -> bytes:
+def render_lanes(item: FeatureItem, palettes: dict[str, Palette], format: str) -> bytes:
     """Plot the lanes of a feature as `svg` or `png`. Raises ValueError if there is nothing to draw."""
     try:
         from matplotlib.figure import Figure
@@ -65,7 +65,7 @@ def render_lanes(item: CatalogFeatures, palettes: dict[str, Palette], format: st
     return file.getvalue()
 
 
-def get_video_seconds(video: CatalogVideo) -> float:
+def get_video_seconds(video: VideoItem) -> float:
     """Return the duration from the metadata, or else from the file, or else from the features; 0 if unknown."""
     if video.seconds:
         return video.seconds
@@ -83,7 +83,7 @@ def get_video_seconds(video: CatalogVideo) -> float:
     return max(ends)
 
 
-def video_has_audio(video: CatalogVideo) -> bool | None:
+def video_has_audio(video: VideoItem) -> bool | None:
     """Check the metadata, or else the local file. Returns None if neither is conclusive."""
     if any(item.metadata and not item.is_visual for item in video.features):
         return True

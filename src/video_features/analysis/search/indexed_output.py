@@ -26,7 +26,7 @@ from ...results import Features, Prediction
 from ...results.lanes import compute_step_edges
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...storage.index_cache import ChunkWriter, IndexCache
-from .catalog_items import CatalogFeatures, CatalogItems, get_index_key
+from .folder_items import FeatureItem, FolderItems, get_index_key
 
 CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
 BLOCK_ROWS = 1024  # of several chunks that are scanned at once
@@ -107,7 +107,7 @@ class Block:
 class IndexedOutput:
     """One output in the index cache, which it is added to if need be. Reading raises OutputError if that fails."""
 
-    def __init__(self, item: CatalogFeatures, cache: IndexCache) -> None:
+    def __init__(self, item: FeatureItem, cache: IndexCache) -> None:
         self.item, self.cache = item, cache
         self.version, self.num_steps = item.version, item.num_steps
 
@@ -147,13 +147,13 @@ class IndexedOutput:
 class ListedOutput(IndexedOutput):
     """An output of which only the index is read, unless it has a hit. Then its `item` is created."""
 
-    def __init__(self, items: CatalogItems, position: int, cache: IndexCache) -> None:
+    def __init__(self, items: FolderItems, position: int, cache: IndexCache) -> None:
         listed = items.index.listing.outputs[position]
         self._items, self._position, self.cache = items, position, cache
         self.version, self.num_steps = get_index_key(listed), listed.num_steps
 
     @cached_property
-    def item(self) -> CatalogFeatures:  # type: ignore[override]
+    def item(self) -> FeatureItem:  # type: ignore[override]
         return self._items.get(self._position)
 
     @property

@@ -48,7 +48,7 @@ from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...storage.disk_cache import CacheMissError, cached_only
 from ...storage.locations import Location, display_location, is_remote, split_location, to_local_path, why_not_a_file
 from ..saved_model import restore_model_settings
-from .catalog_items import CatalogFeatures, CatalogItems, SpaceItems
+from .folder_items import FeatureItem, FolderItems, SpaceItems
 from .indexed_output import CHUNK_ROWS, get_step_times
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 
@@ -82,7 +82,7 @@ class _ModelKey:
     fingerprint: str
 
     @classmethod
-    def from_output(cls, saved: CatalogFeatures, settings: dict[str, Any] | None = None) -> _ModelKey:
+    def from_output(cls, saved: FeatureItem, settings: dict[str, Any] | None = None) -> _ModelKey:
         """Use the output's own settings unless others are given."""
         if settings is None:
             settings = _model_settings(saved)
@@ -90,7 +90,7 @@ class _ModelKey:
         return cls(saved.output.feature, json.dumps(settings), fingerprint)
 
 
-def check_outputs(items: CatalogItems) -> None:
+def check_outputs(items: FolderItems) -> None:
     """Warn about the outputs without metadata. Raises OutputError if there are no others."""
     outputs = items.index.listing.outputs
     without_metadata = sum(not output.entry.kind_text for output in outputs)
@@ -104,7 +104,7 @@ def check_outputs(items: CatalogItems) -> None:
         )
 
 
-def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
+def select_transcripts(items: FolderItems) -> list[FeatureItem]:
     if items.transcripts:
         items.index.warn_about_other_settings(saved.model for saved in items.transcripts)
         return items.transcripts
@@ -113,7 +113,7 @@ def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
     raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
 
 
-def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
+def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
     """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
     root = items.index.root
     spaces = items.list_spaces()
@@ -143,7 +143,7 @@ def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: st
 
 
 @lru_cache(maxsize=256)
-def supports_text_search(saved: CatalogFeatures) -> bool:
+def supports_text_search(saved: FeatureItem) -> bool:
     """Return whether the model has a text encoder. No weights are loaded."""
     feature = saved.output.feature
     try:
@@ -157,7 +157,7 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
     return extractor.streams[0].load_text_encoder is not None
 
 
-def compute_query_vectors(index: OutputIndex, saved: CatalogFeatures, queries: Sequence[Query]) -> Vectors:
+def compute_query_vectors(index: OutputIndex, saved: FeatureItem, queries: Sequence[Query]) -> Vectors:
     """Return one vector per query, (Q, D), in the embedding space of an output."""
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
@@ -177,12 +177,12 @@ def compute_query_vectors(index: OutputIndex, saved: CatalogFeatures, queries: S
     return np.stack([vectors[query] for query in queries])
 
 
-def check_query_vector(saved: CatalogFeatures, vector: Vectors) -> None:
+def check_query_vector(saved: FeatureItem, vector: Vectors) -> None:
     if len(vector) != saved.dim:
         raise SettingsError(f"the embeddings have {saved.dim} dimensions, but the query has {len(vector)}")
 
 
-def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float] | None:
+def load_probability_function(saved: FeatureItem) -> Callable[[float], float] | None:
     """Return the function from a text's cosine similarity to its probability of matching, if the model has one."""
     calibration = _text_encoder(_ModelKey.from_output(saved)).calibration
     if calibration is None or calibration.bias is None or not calibration.is_cosine:
@@ -191,7 +191,7 @@ def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float
     return lambda cosine: float(np.exp(-np.logaddexp(0, -(scale * cosine + bias))))  # a sigmoid that cannot overflow
 
 
-def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
+def embed_text_queries(saved: FeatureItem, texts: Sequence[str]) -> Vectors:
     from .text_embeddings import TEXT_BATCH_SIZE
 
     encode = _text_encoder(_ModelKey.from_output(saved))
@@ -200,12 +200,12 @@ def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
     return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
 
 
-def describe_truncation(saved: CatalogFeatures, text: str) -> str | None:
+def describe_truncation(saved: FeatureItem, text: str) -> str | None:
     """Return the warning that `embed_text_queries` logs if a text is too long."""
     return _text_encoder(_ModelKey.from_output(saved)).describe_truncation([text])
 
 
-def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
+def embed_image_query(saved: FeatureItem, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
     """Return the embedding of an image, and the warnings about it. See `_read_query_image`.
 
     This fails for models that need a clip of several frames.
@@ -246,7 +246,7 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
     return l2_normalize(total)
 
 
-def _embed_moment(index: OutputIndex, saved: CatalogFeatures, video: Video) -> Vectors:
+def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vectors:
     """Use the saved embeddings if the video has some of this model, and else run the model on it."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
@@ -268,14 +268,14 @@ def _embed_moment(index: OutputIndex, saved: CatalogFeatures, video: Video) -> V
     return embed_span_query([extractor.extract(video)], 0, math.inf)
 
 
-def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:
+def _model_settings(saved: FeatureItem) -> dict[str, Any]:
     if saved.metadata is None:
         raise SettingsError(f"{saved.title}: the features have no metadata that names their model")
     return restore_model_settings(saved.metadata.provenance)
 
 
 @lru_cache(maxsize=16)  # warn once
-def _warn_if_weights_changed(saved: CatalogFeatures) -> None:
+def _warn_if_weights_changed(saved: FeatureItem) -> None:
     """A model's name may now refer to a newer checkpoint than the one that computed the features."""
     recorded = saved.metadata.provenance.weights if saved.metadata else {}
     if not recorded:
@@ -394,7 +394,7 @@ def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, So
         raise SettingsError(one_line_message(error)) from error
 
 
-def _can_embed(saved: CatalogFeatures, queries: Sequence[Query]) -> bool:
+def _can_embed(saved: FeatureItem, queries: Sequence[Query]) -> bool:
     kinds = set(map(type, queries))
     if ImageQuery in kinds and not saved.is_frame_wise:
         return False

@@ -17,7 +17,7 @@ import numpy as np
 
 from ...errors import OutputError
 from ...results.vectors import Vectors, l2_normalize
-from .catalog_items import CatalogFeatures, CatalogVideo
+from .folder_items import FeatureItem, VideoItem
 from .indexed_output import IndexedOutput, iter_blocks
 from .moment_ranges import TIME_TOLERANCE, ScoredSteps, Scores
 from .search_index import IndexEntry
@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 class SearchHit:
     """A time range of a video that matches a query."""
 
-    video: CatalogVideo
+    video: VideoItem
     start_seconds: float
     end_seconds: float
     best_seconds: float  # the frame of the best time step
@@ -57,9 +57,9 @@ def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool
     ]
 
 
-def drop_repeated_hits(hits: Iterable[tuple[CatalogFeatures, SearchHit]]) -> Iterator[SearchHit]:
+def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterator[SearchHit]:
     """Skip each hit that overlaps an earlier one from another output of its video, such as another time range."""
-    listed: dict[Hashable, dict[CatalogFeatures, list[SearchHit]]] = {}
+    listed: dict[Hashable, dict[FeatureItem, list[SearchHit]]] = {}
     for saved, hit in hits:
         size_bytes = saved.metadata.source.size_bytes if saved.metadata else None  # a path may have held other videos
         by_output = listed.setdefault((hit.video, size_bytes), {})
@@ -86,7 +86,7 @@ def _scan_index(outputs: Sequence[IndexedOutput], directions: Vectors) -> Scores
 
 def _iter_best_first(
     outputs: Sequence[IndexedOutput], direction: Vectors, bounds: Scores, merge: bool
-) -> Iterator[tuple[CatalogFeatures, SearchHit]]:
+) -> Iterator[tuple[FeatureItem, SearchHit]]:
     """Yield the hits of all outputs by descending score. An output is read only once its bound is the highest."""
     # One item per output: (−score, index, its best remaining hit or None while it is unread, its further hits).
     queue: list[tuple[float, int, SearchHit | None, Iterator[SearchHit] | None]]

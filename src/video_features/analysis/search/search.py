@@ -25,8 +25,8 @@ from ...storage.index_cache import ChunkWriter, IndexCache
 from ...storage.locations import Location, display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
-from .catalog_items import CatalogFeatures, CatalogItems, SpaceItems, get_index_key
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
+from .folder_items import FeatureItem, FolderItems, SpaceItems, get_index_key
 from .indexed_output import CLASSES_CHUNK, ListedOutput
 from .queries import (
     MATCH_PROBABILITY,
@@ -52,7 +52,7 @@ from .spoken_words import FOLDING_VERSION, compile_phrase, find_phrase_in_all, l
 
 log = logging.getLogger(__name__)
 
-Searched = TypeVar("Searched", CatalogFeatures, ListedOutput)
+Searched = TypeVar("Searched", FeatureItem, ListedOutput)
 DEFAULT_TOP = 10
 MAX_PAD_SECONDS = 3600
 QUERIES_PER_SCAN = 64
@@ -157,7 +157,7 @@ def search(
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    rows = _search_folder(CatalogItems(open_index(folder), is_lazy=True), all_queries, options)
+    rows = _search_folder(FolderItems(open_index(folder), is_lazy=True), all_queries, options)
     unmatched = [query.label for query in all_queries if not rows[query]]
     if unmatched and any(rows.values()):
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
@@ -169,7 +169,7 @@ def search(
     return protect_inputs(table, guard)
 
 
-def _search_folder(items: CatalogItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
+def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
     check_outputs(items)
     index = items.index
     rows: dict[Query, list[SegmentRow]] = {}
@@ -191,7 +191,7 @@ def _search_folder(items: CatalogItems, queries: Sequence[Query], options: _Opti
 
 def _search_transcripts(
     index: OutputIndex,
-    outputs: Sequence[CatalogFeatures],
+    outputs: Sequence[FeatureItem],
     queries: Sequence[Query],
     cache: IndexCache,
     options: _Options,

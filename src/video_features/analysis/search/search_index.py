@@ -20,7 +20,7 @@ from ...errors import VideoFeaturesError
 from ...results.lanes import Palette
 from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly
 from ...storage.index_cache import IndexCache
-from .catalog_items import CatalogFeatures, CatalogVideo
+from .folder_items import FeatureItem, VideoItem
 from .indexed_output import IndexedOutput
 
 log = logging.getLogger(__name__)
@@ -39,7 +39,7 @@ class IndexEntry(IndexedOutput):
         labels, classes: The predicted classes and their `CLASS_STATS`.
     """
 
-    def __init__(self, item: CatalogFeatures, cache: IndexCache) -> None:
+    def __init__(self, item: FeatureItem, cache: IndexCache) -> None:
         super().__init__(item, cache)
         classes = self.load_class_stats()
         self.labels = tuple(map(sys.intern, classes))
@@ -56,7 +56,7 @@ class IndexEntry(IndexedOutput):
         return len(self.starts)
 
     @property
-    def video(self) -> CatalogVideo:
+    def video(self) -> VideoItem:
         return self.item.video
 
     def get_frame_seconds(self, step: int) -> float:
@@ -125,14 +125,14 @@ class SearchIndex:
 
     def __init__(self, cache: IndexCache) -> None:
         self._cache = cache
-        self._entries: dict[CatalogFeatures, IndexEntry] = {}
-        self._wanted: Sequence[CatalogFeatures] = ()
+        self._entries: dict[FeatureItem, IndexEntry] = {}
+        self._wanted: Sequence[FeatureItem] = ()
         self._changed = threading.Condition()
         self.snapshot: IndexSnapshot | None = None
         self.progress = 1.0
         self.changes = 0
 
-    def update(self, features: Sequence[CatalogFeatures]) -> None:
+    def update(self, features: Sequence[FeatureItem]) -> None:
         """Index the new ones among `features` in the background, and drop the entries that are not listed."""
         with self._changed:
             if features != self._wanted:
@@ -163,7 +163,7 @@ class SearchIndex:
                     self._changed.notify_all()
                     return
 
-    def _index(self, wanted: Sequence[CatalogFeatures]) -> None:
+    def _index(self, wanted: Sequence[FeatureItem]) -> None:
         for done, item in enumerate(wanted):
             if not self._wanted:  # closed
                 return

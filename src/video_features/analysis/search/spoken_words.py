@@ -28,7 +28,7 @@ from ...results import Features
 from ...results.transcript import UNSPACED_CHARACTER, get_words, make_phrase, restore_spacing, split_sentences
 from ...results.vectors import SPEECH, to_vectors
 from ...storage.index_cache import IndexCache
-from .catalog_items import CatalogFeatures, CatalogVideo
+from .folder_items import FeatureItem, VideoItem
 from .ranking import SearchHit, drop_repeated_hits
 
 # Latin, Greek and Cyrillic accents, and the optional vowels of Hebrew and Arabic. Other marks are parts of letters.
@@ -114,7 +114,7 @@ def _compile_for_style(phrase: str, style: NumberStyle) -> re.Pattern[str]:
     return re.compile(pattern if _is_unspaced(last) else f"{pattern}(?!{INSIDE_WORD})")
 
 
-def load_folded_text(saved: CatalogFeatures, cache: IndexCache) -> str:
+def load_folded_text(saved: FeatureItem, cache: IndexCache) -> str:
     """Return the folded transcript of a `speech` output. Raises OutputError if it is not cached, and unreadable."""
     content = cache.get(saved.version, FOLDING_VERSION)
     if content is None:
@@ -125,17 +125,17 @@ def load_folded_text(saved: CatalogFeatures, cache: IndexCache) -> str:
 
 
 def find_phrase_in_all(
-    transcripts: Iterable[CatalogFeatures],
+    transcripts: Iterable[FeatureItem],
     patterns: PhrasePatterns,
     cache: IndexCache,
     errors: list[OutputError] | None = None,
 ) -> Iterator[SearchHit]:
     """Yield each time that a phrase is said, by video and time. With `errors`, unreadable outputs are listed there."""
-    by_video: dict[CatalogVideo, list[CatalogFeatures]] = {}
+    by_video: dict[VideoItem, list[FeatureItem]] = {}
     for saved in transcripts:
         by_video.setdefault(saved.video, []).append(saved)
     for outputs in by_video.values():
-        found: list[tuple[CatalogFeatures, SearchHit]] = []
+        found: list[tuple[FeatureItem, SearchHit]] = []
         for saved in outputs:
             try:
                 found += [(saved, hit) for hit in _find_phrase(saved, patterns, cache)]
@@ -146,7 +146,7 @@ def find_phrase_in_all(
         yield from sorted(drop_repeated_hits(found), key=lambda hit: hit.start_seconds)
 
 
-def _find_phrase(saved: CatalogFeatures, patterns: PhrasePatterns, cache: IndexCache) -> Iterator[SearchHit]:
+def _find_phrase(saved: FeatureItem, patterns: PhrasePatterns, cache: IndexCache) -> Iterator[SearchHit]:
     """Yield each time that a phrase is said in a `speech` output. The score is the mean probability of its words."""
     folded = load_folded_text(saved, cache)
     if not any(pattern.search(folded) for pattern in set(patterns.values())):

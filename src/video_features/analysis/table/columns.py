@@ -138,12 +138,12 @@ class SimilarityColumns:
     """The mean cosine similarity of the embeddings to each text: `similarity`, `similarity_2` and so on."""
 
     def __init__(self, run: SavedRun, texts: Sequence[str], feature: str | None) -> None:
-        from ..search.catalog_items import CatalogItems
+        from ..search.folder_items import FolderItems
         from ..search.queries import compute_query_vectors, select_embeddings
         from ..search.query_parsing import TextQuery
 
         queries = [TextQuery(text) for text in texts]
-        example = select_embeddings(CatalogItems(run.index, is_lazy=True), queries, feature).first
+        example = select_embeddings(FolderItems(run.index, is_lazy=True), queries, feature).first
         self.label = example.model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
         self._embed = partial(compute_query_vectors, run.index, example, queries)

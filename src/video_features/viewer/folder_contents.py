@@ -15,7 +15,7 @@ from functools import cached_property
 from os import PathLike
 
 from .._utils.logs import log_and_ignore
-from ..analysis.search.catalog_items import CatalogFeatures, CatalogItems, CatalogVideo, format_title
+from ..analysis.search.folder_items import FeatureItem, FolderItems, VideoItem, format_title
 from ..analysis.search.search_index import SearchIndex
 from ..errors import OutputError, SettingsError, VideoFeaturesError
 from ..outputs.readers.discovery import list_outputs
@@ -36,7 +36,7 @@ SHUTDOWN_SECONDS = 5
 MAX_PATH_DEPTH = 100  # ends the search for unique names, which equal locations never get
 
 
-class Catalog:
+class FolderContents:
     """A snapshot of an output folder. Raises OutputError if the folder has neither outputs nor a logged run.
 
     Args:
@@ -44,17 +44,19 @@ class Catalog:
         limit: Stop after this many outputs, to open a large run quickly. `is_complete` is then False.
     """
 
-    def __init__(self, path: str | PathLike[str], previous: Catalog | None = None, limit: int | None = None) -> None:
+    def __init__(
+        self, path: str | PathLike[str], previous: FolderContents | None = None, limit: int | None = None
+    ) -> None:
         self.root: Location = parse_location(path)
         self._ids: dict[str, dict[Hashable, int]] = previous._ids if previous else {"videos": {}, "features": {}}
         outputs = list_outputs(self.root, limit=limit)
         self.is_complete = len(outputs) != limit
         self.index = OutputIndex(self.root, outputs)
-        self._items = items = CatalogItems(self.index)
+        self._items = items = FolderItems(self.index)
         self._by_key = items.videos  # `file_key` is the location, except for URLs and arrays
         self._by_location = {video.location: video for video in items.videos.values()}
         self._keep_unchanged_features(previous.features if previous else {})
-        self.features: dict[int, CatalogFeatures] = {item.id: item for item in items.features}
+        self.features: dict[int, FeatureItem] = {item.id: item for item in items.features}
         if self.is_complete and not (previous and previous.is_complete):
             self.index.warn_about_missing()
         if self.is_complete:
@@ -73,39 +75,39 @@ class Catalog:
         self.videos = {video.id: video for video in videos}
 
     @cached_property
-    def spaces(self) -> dict[str, list[CatalogFeatures]]:
+    def spaces(self) -> dict[str, list[FeatureItem]]:
         """The searchable features by embedding space, in file order. A video has one output in each."""
-        unique: dict[tuple[str, SavedVideo], CatalogFeatures] = {}
+        unique: dict[tuple[str, SavedVideo], FeatureItem] = {}
         for item, video in self._saved_videos.items():
             if item.is_searchable and (item.is_chosen or (item.space, video) not in unique):
                 unique[item.space, video] = item
-        spaces: dict[str, list[CatalogFeatures]] = {}
+        spaces: dict[str, list[FeatureItem]] = {}
         for item in unique.values():
             spaces.setdefault(item.space, []).append(item)
         return spaces
 
     @property
-    def transcripts(self) -> list[CatalogFeatures]:
+    def transcripts(self) -> list[FeatureItem]:
         return self._items.transcripts
 
     def state(self) -> object:
-        """Return a value that is equal for catalogs with the same content."""
+        """Return a value that is equal for snapshots with the same content."""
         return self.is_complete, [vars(video) for video in self.videos.values()]
 
-    def get_video(self, id: int) -> CatalogVideo:
+    def get_video(self, id: int) -> VideoItem:
         if id not in self.videos:
             raise SettingsError(f"unknown video id {id}; reload the page")
         return self.videos[id]
 
-    def get_video_for(self, video: SavedVideo) -> CatalogVideo:
+    def get_video_for(self, video: SavedVideo) -> VideoItem:
         return self._by_key[video.file_key]
 
-    def get_features(self, id: int) -> CatalogFeatures:
+    def get_features(self, id: int) -> FeatureItem:
         if id not in self.features:
             raise SettingsError(f"unknown feature id {id}; reload the page")
         return self.features[id]
 
-    def _keep_unchanged_features(self, previous: dict[int, CatalogFeatures]) -> None:
+    def _keep_unchanged_features(self, previous: dict[int, FeatureItem]) -> None:
         """Assign ids, and put the previous objects in the place of equal ones: the search indexes refer to them."""
         features = self._items.features
         kept = {}
@@ -123,16 +125,16 @@ class Catalog:
         self._saved_videos = {item: self.index.get_video(item.output) for item in features}
 
     def _assign_ids(self, namespace: str, keys: Iterable[Hashable]) -> Iterator[int]:
-        """Yield the id that each key had in the previous catalog, or a new one. Repeated keys get distinct ids."""
+        """Yield the id that each key had in the previous snapshot, or a new one. Repeated keys get distinct ids."""
         ids = self._ids[namespace]
         seen: Counter[Hashable] = Counter()
         for key in keys:
             seen[key] += 1
             yield ids.setdefault((key, seen[key]), len(ids))
 
-    def _get_or_add_video(self, location: str) -> CatalogVideo:
+    def _get_or_add_video(self, location: str) -> VideoItem:
         if location not in self._by_location:
-            self._by_location[location] = self._by_key[location] = CatalogVideo(location, location)
+            self._by_location[location] = self._by_key[location] = VideoItem(location, location)
         return self._by_location[location]
 
     def _add_run_log(self, index: OutputIndex) -> None:
@@ -154,10 +156,10 @@ class Catalog:
 
 
 class FolderWatcher:
-    """Holds the latest catalog. Scanning and indexing happen only on request."""
+    """Holds the latest contents. Scanning and indexing happen only on request."""
 
-    def __init__(self, catalog: Catalog) -> None:
-        self.catalog = catalog
+    def __init__(self, contents: FolderContents) -> None:
+        self.contents = contents
         self._indexes: dict[str, SearchIndex] = {}
         self._changes = 0
         self._next_scan = 0.0
@@ -176,16 +178,16 @@ class FolderWatcher:
 
     def _rescan(self) -> None:
         started = time.monotonic()
-        previous = self.catalog
+        previous = self.contents
         try:
-            # The folder is unreachable: keep the previous catalog.
-            with log_and_ignore(VideoFeaturesError, log, "Keeping the previous catalog"):
-                catalog = Catalog(previous.root, previous)
+            # The folder is unreachable: keep the previous contents.
+            with log_and_ignore(VideoFeaturesError, log, "Keeping the previous contents"):
+                contents = FolderContents(previous.root, previous)
                 with self._lock:
-                    self.catalog = catalog
+                    self.contents = contents
                     for space, index in self._indexes.items():
-                        index.update(catalog.spaces.get(space, ()))
-                if catalog.state() != previous.state():
+                        index.update(contents.spaces.get(space, ()))
+                if contents.state() != previous.state():
                     self._changes += 1
         finally:
             self._next_scan = time.monotonic() + max(MIN_RESCAN_SECONDS, RESCAN_BACKOFF * (time.monotonic() - started))
@@ -196,12 +198,12 @@ class FolderWatcher:
         with self._lock:
             if space not in self._indexes:
                 self._indexes[space] = SearchIndex(self.cache)
-                self._indexes[space].update(self.catalog.spaces.get(space, ()))
+                self._indexes[space].update(self.contents.spaces.get(space, ()))
             return self._indexes[space]
 
     @cached_property
     def cache(self) -> IndexCache:
-        return IndexCache(self.catalog.root)
+        return IndexCache(self.contents.root)
 
     def close(self) -> None:
         with self._lock:
@@ -210,17 +212,17 @@ class FolderWatcher:
             index.update(())
             index.wait(SHUTDOWN_SECONDS)
         if "cache" in vars(self):  # it was opened
-            if self.catalog.is_complete:
-                self.cache.keep_only({item.version for item in self.catalog.features.values()})
+            if self.contents.is_complete:
+                self.cache.keep_only({item.version for item in self.contents.features.values()})
             self.cache.close()
 
 
-def _assign_unique_names(videos: Iterable[CatalogVideo]) -> None:
+def _assign_unique_names(videos: Iterable[VideoItem]) -> None:
     """Name each video by the shortest suffix of its path that no other video has."""
     ambiguous = [video for video in videos if video.location]
     output_names = {video: video.name for video in ambiguous}
     for depth in range(1, MAX_PATH_DEPTH):
-        by_name: defaultdict[str, list[CatalogVideo]] = defaultdict(list)
+        by_name: defaultdict[str, list[VideoItem]] = defaultdict(list)
         for video in ambiguous:
             parts = video.location.replace("\\", "/").rstrip("/").split("/")
             video.name = "/".join(parts[-depth:])

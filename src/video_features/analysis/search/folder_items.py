@@ -45,7 +45,7 @@ class EmbeddingSpace:
 
 
 @dataclass(eq=False)
-class CatalogFeatures:
+class FeatureItem:
     """One finished output of a video. The viewer reuses the object across rescans until the output is rewritten.
 
     Attributes:
@@ -58,7 +58,7 @@ class CatalogFeatures:
     version: str
     output: SavedOutput
     metadata: OutputMetadata | None
-    video: CatalogVideo
+    video: VideoItem
     space: str
     dim: int
     is_searchable: bool
@@ -126,14 +126,14 @@ class CatalogFeatures:
 
 
 @dataclass(eq=False)
-class CatalogVideo:
+class VideoItem:
     """A video with its finished, failed and pending features."""
 
     name: str  # in the viewer, the file name with as many parent folders as make it unique
     location: str  # the current path or URL; empty without metadata
     is_missing: bool = False
     id: int = 0  # in the viewer
-    features: list[CatalogFeatures] = field(default_factory=list)
+    features: list[FeatureItem] = field(default_factory=list)
     failures: dict[str, str] = field(default_factory=dict)  # the last error, by model
     unfinished: dict[str, str] = field(default_factory=dict)  # the process working on it or "", by title
 
@@ -170,7 +170,7 @@ class CatalogVideo:
         return min(end, self.seconds) if start < self.seconds else end
 
 
-class CatalogItems:
+class FolderItems:
     """The content of an index. The separately extracted time ranges of a file are features of one video.
 
     Args:
@@ -183,14 +183,14 @@ class CatalogItems:
 
     def __init__(self, index: OutputIndex, *, is_lazy: bool = False) -> None:
         self.index = index
-        self.videos: dict[Hashable, CatalogVideo] = {}
-        self.features: list[CatalogFeatures] = []
-        self._by_position: dict[int, CatalogFeatures] = {}  # in the index's listing
+        self.videos: dict[Hashable, VideoItem] = {}
+        self.features: list[FeatureItem] = []
+        self._by_position: dict[int, FeatureItem] = {}  # in the index's listing
         self._spaces: dict[Hashable, EmbeddingSpace] = {}
         if not is_lazy:
             self._add_all(index.outputs)
 
-    def get(self, position: int) -> CatalogFeatures:
+    def get(self, position: int) -> FeatureItem:
         """Return the item of a chosen output, by its position in the listing."""
         if position not in self._by_position:
             videos = self.index.listing.list_videos([position])
@@ -198,7 +198,7 @@ class CatalogItems:
         return self._by_position[position]
 
     @cached_property
-    def transcripts(self) -> list[CatalogFeatures]:
+    def transcripts(self) -> list[FeatureItem]:
         return [self.get(position) for position, output in self._iter_chosen() if output.feature == SPEECH]
 
     def list_spaces(self) -> list[SpaceItems]:
@@ -222,15 +222,15 @@ class CatalogItems:
             if is_new and (is_chosen or output in drop_copies(saved_video.all_outputs)):
                 self._add(output, self._get_or_add_video(saved_video), is_chosen)
 
-    def _get_or_add_video(self, video: SavedVideo) -> CatalogVideo:
+    def _get_or_add_video(self, video: SavedVideo) -> VideoItem:
         key = video.file_key
         if key not in self.videos:
-            self.videos[key] = CatalogVideo(video.name, video.path if video.sources else "", video.is_missing)
+            self.videos[key] = VideoItem(video.name, video.path if video.sources else "", video.is_missing)
         return self.videos[key]
 
-    def _add(self, output: SavedOutput, video: CatalogVideo, is_chosen: bool) -> None:
+    def _add(self, output: SavedOutput, video: VideoItem, is_chosen: bool) -> None:
         space = self._get_space(output)
-        saved = CatalogFeatures(
+        saved = FeatureItem(
             get_index_key(output),
             output,
             output.stored_metadata,
@@ -258,11 +258,11 @@ class CatalogItems:
 class SpaceItems:
     """The outputs of one embedding space, by their positions in the listing."""
 
-    items: CatalogItems
+    items: FolderItems
     positions: list[int]
 
     @property
-    def first(self) -> CatalogFeatures:
+    def first(self) -> FeatureItem:
         return self.items.get(self.positions[0])
 
 
