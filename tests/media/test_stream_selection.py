@@ -194,7 +194,7 @@ def test_stream_is_selected_by_index_or_language(tmp_path: Path, caplog: pytest.
         assert "using audio stream 2 (aac, 1 channel, eng) of 2, not 3 (aac, 2 channels, fra)" in caplog.text
         for wrong in ("7", "0", "jpn"):
             expected = (
-                rf"no audio stream matches audio_stream={wrong}; .*video stream 0 \(mpeg4, 64×48\).*3 \(aac, .*fra\)"
+                rf'no audio stream matches audio_stream="{wrong}"; .*video stream 0 \(mpeg4, 64×48\).*3 \(aac, .*fra\)'
             )
             with pytest.raises(MediaError, match=expected):
                 source.sound_track(ReadOptions(audio_stream=wrong))

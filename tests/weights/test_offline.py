@@ -105,7 +105,7 @@ def test_offline_error_names_the_file_and_the_next_step(tmp_path: Path, command:
     looked_for, folder = MODELS[feature, model]
     expected = [
         *(f"{model}: ", "could not be downloaded (no network: the proxy 127.0.0.1:"),
-        *("cannot be reached (Connection refused)). on another machine, ", looked_for, str(tmp_path / folder)),
+        *("cannot be reached (Connection refused)); on another machine, ", looked_for, str(tmp_path / folder)),
     ]
     assert all(words in line for words in expected), line
     assert ("give --weights PATH" in line) == (command == "extract")

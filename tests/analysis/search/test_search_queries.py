@@ -275,7 +275,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
         search(out, "rain")
     for feature in ("s3d", "vggish"):
         shutil.rmtree(out / feature)
-    with pytest.raises(SettingsError, match="only quality and shots and speech; use --said"):
+    with pytest.raises(SettingsError, match="only quality and shots and speech; use said="):
         search(out, "rain")
 
 

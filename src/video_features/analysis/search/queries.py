@@ -408,7 +408,7 @@ def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems]
         choices = name_choices("feature", models)
         return Message("{} has no embeddings of {!r}", folder, feature, hints=[Hint("use {}", choices)])
     features = sorted({output.feature for output in index.listing.outputs if output.entry.kind_text})
-    spoken = [Hint("use {said} to find spoken words")] if SPEECH in features else []
+    spoken = [Hint("use {said} to find spoken words", said="WORDS")] if SPEECH in features else []
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
     return Message("{} has no embeddings, only {}", folder, " and ".join(features), hints=[either(*spoken, advice)])
 
