@@ -136,7 +136,10 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
             hints = either("extract the default embedding of a model such as clip", "search by an image or a moment")
             raise SettingsError(cause, hints=[hints])
         raise SettingsError(
-            f"{stream.model} has no text encoder, or none for this --pool; use clip, embeddinggemma, pe_av, "
-            "hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video with X-CLIP or VideoPrism LVT"
+            Message("{} has no text encoder, or none for this {pool}", stream.model),
+            hints=[
+                "use clip, embeddinggemma, pe_av, hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video "
+                "with X-CLIP or VideoPrism LVT"
+            ],
         )
     return stream, stream.load_text_encoder(extractor.get_runner(stream).local_weights.path)

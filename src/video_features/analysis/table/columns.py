@@ -13,6 +13,7 @@ import numpy.typing as npt
 
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
+from ...messages import Hint, name_choices
 from ...outputs.readers.index import OutputIndex
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.time_ranges import TimeRanges, find_steps, find_words
@@ -137,12 +138,12 @@ class SimilarityColumns:
     """The mean cosine similarity of the embeddings to each text: `similarity`, `similarity_2` and so on."""
 
     def __init__(self, run: SavedRun, texts: Sequence[str], feature: str | None) -> None:
-        from ..search.catalog_items import CatalogItems
+        from ..search.folder_items import FolderItems
         from ..search.queries import compute_query_vectors, select_embeddings
         from ..search.query_parsing import TextQuery
 
         queries = [TextQuery(text) for text in texts]
-        example = select_embeddings(CatalogItems(run.index, is_lazy=True), queries, feature).first
+        example = select_embeddings(FolderItems(run.index, is_lazy=True), queries, feature).first
         self.label = example.model
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
         self._embed = partial(compute_query_vectors, run.index, example, queries)
@@ -218,8 +219,10 @@ def find_pairs_file(root: Location) -> str | None:
     names = [f"pairs.{format}" for format in REPORT_FORMATS]
     files = [str(join_location(folder, name)) for name in names if name in listing]
     if len(files) > 1:
-        choices = " or ".join(f"--duplicates {display_location(file)}" for file in files)
-        raise SettingsError(f"{display_location(folder)} has two tables of pairs; choose one with {choices}")
+        choices = name_choices("duplicates", map(display_location, files))
+        raise SettingsError(
+            f"{display_location(folder)} has two tables of pairs", hints=[Hint("choose one with {}", choices)]
+        )
     return files[0] if files else None
 
 
