@@ -176,6 +176,11 @@ def test_audio_file_has_its_own_duration(tmp_path: Path) -> None:
         load("samples", every="16f").extract(path)
 
 
+def test_codec_padding_starts_no_step(tmp_path: Path) -> None:
+    path = write_audio(tmp_path / "a.m4a", AUDIO, rate=RATE, codec="aac")
+    assert run("samples", path, every="1.25s").end_seconds.tolist() == [1.25, 2.5]
+
+
 def test_video_without_audio_is_silent(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     features = run("samples", write_video(tmp_path / "a.mp4", numbered(60)), every="1s")
     assert features.end_seconds.tolist() == [1, 2, 2.4] and not features.embeddings.any()

@@ -11,7 +11,7 @@ import pytest
 import torch
 
 from support.media_files import tones, write_audio
-from video_features import load
+from video_features import WeightsError, load
 
 pytestmark = pytest.mark.slow
 RATE = 16_000
@@ -28,7 +28,12 @@ def test_audio_steps_match_transformers(name: str, engine: Any, tmp_path: Path) 
     from transformers import AutoFeatureExtractor, AutoModel
 
     audio = tones(3.3)
-    extractor = load(name, every="1.49s", device="cpu", runtime=engine)
+    try:
+        extractor = load(name, every="1.49s", device="cpu", runtime=engine)
+    except WeightsError as error:
+        if "could not be downloaded" not in str(error):
+            raise
+        pytest.skip(str(error))
     processor, model = AutoFeatureExtractor.from_pretrained(name), AutoModel.from_pretrained(name).eval()
     encoder = model.encoder if "whisper" in name else model
     expected = []

@@ -32,6 +32,8 @@ from ..messages import to_message
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
+from ..settings.sampling_choices import explain_missing_setting
+from ..settings.validation import SAMPLING_SETTINGS
 from .option_groups import POSITIONS
 
 log = logging.getLogger(__name__)
@@ -237,6 +239,8 @@ def _explain_unknown_option(option: str, context: click.Context) -> str:
                 f"{feature} has no choice of models: remove {option}, or put the model in place of {feature}, as in "
                 "`video-features extract MODEL PATH…`"
             )
+        if setting in SAMPLING_SETTINGS:
+            return explain_missing_setting(setting, feature)
         owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
         if owners:
             others = ", ".join(owners[:MAX_NAMED_FEATURES])

@@ -350,7 +350,7 @@ class Extractor:
         Raises MediaError if there are none, except for the sentences of a video without speech.
         """
         if source.segment is not None:
-            warn_if_beyond_end(source, self.track(source), [source.segment])
+            self._warn_if_beyond_end(source, [source.segment])
         _, per = get_segmentation_settings(self.settings)
         read_frame_times = cache(source.read_frame_times)
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
@@ -365,7 +365,7 @@ class Extractor:
             segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
         elif self.table is not None:
             listed = self.table.get_segments(source)
-            warn_if_beyond_end(source, self.track(source), listed)
+            self._warn_if_beyond_end(source, listed)
             segments = listed
         else:
             return None
@@ -375,6 +375,10 @@ class Extractor:
         if getattr(self.settings, "extraction_total", None):
             read_frame_times(self._read_options)  # scans the whole file, which is impossible during decoding
         return Segmentation(sorted(within, key=lambda segment: segment.start), create_sampler, per, texts)
+
+    def _warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
+        sampler = self.sampler(source)
+        warn_if_beyond_end(source, sampler.track, segments, sampler.end_seconds)
 
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
         """Return whether this feature can process a shot's frames before the shot's end is known."""

@@ -59,9 +59,11 @@ def clip_segments(segments: Iterable[Segment | None], bounds: Segment) -> list[S
     return [segment for segment in clipped if segment]
 
 
-def warn_if_beyond_end(source: MediaSource, track: Track, segments: Sequence[Segment]) -> None:
+def warn_if_beyond_end(
+    source: MediaSource, track: Track, segments: Sequence[Segment], duration: Fraction | None = None
+) -> None:
     """Warn once if segments end after more than twice the duration, and so are probably not in seconds."""
-    duration = track.end_seconds
+    duration = duration or track.end_seconds
     if not duration:
         return
     far = [segment for segment in segments if (segment.end or segment.start) > 2 * duration + 1]

@@ -34,7 +34,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.saved_videos import FileState, SavedVideo, get_file_state, split_path
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results import Features
-from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_steps
+from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_steps, starts_with_frame
 from ...results.vectors import Vectors
 from ...settings import unknown_name_message
 from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
@@ -195,8 +195,8 @@ def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
         mean = np.average(vectors, axis=0, weights=weights).astype(np.float32)
         return Steps(mean[None], starts.min(keepdims=True), ends.max(keepdims=True), np.zeros(1))
     check_timestamps(starts, ends, output.source)
-    are_keyframes = output.metadata.provenance.settings.get("keyframes")  # a keyframe is at the start of its step
-    times = starts.clip(0) if are_keyframes else (starts + ends) / 2
+    settings = output.metadata.provenance.settings
+    times = starts.clip(0) if settings.get("keyframes") or starts_with_frame(settings) else (starts + ends) / 2
     order = np.argsort(times, kind="stable")
     return Steps(vectors[order], starts[order], ends[order], times[order])
 

@@ -16,6 +16,7 @@ from ...outputs.readers.saved_videos import SavedVideo, drop_copies
 from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title
+from ...results.time_ranges import starts_with_frame
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
 from ...settings.validation import OUTPUT_SETTINGS
 from ...storage.atomic_write import short_hash
@@ -114,8 +115,10 @@ class FeatureItem:
         step until the next frame that is kept, so its frame comes first.
         """
         settings = self.metadata.provenance.settings if self.metadata else {}
-        if (settings.get("keyframes") or settings.get("min_change")) and not settings.get("per"):
-            fps = None if settings.get("keyframes") else settings.get("extraction_fps")
+        if starts_with_frame(settings):
+            end = start
+        elif settings.get("min_change") and not settings.get("per"):
+            fps = settings.get("extraction_fps")
             end = min(end, start + 1 / fps) if fps else start
         middle = (start + end) / 2
         return middle if middle < self.video.seconds else (start + self.video.limit_end(start, end)) / 2

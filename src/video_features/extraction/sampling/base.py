@@ -107,11 +107,13 @@ class Sampler:
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
         """Raise MediaError if the segment starts at or after the track's `end` (None if unknown) plus a tolerance."""
         start = self.segment.start
+        media_type = self.media_type
         if self.step_grid is not None:
             end = self.step_grid.source_end
+            media_type = self.step_grid.media_type
         if start and end is not None and start >= end + tolerance_seconds:
             start_text, end_text = format_seconds(start), format_seconds(end)
-            raise MediaError(f"the segment starts at {start_text}, but the {self.media_type} ends at {end_text}")
+            raise MediaError(f"the segment starts at {start_text}, but the {media_type} ends at {end_text}")
 
 
 def read_samples(buffer: npt.NDArray[np.float32], first: int, count: int) -> npt.NDArray[np.float32]:

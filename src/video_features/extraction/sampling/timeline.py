@@ -31,6 +31,7 @@ from ...settings.sampling_choices import SamplingChoices
 Indices = npt.NDArray[np.intp]
 
 EPSILON = 1e-8  # seconds or frames: more than the error of float64 in a day of video, and less than any time base
+MAX_CODEC_PADDING_SECONDS = Fraction(1, 4)  # fills the last frame of audio, and must not start another step
 # How far into both a step and its window the point lies at which they line up.
 ANCHOR_SHARES = {"start": Fraction(0), "center": Fraction(1, 2), "end": Fraction(1)}
 
@@ -109,7 +110,7 @@ def get_first_frame_seconds(track: FrameTrack) -> Fraction:
 
 
 def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, Fraction]:
-    """Return when the audio starts and ends. The first call decodes it, since headers omit or include codec padding."""
+    """Return when the audio starts and ends. The first call decodes it, since a header may only estimate the end."""
     if track not in _audio_extents:
         start = None
         end = Fraction(0)
@@ -117,6 +118,9 @@ def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, 
             if start is None:
                 start = chunk.seconds
             end = chunk.end_seconds
+        declared = track.end_seconds
+        if track.is_length_stated and declared and declared < end < declared + MAX_CODEC_PADDING_SECONDS:
+            end = declared
         _audio_extents[track] = start or Fraction(0), end
     return _audio_extents[track]
 
@@ -178,6 +182,7 @@ class StepGrid:
     ) -> None:
         self.start, self.end = segment.overlap(*extent)
         self.source_end = extent[1]
+        self.media_type = "audio" if timeline is None else "video"
         self.frames = range(0) if timeline is None else timeline.find_frames(segment)
         self._timeline = timeline
         self._window = choices.window or default_window
