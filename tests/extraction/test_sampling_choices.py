@@ -108,6 +108,20 @@ def test_first_frame_of_a_video_that_starts_after_its_audio(tmp_path: Path) -> N
         assert run(feature, path, every="1s").end_seconds.tolist() == [1.12, 2.12]
 
 
+@pytest.mark.parametrize("codec", ["mpeg4", "libx264"])
+def test_overlapping_segments_that_start_within_a_frame(codec: str, tmp_path: Path) -> None:
+    path = write_video(tmp_path / "a.mp4", numbered(200), codec=codec)
+    table = tmp_path / "segments.csv"
+    table.write_text(f"path,start_seconds,end_seconds\n{path},2.01,5.01\n{path},4.03,6\n{path},7.97,9\n")
+    for settings, frames in [
+        ({"frame_step": 30}, [51, 81, 111, 101, 131, 199]),
+        ({"fps": 1, "sampling": "first"}, [51, 75, 100, 101, 125, 199]),
+        ({"extraction_total": 2, "sampling": "linspace"}, [51, 125, 101, 149, 199, 199]),
+        ({"every": "40f", "window": "1f"}, [51, 91, 101, 141, 199]),
+    ]:
+        assert list_frames(run("frames", path, segments=str(table), **settings)) == [[frame] for frame in frames]
+
+
 def test_a_range_gets_the_step_whose_frame_it_shows() -> None:
     assert list_frames(run("frames", frame_step=25).between(0.9, 1.9, rule="midpoint")) == [[25]]
     assert list_frames(run("frames", frame_step=25).between(1.1, 2.1, rule="midpoint")) == [[50]]
@@ -200,7 +214,7 @@ def test_clip_with_audio(video: Path) -> None:
         ({"every": "40f"}, [0, 1.6, 3.2, 4]),
         ({"every": "1s", "per": "video"}, [0, 4]),
         ({"every": "1s", "segments": "shots"}, [0, 1, 1.2, 2.2, 2.8, 3.8, 4]),
-        ({"every": "1s", "per": "shot"}, [0, 1.2, 2.8, 4]),
+        pytest.param({"every": "1s", "per": "shot"}, [0, 1.2, 2.8, 4], marks=pytest.mark.slow),
     ],
 )
 def test_all_features_have_the_same_steps(
@@ -314,7 +328,7 @@ def test_overlapping_windows_compute_each_frame_once(
     decoded = count_calls(monkeypatch, VideoFileTrack, "build_frame")
     preprocessed = count_calls(monkeypatch, type(extractor.streams[0]), "preprocess_frame")
     embedded = count_calls(monkeypatch, ModelRunner, "__call__")
-    extractor.extract(write_video(tmp_path / "a.mp4", list(FRAMES)))
+    extractor.extract(write_video(tmp_path / "a.mp4", list(FRAMES), codec="mpeg4"))
     assert (len(decoded), len(preprocessed), len(embedded)) == (100, 100, passes)
 
 

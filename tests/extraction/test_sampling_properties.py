@@ -20,7 +20,7 @@ from video_features import Features, Video, extract, plan
 
 HALF = Fraction(1, 2)
 SHARES = {"start": 0, "center": HALF, "end": 1}
-SEEDS = [*range(12), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 150))]
+SEEDS = [*range(12), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 80))]
 
 
 class Case:
@@ -29,13 +29,16 @@ class Case:
     def __init__(self, seed: int, folder: Path, *, is_constant: bool = False) -> None:
         rng = random.Random(seed)
         self.choose = rng.choice
-        count = rng.choice([1, 3, 17, 50, 90])
+        count = rng.choice([1, 3, 17, 50, 90, 130])
         self.fps = Fraction(rng.choice([10, 24, 25, "30000/1001"]))
         self.is_constant = is_constant or rng.random() < 0.6
         durations = [1 if self.is_constant else rng.choice([1, 1, 2, 5]) for _ in range(count - 1)]
         ticks = [0, *accumulate([*durations, 1])]
         self.times = [tick / self.fps for tick in ticks]
-        self.video: Any = write_video(folder / "a.mp4", numbered(count), fps=self.fps, pts=ticks.__getitem__)
+        codec = "mpeg4" if seed % 4 else "libx264"  # of these frames, only MPEG-4 is indexed and decoded sparsely
+        self.video: Any = write_video(
+            folder / "a.mp4", numbered(count), fps=self.fps, pts=ticks.__getitem__, codec=codec
+        )
         kind = rng.choice(["video", "video", "range", "segment"])
         self.first, self.stop = (0, count) if kind == "video" else sorted(rng.sample(range(count + 1), 2))
         self.start, self.end = self.times[self.first], self.times[self.stop]

@@ -240,7 +240,7 @@ def _explain_unknown_option(option: str, context: click.Context) -> str:
                 "`video-features extract MODEL PATH…`"
             )
         if setting in SAMPLING_SETTINGS:
-            return explain_missing_setting(setting, feature)
+            return explain_missing_setting(setting, feature, option)
         owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
         if owners:
             others = ", ".join(owners[:MAX_NAMED_FEATURES])

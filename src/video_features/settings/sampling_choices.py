@@ -72,13 +72,13 @@ def check_given_settings(settings: FeatureSettings, given: Collection[str], owne
             )
 
 
-def explain_missing_setting(name: str, feature: str) -> Message:
-    """Return the error message for one of `SAMPLING_SETTINGS` that a feature does not have."""
+def explain_missing_setting(name: str, feature: str, option: str | None = None) -> Message:
+    """Return the error message for one of `SAMPLING_SETTINGS` that a feature lacks, or for its `option`."""
     if name in STEP_SETTINGS:
         reason = "its outputs are not embeddings, and have their own time steps"
     else:
         reason = "it takes no frames, or needs them as they are"
-    return Message("{} does not apply to {}: {}", Setting(name), feature, reason, hints=["remove it"])
+    return Message("{} does not apply to {}: {}", option or Setting(name), feature, reason, hints=["remove it"])
 
 
 def _find_replacements(settings: FeatureSettings) -> dict[str, str]:
