@@ -38,8 +38,8 @@ from ..outputs.run_log import LoggedOutcome, RunLog
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
 from ..settings import RunSettings
-from ..storage.claims import ClaimHolder
 from ..storage.concurrency import map_concurrently
+from ..storage.leases import LeaseHolder
 from ..storage.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
@@ -241,7 +241,7 @@ def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run
 
 
 def _count_video(
-    report: Status, task: Task, action: Action, holder: ClaimHolder | None, logged: LoggedOutcome | None
+    report: Status, task: Task, action: Action, holder: LeaseHolder | None, logged: LoggedOutcome | None
 ) -> None:
     """Add a video to one of the report's counts, by its action, the process that holds it and its last outcome."""
 

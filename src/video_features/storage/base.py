@@ -16,8 +16,9 @@ from pathlib import Path
 from typing import IO, TypeVar
 
 from .atomic_write import fsync_path, remove_temporary, translate_write_errors
-from .claims import ClaimHolder, ClaimManager, read_claim_holder
+from .claims import ClaimManager, read_claim_holder
 from .concurrency import map_concurrently
+from .leases import LeaseHolder
 from .locations import Location, join_location
 
 PACKING_LOCK_NAME = "packing"  # names the claim and the temporary files of the process that packs a folder into shards
@@ -65,7 +66,7 @@ class Storage(ABC):
         """Return the files in a folder, keyed by their names relative to `root`."""
 
     def folder_version(self, folder: str) -> int | None:
-        """Return a number that changes when a file is added to the folder, or None if unsupported."""
+        """Return a number that changes soon after a file is added to the folder, or None if unsupported."""
         return None
 
     @abstractmethod
@@ -150,7 +151,7 @@ class Storage(ABC):
         root = self.local_path("")
         return None if root is None else ClaimManager(root, lease_seconds)
 
-    def get_claim_holder(self, name: str) -> ClaimHolder | None:
+    def get_claim_holder(self, name: str) -> LeaseHolder | None:
         """Return the process that has claimed a file, or None if it is unclaimed or that is unknown."""
         root = self.local_path("")
         return None if root is None else read_claim_holder(root, root / name)

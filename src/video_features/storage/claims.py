@@ -4,81 +4,76 @@
         3f9a….lease     one per process: its host and PID, touched regularly as a heartbeat
         3f9a….name      contains "3f9a….lease"
         c01d….claim     one per claimed output: a hard link to (or a copy of) its owner's .name file
+        c01d….claim~    for a moment: a claim on the right to remove that claim, whose owner has died
 
 A claim is taken over immediately if its process has died on this host, and otherwise after `lease_seconds` without a
 heartbeat. So two processes work on the same output only if one was suspended for that long. Even then no file is
-corrupted, because all writes are atomic.
+corrupted, because all writes are atomic. The file system only needs exclusive creation and `unlink`.
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
-import socket
+import re
 import sys
 import time
 import uuid
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, nullcontext
-from dataclasses import dataclass
 from pathlib import Path
 
-from filelock import LeaseSettingsMismatch, SoftFileLease, Timeout
-
-from ..errors import SettingsError
-from .atomic_write import remove_stale_temporaries, short_hash, translate_write_errors
-from .file_lock import file_lock
+from .._utils.logs import log_and_ignore
+from ..errors import SettingsError, WriteError
+from .atomic_write import remove_file, remove_stale_temporaries, short_hash, translate_write_errors
+from .leases import Lease, LeaseHolder, Wait, is_removed, read_lease
 
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.5
-POLLS_PER_LEASE_CHECK = 3  # a check takes about 15 file system calls
-NO_SUCH_PROCESS_ERROR = 87  # Windows: ERROR_INVALID_PARAMETER
+MAX_TAKEOVERS = 3  # of one claim, which is still there after each
+LEASE_NAME = re.compile(r"[\w-]+\.lease")
 
 
 class ClaimManager:
     """This process's claims under `root`. An output is identified by the path of its sidecar file.
 
-    All processes must use the same `lease_seconds`.
+    All processes must use the same `lease_seconds`, and the same `folder` for the claim files.
     """
 
-    def __init__(self, root: Path, lease_seconds: float) -> None:
+    def __init__(self, root: Path, lease_seconds: float, *, folder: Path | None = None) -> None:
         self._root = root
-        self._folder = _claims_folder(root)
+        self._folder = folder or _claims_folder(root)
         self._lease_seconds = lease_seconds
-        self._lease: SoftFileLease | None = None  # acquired with the first claim
+        self._lease: Lease | None = None  # started with the first claim
         self._held = set[Path]()
-        self._other_leases: dict[str, SoftFileLease] = {}  # by file name; kept because they track heartbeats
-        self._empty_since: dict[Path, float] = {}
+        self._ownerless_since: dict[Path, float] = {}
+        self._heartbeats: dict[str, tuple[int, float]] = {}  # by lease name: the latest, and when we first saw it
+        self._takeovers = Counter[tuple[Path, str | None]]()  # the failed ones, by claim file and lease name
         self._holders: dict[str, str | None] = {}  # lease names by claim file name, as last read, oldest first
         self._num_polls = 0
-        self._takeovers = self._folder.with_name("takeovers.lock")
 
     def claim(self, sidecars: Iterable[Path]) -> Claim | None:
         """Claim all of these outputs, or return None if another process holds any of them.
 
         Raises:
-            WriteError: The claim files cannot be written.
+            WriteError: The claim files cannot be written, or an expired claim cannot be removed.
             SettingsError: Another process uses a different `lease_seconds`.
         """
-        try:
-            with translate_write_errors(self._folder):
-                return self._claim(sorted(sidecars))
-        except LeaseSettingsMismatch as error:
-            raise SettingsError(
-                f"claim_seconds={self._lease_seconds:g} differs from that of another process that shares {self._root} "
-                f"({error}); give all processes the same value"
-            ) from error
+        with translate_write_errors(self._folder):
+            return self._claim(sorted(sidecars))
 
     def is_claimed(self, sidecars: Iterable[Path]) -> bool:
         """Return whether any of these outputs has a claim file, even one of a dead process."""
-        return any(os.path.lexists(claim_path(self._root, sidecar)) for sidecar in sidecars)
+        return any(map(os.path.lexists, self.list_claim_files(sidecars)))
 
     def poll(self) -> set[Path]:
         """Return the claim files whose processes seem alive. The others are worth an attempt to `claim`.
 
         A waiting process calls this regularly, so its cost does not grow with the claims: it lists the folder, reads
-        the new claims and one known claim, and sometimes checks one lease.
+        the new claims and one known claim, and checks one lease.
         """
         with translate_write_errors(self._folder):
             try:
@@ -93,109 +88,138 @@ class ClaimManager:
                     self._holders[name] = _read_claim(self._folder / name)
             leases = sorted(names.intersection(self._holders.values()))
             self._num_polls += 1
-            turn, pause = divmod(self._num_polls, POLLS_PER_LEASE_CHECK)
-            if leases and pause == 1:
-                lease = leases[turn % len(leases)]
-                try:
-                    if self._reap_if_expired(lease):
-                        names.remove(lease)
-                except LeaseSettingsMismatch:  # `claim` reports it
+            if leases:
+                lease = leases[self._num_polls % len(leases)]
+                if self._has_expired(lease):
                     names.remove(lease)
+                    with log_and_ignore(OSError, log, "Cannot remove %s", lease):  # `claim` reports it
+                        self._remove_lease(lease)
         return self._held | {self._folder / name for name, lease in self._holders.items() if lease in names}
 
     def list_claim_files(self, sidecars: Iterable[Path]) -> list[Path]:
-        return [claim_path(self._root, sidecar) for sidecar in sidecars]
+        return [self._folder / _get_claim_name(self._root, sidecar) for sidecar in sidecars]
 
     def close(self) -> None:
         """Stop the heartbeat. Call this after releasing all claims."""
         if self._lease is not None:
-            _remove(_link_target(self._lease))
+            if self._lease.is_held():
+                _release_file(_link_target(self._lease.path))
             self._lease.release()
             self._lease = None
 
     def _claim(self, sidecars: list[Path]) -> Claim | None:
-        if self._lease is not None and self._lease.compromise is not None:  # it expired while we were suspended
+        if self._lease is not None and not self._lease.is_held():
             self.close()
         self._lease = self._lease or self._start_lease()
         claim = Claim(self._lease, self._held)
         try:
-            for sidecar in sidecars:
-                path = claim_path(self._root, sidecar)
+            for sidecar, path in zip(sidecars, self.list_claim_files(sidecars), strict=True):
                 if not self._create(path, self._lease) and not self._take_over(path, self._lease, sidecar):
                     return None
+                self._ownerless_since.pop(path, None)
                 claim.add(path)
             return claim
         finally:
             if len(claim.paths) < len(sidecars):
                 claim.release()
 
-    def _start_lease(self) -> SoftFileLease:
+    def _start_lease(self) -> Lease:
         """Remove the leases of killed processes, and start this process's heartbeat."""
         self._folder.mkdir(parents=True, exist_ok=True)
-        for path in self._folder.glob("*.lease"):
-            self._reap_if_expired(path.name)
-        for path in self._folder.glob("*.name"):
-            if not path.with_suffix(".lease").exists():
-                _remove(path)
-        lease = self._open_lease(f"{uuid.uuid4().hex}.lease")
-        lease.acquire()
-        _link_target(lease).write_text(Path(lease.lock_file).name, encoding="utf-8")
+        for name in {f"{path.stem}.lease" for path in self._folder.iterdir() if path.suffix in (".lease", ".name")}:
+            with log_and_ignore(OSError, log, "Leaving the lease %s in place", name):  # it may hold no video of ours
+                if self._has_expired(name):
+                    self._remove_lease(name)
+        lease = Lease(self._folder / f"{uuid.uuid4().hex}.lease", self._lease_seconds)
+        try:
+            _link_target(lease.path).write_text(lease.path.name, encoding="utf-8")
+        except BaseException:
+            lease.release()
+            raise
         return lease
 
-    def _open_lease(self, name: str) -> SoftFileLease:
-        return SoftFileLease(self._folder / name, lease_duration=self._lease_seconds, thread_local=False)
-
-    def _take_over(self, path: Path, lease: SoftFileLease, sidecar: Path) -> bool:
+    def _take_over(self, path: Path, lease: Lease, sidecar: Path) -> bool:
         """Take over a claim if its process has died, and remove the partial files that it left."""
-        if not self._is_abandoned(path):
+        owner = _read_claim(path)
+        if not self._is_abandoned(path, owner):
             return False
-        with file_lock(self._takeovers):  # so that only one process removes it
-            if not self._is_abandoned(path):
-                return False
-            remove_stale_temporaries(sidecar)
-            _remove(path)
-        return self._create(path, lease)
+        # Without this guard, a second process could remove the claim that the first has just put in its place.
+        guard = path.with_name(f"{path.name}~")
+        if not self._create(guard, lease) and not self._take_over(guard, lease, guard):
+            return False
+        try:
+            if _read_claim(path) == owner:
+                self._remove_abandoned(path, owner, sidecar)
+        finally:
+            _release_file(guard)
+        self._ownerless_since.pop(path, None)
+        if self._create(path, lease):
+            return True
+        self._takeovers[path, owner] += 1
+        if self._takeovers[path, owner] >= MAX_TAKEOVERS:
+            raise self._explain_failed_takeover(path, "it is still there after its removal")
+        return False
 
-    def _create(self, path: Path, lease: SoftFileLease) -> bool:
+    def _remove_abandoned(self, path: Path, owner: str | None, sidecar: Path) -> None:
+        try:
+            if owner and LEASE_NAME.fullmatch(owner):
+                self._remove_lease(owner)  # first, so that a process that was only suspended leaves its claims alone
+            remove_stale_temporaries(sidecar)
+            remove_file(path)
+        except OSError as error:
+            if error.errno != errno.ESTALE:
+                raise self._explain_failed_takeover(path, error.strerror) from error
+
+    def _explain_failed_takeover(self, path: Path, cause: str | None) -> WriteError:
+        return WriteError(
+            f"{path}: the claim of a process that has ended cannot be taken over ({cause}); remove {self._folder} "
+            "while no job is running, and run the command again"
+        )
+
+    def _create(self, path: Path, lease: Lease) -> bool:
         """Create a claim file, or return False if it exists.
 
         Hard links are preferred because ext4 allocates inodes slowly after many deletions. Windows gets copies: it
         cannot remove a file while another link to it is open.
         """
-        name = Path(lease.lock_file).name
+        name = lease.path.name
         if sys.platform == "win32":
             return _create_exclusive(path, name)
         try:
-            path.hardlink_to(_link_target(lease))
+            path.hardlink_to(_link_target(lease.path))
         except FileExistsError:  # possibly our own link: network file systems resend unanswered requests
             return path not in self._held and _read_claim(path) == name
         except OSError:
             return _create_exclusive(path, name)
         return True
 
-    def _is_abandoned(self, path: Path) -> bool:
-        """Return whether the process that created a claim file has died."""
-        lease_name = _read_claim(path)
-        if lease_name == "":  # its process is about to write the name, or was killed before it could
-            empty_since = self._empty_since.setdefault(path, time.monotonic())
-            return time.monotonic() - empty_since >= self._lease_seconds
-        self._empty_since.pop(path, None)
-        return lease_name is not None and self._reap_if_expired(lease_name)
+    def _is_abandoned(self, path: Path, owner: str | None) -> bool:
+        """Return whether the process that created a claim file has died. `owner` is the file's content."""
+        if not owner:  # it is being created or removed. If that lasts, its process was killed, or our view is stale
+            since = self._ownerless_since.setdefault(path, time.monotonic())
+            return time.monotonic() - since >= self._lease_seconds
+        self._ownerless_since.pop(path, None)
+        return not LEASE_NAME.fullmatch(owner) or self._has_expired(owner)
 
-    def _reap_if_expired(self, name: str) -> bool:
-        """Return whether a lease's process has died, and if so remove the lease."""
-        if name not in self._other_leases:
-            self._other_leases[name] = self._open_lease(name)
-        lease = self._other_leases[name]
-        if Path(lease.lock_file).exists():
-            try:
-                lease.acquire(blocking=False)
-            except Timeout:
-                return False
-            _remove(_link_target(lease))
-            lease.release()
-        del self._other_leases[name]
-        return True
+    def _has_expired(self, name: str) -> bool:
+        holder = read_lease(self._folder / name, self._lease_seconds)
+        if holder is None or not holder.is_alive:
+            return True
+        if holder.lease_seconds != self._lease_seconds:
+            raise SettingsError(
+                f"claim_seconds={self._lease_seconds:g} differs from that of another process that shares {self._root} "
+                f"({holder.lease_seconds:g} on {holder}); give all processes the same value"
+            )
+        # A heartbeat with a date in the future expires too, once we have seen it stand still.
+        heartbeat_ns, seen_at = self._heartbeats.get(name, (None, 0.0))
+        if heartbeat_ns != holder.heartbeat_ns:
+            self._heartbeats[name] = holder.heartbeat_ns, time.monotonic()
+            return False
+        return time.monotonic() - seen_at > holder.max_silent_seconds
+
+    def _remove_lease(self, name: str) -> None:
+        remove_file(_link_target(self._folder / name))
+        remove_file(self._folder / name)
 
 
 @contextmanager
@@ -203,10 +227,9 @@ def hold_claim(root: Path, sidecar: Path, lease_seconds: float, *, blocking: boo
     """Claim any path under `root` for the duration of the block, and yield whether that succeeded."""
     with closing(ClaimManager(root, lease_seconds)) as claims:
         claim = claims.claim([sidecar])
-        if claim is None and blocking:
-            log.info("Waiting for another process that is working on %s", sidecar)
+        wait = Wait(POLL_SECONDS)
         while claim is None and blocking:
-            time.sleep(POLL_SECONDS)
+            wait.pause(sidecar, read_claim_holder(root, sidecar))
             claim = claims.claim([sidecar])
         with claim or nullcontext():
             yield claim is not None
@@ -215,7 +238,7 @@ def hold_claim(root: Path, sidecar: Path, lease_seconds: float, *, blocking: boo
 class Claim:
     """The exclusive right to write some outputs. As a context manager, it is released on exit."""
 
-    def __init__(self, lease: SoftFileLease, held: set[Path]) -> None:
+    def __init__(self, lease: Lease, held: set[Path]) -> None:
         self._lease = lease
         self._held = held  # all claim files of this process
         self.paths: list[Path] = []
@@ -228,8 +251,8 @@ class Claim:
         while self.paths:
             path = self.paths.pop()
             self._held.discard(path)
-            if self._lease.compromise is None:  # otherwise another process may have taken over the claim
-                _remove(path)
+            if self._lease.is_held():  # otherwise another process may have taken over the claim
+                _release_file(path)
 
     def __enter__(self) -> Claim:
         return self
@@ -255,32 +278,25 @@ def _create_exclusive(path: Path, text: str) -> bool:
 def _read_claim(path: Path) -> str | None:
     """Return the lease name in a claim file, or None if the file is gone."""
     try:
-        return path.read_text(encoding="utf-8")
-    except FileNotFoundError:
-        return None
-    except PermissionError:
-        if sys.platform == "win32":  # it is being removed
+        return path.read_text(encoding="utf-8", errors="replace")
+    except OSError as error:
+        if is_removed(error):
             return None
         raise
 
 
-def _remove(path: Path) -> None:
-    """Remove a file if it exists. Windows refuses while another process reads it, so retry for a second there."""
-    deadline = time.monotonic() + 1
-    while True:
-        try:
-            return path.unlink(missing_ok=True)
-        except PermissionError:
-            if sys.platform != "win32":
-                raise
-            if time.monotonic() > deadline:
-                return None  # a leftover claim expires with its process
-            time.sleep(0.01)
+def _release_file(path: Path) -> None:
+    with log_and_ignore(OSError, log, "Leaving %s to expire with this process", path):
+        remove_file(path)
 
 
-def _link_target(lease: SoftFileLease) -> Path:
+def _link_target(lease: Path) -> Path:
     """Return the file that holds a lease's name, to which its process's claims are hard links."""
-    return Path(lease.lock_file).with_suffix(".name")
+    return lease.with_suffix(".name")
+
+
+def _get_claim_name(root: Path, sidecar: Path) -> str:
+    return f"{short_hash(sidecar.relative_to(root).as_posix(), 16)}.claim"
 
 
 def _claims_folder(root: Path) -> Path:
@@ -288,7 +304,7 @@ def _claims_folder(root: Path) -> Path:
 
 
 def claim_path(root: Path, sidecar: Path) -> Path:
-    return _claims_folder(root) / f"{short_hash(sidecar.relative_to(root).as_posix(), 16)}.claim"
+    return _claims_folder(root) / _get_claim_name(root, sidecar)
 
 
 def lease_path(root: Path, sidecar: Path) -> Path:
@@ -296,48 +312,13 @@ def lease_path(root: Path, sidecar: Path) -> Path:
     return _claims_folder(root) / claim_path(root, sidecar).read_text(encoding="utf-8")
 
 
-@dataclass(frozen=True)
-class ClaimHolder:
-    """The process that holds a claim."""
-
-    host: str
-    process: int
-    silent_seconds: float  # since its last heartbeat
-
-    def __str__(self) -> str:
-        return f"{self.host}, process {self.process}, last heartbeat {self.silent_seconds:.0f} s ago"
-
-
-def read_claim_holder(root: Path, sidecar: Path) -> ClaimHolder | None:
+def read_claim_holder(root: Path, sidecar: Path) -> LeaseHolder | None:
     """Return the live process that claimed an output, if any."""
     try:
-        path = lease_path(root, sidecar)
-        silent_seconds = max(0.0, time.time() - path.stat().st_mtime)
-    except OSError:
+        holder = read_lease(lease_path(root, sidecar))
+    except FileNotFoundError:
         return None
-    owner = SoftFileLease(path, thread_local=False).owner
-    if owner is None or silent_seconds > (owner.lease_duration or 0) or is_process_dead(owner.hostname, owner.pid):
+    except (OSError, ValueError) as error:
+        log.debug("The holder of %s is unknown: %s", sidecar, error)
         return None
-    return ClaimHolder(owner.hostname, owner.pid, silent_seconds)
-
-
-def is_process_dead(host: str, pid: int) -> bool:
-    """Return whether a process ran on this host and has exited; False if that cannot be determined."""
-    if host != socket.gethostname():
-        return False
-    if sys.platform == "win32":  # there, `os.kill(pid, 0)` would send Ctrl-C
-        import _winapi
-
-        try:
-            handle = _winapi.OpenProcess(_winapi.SYNCHRONIZE, False, pid)
-        except OSError as error:
-            return error.winerror == NO_SUCH_PROCESS_ERROR
-        try:
-            return _winapi.WaitForSingleObject(handle, 0) == _winapi.WAIT_OBJECT_0
-        finally:
-            _winapi.CloseHandle(handle)
-    try:
-        os.kill(pid, 0)
-    except OSError as error:
-        return isinstance(error, ProcessLookupError)
-    return False
+    return holder if holder is not None and holder.is_alive else None

@@ -19,12 +19,13 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime, timezone
+from datetime import datetime
 
 from .._utils.logs import log_and_ignore
 from ..errors import OutputError
 from .base import PACKING_LOCK_NAME, Storage
-from .claims import hold_claim, is_process_dead
+from .claims import hold_claim
+from .leases import is_process_dead
 
 log = logging.getLogger(__name__)
 
@@ -73,19 +74,22 @@ def _send_heartbeats(storage: Storage, ticket: str, released: threading.Event) -
 
 
 def _live_tickets(storage: Storage, folder: str) -> Iterator[tuple[datetime, str]]:
-    """Yield (creation time, name) for the tickets of live processes, and remove the stale ones."""
+    """Yield (creation time, name) for the tickets of live processes, and remove the stale ones.
+
+    Our own ticket is new, so the latest time is the present by the server's clock.
+    """
     stats = storage.stat_files(folder, recursive=False)
     times = {name: stat.modified for name, stat in stats.items() if posixpath.basename(name).startswith(TICKET_PREFIX)}
     for name, created in times.items():
         if name.endswith(HEARTBEAT_SUFFIX):
             continue
-        if _is_stale(name, times.get(name + HEARTBEAT_SUFFIX, created)):
+        if _is_stale(name, times.get(name + HEARTBEAT_SUFFIX, created), now=max(times.values())):
             _remove(storage, name)
         else:
             yield created, name
 
 
-def _is_stale(ticket: str, last_heartbeat: datetime) -> bool:
+def _is_stale(ticket: str, last_heartbeat: datetime, now: datetime) -> bool:
     host, pid, _ = posixpath.basename(ticket).removeprefix(TICKET_PREFIX).split("~")
-    seconds = (datetime.now(timezone.utc) - last_heartbeat).total_seconds()
+    seconds = (now - last_heartbeat).total_seconds()
     return seconds > STALE_SECONDS or is_process_dead(host, int(pid))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import socket
 import sqlite3
 import threading
 import time
@@ -14,6 +15,7 @@ from .._utils.logs import log_and_ignore
 from .atomic_write import short_hash
 from .disk_cache import cache_folder
 from .locations import Location, absolute_path, display_location
+from .mounts import BUCKET_MOUNTS, NETWORK_MOUNTS, get_mount_type
 from .table_cache import MAX_IDLE_SECONDS
 
 log = logging.getLogger(__name__)
@@ -101,6 +103,9 @@ class IndexCache:
 def _get_cache_path(root: Location) -> Path:
     location = absolute_path(root) if isinstance(root, Path) else display_location(root)
     name = short_hash(f"{CHUNK_FORMAT} {location}")
+    # SQLite corrupts a file if locks do not reach the other machines, as with sshfs, `nolock` or `localflock`.
+    if get_mount_type(cache_folder()) in (*NETWORK_MOUNTS, *BUCKET_MOUNTS):
+        name = short_hash(f"{name} {socket.gethostname()}")
     return cache_folder() / "view" / f"{name}.sqlite"
 
 

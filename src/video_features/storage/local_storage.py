@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import os
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timezone
@@ -16,10 +17,13 @@ from typing import IO
 from ..errors import OutputError, is_access_error
 from .atomic_write import atomic_replace, fsync_path, remove_file, temporary_path, translate_write_errors
 from .base import FileStat, Storage
-from .file_lock import file_lock
+from .file_lock import brief_lock
+from .file_versions import is_racy
 from .locations import absolute_path
 
 log = logging.getLogger(__name__)
+
+MAX_LISTING_AGE_SECONDS = 5  # on cloud drives, the time of a folder never changes
 
 
 class LocalStorage(Storage):
@@ -79,7 +83,11 @@ class LocalStorage(Storage):
 
     def folder_version(self, folder: str) -> int | None:
         status = self._stat_if_exists(folder)
-        return 0 if status is None else status.st_mtime_ns
+        if status is None:
+            return 0
+        if is_racy(status):
+            return time.perf_counter_ns()
+        return hash((status.st_mtime_ns, time.monotonic() // MAX_LISTING_AGE_SECONDS))
 
     def size(self, name: str) -> int | None:
         status = self._stat_if_exists(name)
@@ -158,7 +166,7 @@ class LocalStorage(Storage):
 
 
 def _append_lines(path: Path, lock: Path, lines: bytes) -> None:
-    with file_lock(lock), path.open("ab+") as file:
+    with brief_lock(lock), path.open("ab+") as file:
         if file.tell() and file.seek(-1, os.SEEK_END) and file.read(1) != b"\n":
             lines = b"\n" + lines  # the last line was truncated by a kill or a full disk
         file.write(lines)

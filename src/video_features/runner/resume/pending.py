@@ -15,7 +15,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.sink_factory import create_sink
 from ...results import NOT_APPLICABLE
 from ...settings import RunSettings
-from ...storage.claims import ClaimHolder
+from ...storage.leases import LeaseHolder
 from ...storage.locations import is_remote
 from .known_videos import KnownVideos
 from .output_names import OutputNames
@@ -28,7 +28,7 @@ class UnfinishedOutput:
     video: Video
     provenance: Provenance
     failure: str | None = None
-    holder: ClaimHolder | None = None
+    holder: LeaseHolder | None = None
 
 
 def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[UnfinishedOutput]:
@@ -73,5 +73,5 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
         yield from iter_tasks((expected.video for expected in group), run.settings, names.choose_name, run.folders)
 
 
-def get_claim_holder(sink: Sink, name: str, provenance: Provenance) -> ClaimHolder | None:
+def get_claim_holder(sink: Sink, name: str, provenance: Provenance) -> LeaseHolder | None:
     return None if sink.storage is None else sink.storage.get_claim_holder(sink.record(name, provenance))

@@ -1,0 +1,82 @@
+"""What `stat` can say about whether a file has changed, on any file system.
+
+Inode numbers take no part, because FUSE mounts renumber files at any time. Times may be as coarse as two seconds.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import NamedTuple, Protocol
+
+NTFS_TICK_NS = 100
+FINE_TICK_NS = 20_000_000  # kernels date files by a clock that ticks every 16 ms at most
+SECOND_NS = 1_000_000_000
+COARSE_TICK_NS = 2 * SECOND_NS  # of FAT. sshfs, HFS+ and exFAT over FUSE have whole seconds
+FRACTIONAL_TICKS_NS = (10_000_000, 1_000_000, 1_000)  # of exFAT, cloud drives and `utimes`
+
+
+class FileFacts(Protocol):
+    """A file as it is now, or as metadata has recorded it. A URL and an array have no time."""
+
+    @property
+    def size_bytes(self) -> int | None: ...
+
+    @property
+    def modified_ns(self) -> int | None: ...
+
+
+class _Status(NamedTuple):
+    size_bytes: int
+    modified_ns: int
+
+
+def is_unchanged(saved: FileFacts, current: FileFacts) -> bool:
+    """Return whether a video has its recorded size and time, as far as both are known. If not, its content decides."""
+    if saved.size_bytes != current.size_bytes and None not in (saved.size_bytes, current.size_bytes):
+        return False
+    before, after = saved.modified_ns, current.modified_ns
+    if before == after or before is None or after is None:
+        return True
+    return before // NTFS_TICK_NS == after // NTFS_TICK_NS  # as precise as a copy to Windows
+
+
+def is_unchanged_at(path: str, saved: FileFacts) -> bool:
+    """Apply `is_unchanged` to the file at a path. False also if there is none, or if it cannot be looked at."""
+    try:
+        status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
+    except (OSError, ValueError):
+        return False
+    return saved.modified_ns is not None and is_unchanged(saved, _Status(status.st_size, status.st_mtime_ns))
+
+
+def may_have_kept_time(saved: FileFacts, current: FileFacts) -> bool:
+    """Return whether a file has its recorded time, perhaps rounded by a move to a coarser file system."""
+    if saved.modified_ns is None or current.modified_ns is None:
+        return False
+    tick_ns = estimate_tick_ns(current.modified_ns)
+    is_coarser = tick_ns > estimate_tick_ns(saved.modified_ns)
+    return is_unchanged(saved, current) or (is_coarser and abs(saved.modified_ns - current.modified_ns) < tick_ns)
+
+
+def estimate_tick_ns(time_ns: int) -> int:
+    """Return the coarsest resolution of the file systems that can store a time."""
+    if time_ns % SECOND_NS == 0:
+        return COARSE_TICK_NS
+    return next((tick_ns for tick_ns in FRACTIONAL_TICKS_NS if time_ns % tick_ns == 0), NTFS_TICK_NS)
+
+
+def get_version(status: os.stat_result) -> tuple[int, int, int]:
+    """Return what ties a cache entry to a file. The ctime also reveals an edit that has restored the mtime."""
+    return status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def is_racy(status: os.stat_result, fine_tick_ns: int = 0) -> bool:
+    """Return whether a file is so new that another change could leave its times as they are, as in "racy git".
+
+    Args:
+        fine_tick_ns: Applies where times have fractions. By default none, for a file that is only replaced as a whole.
+    """
+    if status.st_mtime_ns % SECOND_NS:
+        return abs(time.time_ns() - status.st_ctime_ns) < fine_tick_ns
+    return abs(time.time_ns() - max(status.st_mtime_ns, status.st_ctime_ns)) < COARSE_TICK_NS

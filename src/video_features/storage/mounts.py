@@ -1,0 +1,75 @@
+"""What a folder's file system is like: its clock, its type, and the names that it refuses."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import re
+import time
+from functools import lru_cache
+from pathlib import Path
+
+from .atomic_write import remove_temporary, temporary_path
+
+log = logging.getLogger(__name__)
+
+CLOCK_READING_SECONDS = 10  # how long one reading is used
+MOUNT_TABLE = Path("/proc/self/mounts")
+BUCKET_MOUNTS = ("blobfuse", "blobfuse2", "gcsfuse", "geesefs", "goofys", "mountpoint-s3", "rclone", "s3fs")
+NETWORK_MOUNTS = ("9p", "beegfs", "ceph", "cifs", "glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3", "sshfs")
+UNPORTABLE_CHARACTERS = frozenset('"*:<>?\\|')  # for FAT, exFAT, NTFS and SMB
+
+
+def read_clock(folder: Path) -> float:
+    """Return the Unix time of the machine that dates the files in a folder, or ours if the folder is read-only."""
+    seconds = time.monotonic()
+    return seconds + _measure_clock_offset(folder, period=seconds // CLOCK_READING_SECONDS)
+
+
+@lru_cache(maxsize=16)
+def _measure_clock_offset(folder: Path, period: float) -> float:
+    try:
+        now = _create_probe(folder).st_mtime
+    except OSError as error:
+        log.debug("Using this machine's clock for %s: %s", folder, error)
+        now = time.time()
+    return now - time.monotonic()
+
+
+def find_forbidden_characters(folder: Path, name: str) -> list[str]:
+    """Return the characters of a name that the file system of an existing folder refuses."""
+    forbidden = []
+    for character in sorted(UNPORTABLE_CHARACTERS.intersection(name)):
+        try:
+            _create_probe(folder, f"{character}.tmp")
+        except OSError as error:  # writing the real file reports any other cause
+            if error.errno in (errno.ENOENT, errno.EINVAL, errno.EILSEQ) and folder.is_dir():
+                forbidden.append(character)
+    return forbidden
+
+
+def _create_probe(folder: Path, ending: str = "") -> os.stat_result:
+    """Create and remove an empty file, and return its status."""
+    path = Path(f"{temporary_path(folder / 'probe')}{ending}")
+    try:
+        path.touch(exist_ok=False)
+        return path.stat()
+    finally:
+        remove_temporary(path)
+
+
+def get_mount_type(path: Path) -> str:
+    """Return `ext4`, `nfs4`, `rclone` and so on, or "" on other systems than Linux."""
+    try:
+        table = os.fsdecode(MOUNT_TABLE.read_bytes())
+    except OSError as error:
+        log.debug("The type of the file system at %s is unknown: %s", path, error)
+        return ""
+    types = {}  # by mount point
+    for line in table.rstrip("\n").split("\n"):
+        source, escaped_folder, mount_type, *_ = line.split(" ")
+        folder = re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), escaped_folder)
+        types[folder] = source if mount_type == "fuse" else mount_type.removeprefix("fuse.")
+    real = Path(os.path.realpath(path))
+    return next((types[str(folder)] for folder in (real, *real.parents) if str(folder) in types), "")

@@ -1,0 +1,45 @@
+"""The spelling of names on file systems that ignore letter case, such as exFAT and those of macOS and Windows."""
+
+from __future__ import annotations
+
+import logging
+import os
+from pathlib import Path
+from unicodedata import normalize
+
+log = logging.getLogger(__name__)
+
+
+def fold_name(name: str) -> str:
+    """Return a key that is equal for names that differ only in letter case, or in the form of their accents."""
+    return name.lower() if name.isascii() else normalize("NFC", name.casefold())
+
+
+class StoredSpellings:
+    """Looks up how paths are spelled on disk. That lists each folder once, so ask only where two spellings compete."""
+
+    def __init__(self) -> None:
+        self._listings: dict[Path, dict[str, list[str]]] = {}
+
+    def get(self, path: str) -> str:
+        """Return `/disk/Trip/a.mp4` for `/disk/trip/a.mp4` if that opens it. Other absolute paths stay as they are."""
+        if not os.path.lexists(path):
+            return path
+        anchor, *names = Path(path).parts
+        stored = Path(anchor)
+        for name in names:
+            spellings = self._list_folder(stored).get(fold_name(name), [])
+            stored /= spellings[0] if len(spellings) == 1 else name
+        return str(stored)
+
+    def _list_folder(self, folder: Path) -> dict[str, list[str]]:
+        """Return the names in a folder by their folded form."""
+        if folder not in self._listings:
+            names: dict[str, list[str]] = {}
+            try:
+                for path in folder.iterdir():
+                    names.setdefault(fold_name(path.name), []).append(path.name)
+            except OSError as error:
+                log.debug("Taking the names in %s as they were given: %s", folder, error)
+            self._listings[folder] = names
+        return self._listings[folder]
