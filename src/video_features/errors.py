@@ -120,8 +120,12 @@ def iter_causes(error: BaseException | None) -> Iterator[BaseException]:
 
 def is_access_error(error: BaseException) -> bool:
     """Return whether an error, such as EACCES, EIO or ESTALE, leaves it unknown if a file exists and is intact."""
-    causes = [cause for cause in iter_causes(error) if isinstance(cause, OSError)]
-    return any(isinstance(cause, PermissionError) or cause.errno not in (None, *VERDICT_ERRNOS) for cause in causes)
+    for cause in iter_causes(error):
+        if isinstance(cause, PermissionError):
+            return True
+        if isinstance(cause, OSError) and cause.errno is not None:  # an error behind it may be about another file
+            return cause.errno not in VERDICT_ERRNOS
+    return False
 
 
 def classify_fault(error: BaseException) -> Fault:

@@ -37,11 +37,11 @@ def status(folder: str, as_json: bool, verify: bool) -> None:
     else:
         latest: dict[tuple[str, str], Status] = {}
         for state in states:  # newest first
-            _print_status(state, latest.setdefault((state.feature, state.model), state))
+            _print_status(state, latest.setdefault((state.feature, state.model), state), is_verified=verify)
     sys.exit(EXIT_FAILED if verify and any(state.damaged for state in states) else EXIT_OK)
 
 
-def _print_status(state: Status, latest: Status) -> None:
+def _print_status(state: Status, latest: Status, *, is_verified: bool) -> None:
     """Print the counts of one run. `latest` is the newest run of the same model, which an older one is compared to."""
     model = "" if state.model in ("", state.extractor_name) else f" ({state.model})"
     at_least = "" if state.is_total_known else "at least "
@@ -74,5 +74,7 @@ def _print_status(state: Status, latest: Status) -> None:
         click.echo(f"{state.not_applicable:8} {NOT_APPLICABLE}")
     for note in (*state.notes, *(f"damaged: {problem}" for problem in state.damaged)):
         click.secho(f"  {escape_unprintable(note)}", fg="red")
-    if state.damaged:
+    if state.damaged and not is_verified:
+        click.echo("  To recompute damaged outputs, rerun the command that wrote them.")
+    elif state.damaged:
         click.echo("  To recompute damaged outputs, rerun `extract --verify` or `convert --verify`.")

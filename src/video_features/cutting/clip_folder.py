@@ -13,7 +13,6 @@ import json
 import logging
 import os
 import re
-import unicodedata
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -39,6 +38,7 @@ from ..storage.atomic_write import (
 )
 from ..storage.file_lock import file_lock
 from ..storage.locations import canonical_location, is_remote
+from ..storage.spellings import fold_name
 from ..storage.write_guard import Journal, WriteGuard, WrittenFile, warn_if_named_like_a_file
 from .clip import ClipTask
 
@@ -186,11 +186,6 @@ def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
             folder = ClipFolder(path, guard)
         stack.callback(remove_stale_temporaries, path / JOURNAL_NAME)
         yield folder
-
-
-def fold_name(name: str) -> str:
-    """Return a key that is equal for names that macOS or Windows treat as the same."""
-    return unicodedata.normalize("NFD", name).upper().casefold()
 
 
 def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -> None:

@@ -31,9 +31,10 @@ from ..runner.engines.base import Observer
 from ..runner.progress import ProgressObserver
 from ..settings.parsing import check_not_empty
 from ..storage.locations import display_location, is_remote, parse_location, to_local_path
+from ..storage.spellings import fold_name
 from ..storage.write_guard import WriteGuard
 from .clip import DEFAULT_CRF, DEFAULT_PRESET, Clip, ClipStatus, ClipTask, CutSettings, TooShort, WrittenClip
-from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, fold_name, open_clip_folder
+from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, open_clip_folder
 from .source_cutter import SourceCutter
 from .table_input import TableInput, read_rows, suggest_video_root
 

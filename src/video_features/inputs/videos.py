@@ -6,6 +6,7 @@ import logging
 import os
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from pathlib import Path, PurePosixPath
@@ -25,7 +26,7 @@ from ..errors import (
 )
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
 from ..media.fingerprint import Fingerprint
-from ..media.identity import Frames, check_unchanged, get_stem, read_version
+from ..media.identity import Frames, get_stem, read_version
 from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..outputs.file_names import get_colliding_names, is_too_long, shorten_stem
@@ -36,6 +37,7 @@ from ..outputs.sink_factory import DEFAULT_FORMAT
 from ..results import Change, Outcome
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
+from ..storage.file_versions import is_unchanged
 from ..storage.filesystems import get_concurrency, glob_urls
 from ..storage.locations import (
     EMPTY_PATH_MESSAGE,
@@ -104,14 +106,13 @@ class Task:
         """Return the task for the file that is at the video's path now. It may have changed in the queue."""
         if self.identity is None or not self.is_local:
             return self
-        try:
-            version = read_version(to_local_path(self.video.path))
-        except (OSError, MediaError):  # `identify` explains it
-            version = None
-        if version == self.identity.version:
-            return self
-        if version is not None and version._replace(inode=self.identity.inode) == self.identity.version:
-            return replace(self, identity=replace(self.identity, inode=version.inode), former_paths=())
+        path = to_local_path(self.video.path)
+        with suppress(OSError, MediaError):  # `identify` explains it
+            version = read_version(path)
+            if self.fingerprint.is_same_file(path, version):
+                return self
+            if is_unchanged(self.identity, version):
+                return replace(self, identity=self.identity.with_version(version), former_paths=())
         try:
             return replace(self, identity=identify(self.video.source), former_paths=())
         except MediaError as error:
@@ -119,8 +120,8 @@ class Task:
 
     def check_unchanged(self) -> None:
         """Raise MediaError if the video has changed since it was identified, or is gone."""
-        if self.identity is not None and self.is_local:
-            check_unchanged(self.identity, to_local_path(self.video.path))
+        if self.is_local:
+            self.fingerprint.check_unchanged(to_local_path(self.video.path))
 
     @property
     def location(self) -> str:

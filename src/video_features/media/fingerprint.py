@@ -11,25 +11,20 @@ from typing import Any, Protocol
 
 from ..errors import MediaError
 from ..storage.atomic_write import hash_files
-from .identity import Identity, check_unchanged
+from ..storage.file_versions import FileFacts, is_unchanged, may_have_kept_time
+from ..storage.locations import describe_stat_error
+from .identity import FileVersion, Identity, read_version
 from .image_folders import list_images
 
 SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
 SAMPLE_DIGITS = 16
 SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
 SECONDS_READ_PER_SEEK = 10  # a long distance between keyframes
-NTFS_TICK_NS = 100
 PLAYLIST_TAG = b"#EXT-X-"  # equal HLS playlists in two folders list different segments, so they get no digests
 
 
-class Content(Protocol):
+class Content(FileFacts, Protocol):
     """What is known about a video's content: a `Fingerprint`, or the saved metadata. Each value may be unknown."""
-
-    @property
-    def size_bytes(self) -> int | None: ...
-
-    @property
-    def modified_ns(self) -> int | None: ...
 
     @property
     def sample_digest(self) -> str | None: ...
@@ -56,14 +51,7 @@ def is_same_content(saved: Content, current: Content) -> bool:
         return saved.sha256 == current.sha256
     if isinstance(current, Fingerprint) and current.error is not None:
         return False
-    return has_same_time(saved, current)
-
-
-def has_same_time(saved: Content, current: Content) -> bool:
-    """Compare modification times at the precision that survives a copy from Linux or macOS to Windows."""
-    if saved.modified_ns is None or current.modified_ns is None:
-        return False
-    return saved.modified_ns // NTFS_TICK_NS == current.modified_ns // NTFS_TICK_NS
+    return may_have_kept_time(saved, current)
 
 
 def reads_most_of_file(
@@ -129,6 +117,28 @@ class Fingerprint:
             return None
         return self._get_digest("sha256", lambda files: hash_files(files, on_block))
 
+    def check_unchanged(self, path: Path) -> None:
+        """Raise MediaError unless what was just read from a path is the file that has `identity`."""
+        location = self.identity.location
+        try:
+            is_same = self.is_same_file(path, read_version(path))
+        except OSError as error:
+            cause = describe_stat_error(path, error)
+            raise MediaError(f"{location}: became inaccessible while it was being read ({cause})") from error
+        if not is_same:
+            raise MediaError(f"{location}: changed while it was being read; run the command again")
+
+    def is_same_file(self, path: Path, version: FileVersion) -> bool:
+        """Also notice a swap with a file of the same size and time. A new inode number alone does not prove one."""
+        if not is_unchanged(self.identity, version):
+            return False
+        if version.inode == self.identity.inode:
+            return True
+        if version.changed_ns != self.identity.changed_ns:
+            return False
+        sample_digest = self.digests.get("sample")
+        return sample_digest is None or sample_digest == _hash_samples(_list_files(path))
+
     def _get_digest(self, name: str, compute: Callable[[list[Path]], str | None]) -> str | None:
         if name not in self.digests:
             self.digests[name] = self._compute_digest(compute)
@@ -140,12 +150,16 @@ class Fingerprint:
             return None
         path = Path(self.identity.address)
         try:
-            digest = compute(list_images(path, str(path)).paths if path.is_dir() else [path])
-            check_unchanged(self.identity, path)
+            digest = compute(_list_files(path))
+            self.check_unchanged(path)
         except (OSError, MediaError) as error:
             self.error = error
             return None
         return digest
+
+
+def _list_files(path: Path) -> list[Path]:
+    return list_images(path, str(path)).paths if path.is_dir() else [path]
 
 
 def _hash_samples(files: list[Path]) -> str | None:

@@ -9,7 +9,7 @@ import sys
 import urllib.parse
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike
 from pathlib import Path, PurePosixPath
@@ -64,7 +64,7 @@ class Identity:
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. None if unknown.
         is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
-        inode: Distinguishes two files of equal size and time, but only on one machine and for a short time.
+        inode: Like `changed_ns`, the ctime, a hint that another file of equal size and time has taken the path.
     """
 
     name: str
@@ -74,35 +74,27 @@ class Identity:
     modified_ns: int | None = None
     is_stills: bool = False
     inode: int | None = field(default=None, compare=False)
+    changed_ns: int | None = field(default=None, compare=False)
 
-    @property
-    def version(self) -> FileVersion:
-        return FileVersion(self.size_bytes, self.modified_ns, self.inode)
+    def with_version(self, version: FileVersion) -> Identity:
+        return replace(self, **version._asdict())
 
 
 class FileVersion(NamedTuple):
-    size_bytes: int | None
-    modified_ns: int | None
-    inode: int | None
+    size_bytes: int
+    modified_ns: int
+    inode: int
+    changed_ns: int
 
 
-def read_version(path: Path) -> FileVersion:
+def read_version(path: Path, location: str = "") -> FileVersion:
     """Return the version of a file or an image folder, as it is now. Raises OSError or MediaError."""
     status = path.stat()
     if not stat.S_ISDIR(status.st_mode):
-        return FileVersion(status.st_size, status.st_mtime_ns, status.st_ino)
-    return _identify_folder(path, str(path)).version
-
-
-def check_unchanged(identity: Identity, path: Path) -> None:
-    """Raise MediaError unless what was just read from a path is the file that has this identity."""
-    try:
-        is_unchanged = read_version(path) == identity.version
-    except OSError as error:
-        cause = describe_stat_error(path, error)
-        raise MediaError(f"{identity.location}: became inaccessible while it was being read ({cause})") from error
-    if not is_unchanged:
-        raise MediaError(f"{identity.location}: changed while it was being read; run the command again")
+        return FileVersion(status.st_size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns)
+    images = [image.stat() for image in list_images(path, location or str(path)).paths]
+    size = sum(image.st_size for image in images)
+    return FileVersion(size, max(image.st_mtime_ns for image in images), status.st_ino, status.st_ctime_ns)
 
 
 def as_source(value: Any) -> Any:
@@ -192,7 +184,16 @@ def identify(
         raise MediaError(f"{location}: an empty file")
     name = name if file is location else Path(file).name
     is_stills = _is_tiff_stack(name, lambda: Path(file).open("rb"))  # noqa: SIM115
-    return Identity(get_stem(name), location, address, status.st_size, status.st_mtime_ns, is_stills, status.st_ino)
+    return Identity(
+        get_stem(name),
+        location,
+        address,
+        status.st_size,
+        status.st_mtime_ns,
+        is_stills,
+        status.st_ino,
+        status.st_ctime_ns,
+    )
 
 
 def get_stem(name: str) -> str:
@@ -246,9 +247,6 @@ def _is_tiff_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
 
 def _identify_folder(folder: Path, location: str) -> Identity:
     address = local_address(folder)
-    stats = [path.stat() for path in list_images(folder, location).paths]
-    size = sum(image.st_size for image in stats)
-    modified = max(image.st_mtime_ns for image in stats)
-    return Identity(
-        Path(address).name, str(folder), address, size, modified, is_stills=True, inode=folder.stat().st_ino
+    return Identity(Path(address).name, str(folder), address, is_stills=True).with_version(
+        read_version(folder, location)
     )

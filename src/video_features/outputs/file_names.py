@@ -14,6 +14,7 @@ from ..errors import LongNameError, OutputError
 from ..storage import Storage
 from ..storage.atomic_write import short_hash, temporary_path
 from ..storage.locations import Location, display_location
+from ..storage.mounts import find_forbidden_characters
 from .formats import SIDECAR_SUFFIX, UNPACKED_FORMAT, DatasetFormat, Format, list_array_formats
 from .provenance import OutputMetadata, Provenance
 
@@ -105,6 +106,17 @@ class OutputPaths:
 
     def _with_suffix(self, suffix: str) -> str:
         return f"{self.folder}/{self.stem}{suffix}" if self.folder else self.stem + suffix
+
+
+def check_characters(name: str, storage: Storage) -> None:
+    """Raise OutputError if the file system refuses an output name. Its own error would be "No such file"."""
+    root = storage.local_path("")
+    forbidden = [] if root is None else find_forbidden_characters(root, name)
+    if forbidden:
+        raise OutputError(
+            f"the file system of {storage.root} does not allow these characters in a name: {' '.join(forbidden)}",
+            hints=["rename the video, or give it an id (a CSV with the columns path and id)"],
+        )
 
 
 def get_model_folder(provenance: Provenance) -> str:

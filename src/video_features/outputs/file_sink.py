@@ -16,15 +16,17 @@ import numpy as np
 
 from ..errors import DamagedError, OutputError, format_exception, is_access_error
 from ..media import Frame
+from ..media.fingerprint import may_be_same_content
 from ..results import Features, LazyArrays, LazyFeatures
 from ..results.predictions import dump_predictions
 from ..storage import Storage, open_storage
 from ..storage.atomic_write import create_file, remove_temporary, translate_write_errors
 from ..storage.locations import Location, display_location
+from ..storage.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
-from .file_names import ExtraFiles, NameLimits, OutputPaths
+from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters
 from .formats import SIDECAR_SUFFIX, Format
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
@@ -80,6 +82,7 @@ class FileSink:
         metadata = self._read_sidecar(paths)
         if metadata is None:
             return None
+        paths = self._keep_spelling(paths, metadata)
         location = self.storage.location(paths.sidecar)
         return ExistingOutput(location, metadata, partial(self._open, paths, metadata, extras, is_fresh))
 
@@ -103,6 +106,7 @@ class FileSink:
         return OutputPaths.for_video(name, provenance).sidecar
 
     def stage(self, name: str, provenance: Provenance, extras: ExtraFiles) -> FileStaging:
+        check_characters(name, self.storage)
         new_path = partial(self.storage.temporary_path, self.record(name, provenance))
         return FileStaging(new_path, stream_to_files=self._format.is_npy, with_preview=extras.preview)
 
@@ -112,6 +116,15 @@ class FileSink:
         arrays = {key: array for key, array in features.arrays().items() if key not in streamed}
         metadata = OutputMetadata.from_json(features.record)
         paths = OutputPaths.for_video(name, metadata.provenance)
+        previous = self._read_sidecar(paths)
+        if previous is not None and not self._overwrite:
+            stored_paths = self._keep_spelling(paths, previous)
+            if stored_paths != paths and not may_be_same_content(previous.source, metadata.source):
+                raise OutputError(
+                    f"the file system ignores letter case, so its outputs would replace those of {previous.source.path}",
+                    hints=["give each video an id (a CSV with the columns path and id)"],
+                )
+            paths = stored_paths
         source = metadata.source.with_relative_path(self._resolve_folder(paths.folder), is_resolved=True)
         metadata = replace(metadata, source=source, arrays=[*streamed, *arrays], gathered=list(streamed))
         paths.check_no_collision(self.storage)  # another process may have written a colliding video meanwhile
@@ -134,7 +147,7 @@ class FileSink:
         # The arrays that only we write go first, so that the leftovers of an interruption are recognized as ours.
         native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
         native = {file: staged[file] for file in native_files if file in staged}
-        self.storage.publish(native | staged, self._list_replaced_files(paths, metadata) - staged.keys())
+        self.storage.publish(native | staged, self._list_replaced_files(paths, metadata, previous) - staged.keys())
         if isinstance(self.root, Path):  # object storage has copied the files
             staging.forget(staged.values())
         if streamed:  # point the values at the published files
@@ -192,6 +205,7 @@ class FileSink:
         metadata = self._read_sidecar(paths)
         if metadata is None:
             raise DamagedError.at(display_location(self.storage.location(paths.sidecar)), "the metadata cannot be read")
+        paths = self._keep_spelling(paths, metadata)
         source = source.with_relative_path(self.storage.local_path(paths.folder))
         self.storage.write(paths.sidecar, replace(metadata, source=source).as_text().encode())
 
@@ -201,6 +215,14 @@ class FileSink:
         record = metadata.as_json()
         load = partial(_load_from_files, self.storage, paths, record, self._format, ExtraFiles())
         return LazyFeatures(load, record, features.predictions)
+
+    def _keep_spelling(self, paths: OutputPaths, metadata: OutputMetadata) -> OutputPaths:
+        """Where letter case is ignored, `A` finds the files of `a`. Return their paths, so that all keep one stem."""
+        stem = next(iter(metadata.bytes or ()), "")[: len(paths.stem)]
+        if stem == paths.stem or fold_name(stem) != fold_name(paths.stem):
+            return paths
+        stored_paths = replace(paths, stem=stem)
+        return stored_paths if self._read_sidecar(stored_paths) == metadata else paths
 
     def _resolve_folder(self, folder: str) -> str | None:
         """Return a folder's real path, or None in object storage. Resolving takes a call for each of its parts."""
@@ -242,9 +264,10 @@ class FileSink:
         features = LazyFeatures(load, record, reads_predictions=extras.predictions)
         return SinkResult(features, tuple(map(self.storage.location, (*names, paths.sidecar))))
 
-    def _list_replaced_files(self, paths: OutputPaths, metadata: OutputMetadata) -> set[str]:
+    def _list_replaced_files(
+        self, paths: OutputPaths, metadata: OutputMetadata, previous: OutputMetadata | None
+    ) -> set[str]:
         """Return the previous sidecar, and the previous files that would appear to belong to the new one."""
-        previous = self._read_sidecar(paths)
         if previous is None and not self.storage.has_fast_size:
             return set()  # writing a new video to object storage must not require delete permission
         replaced = {paths.sidecar, paths.predictions, paths.preview}

@@ -21,6 +21,7 @@ from ..media import Identity, MediaSource, Track
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
 from ..storage.atomic_write import short_hash
+from ..storage.file_versions import is_unchanged
 from ..storage.locations import is_absolute_anywhere
 from ..weights import LocalWeights
 
@@ -298,8 +299,7 @@ class OutputMetadata:
             return False
         if one.sha256 is not None and two.sha256 is not None:
             return one.sha256 == two.sha256
-        has_same_state = (one.size_bytes, one.modified_ns) == (two.size_bytes, two.modified_ns)
-        return has_same_state and not set(one.known_paths).isdisjoint(two.known_paths)
+        return is_unchanged(one, two) and not set(one.known_paths).isdisjoint(two.known_paths)
 
     def as_json(self) -> dict[str, Any]:
         optional = {"preview_bytes": self.preview_bytes, "bytes": self.bytes}

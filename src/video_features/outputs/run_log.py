@@ -11,10 +11,10 @@ import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timezone
 from functools import cache
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -30,6 +30,7 @@ from ..settings.parsing import parse_settings
 from ..storage import open_storage
 from ..storage.atomic_write import short_hash
 from ..storage.locations import Location, display_location, parse_location, to_stored_location
+from .file_names import ExtraFiles
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
 
@@ -126,13 +127,14 @@ class RunLog:
             self._storage.append(OUTCOMES_LOG, "".join(f"{json.dumps(line)}\n" for line in lines).encode())
 
     def register_run(self, run: RunMetadata) -> None:
-        text = json.dumps(run.as_json())
-        name = f"{RUNS_FOLDER}/{short_hash(text, 16)}.json"
+        content = run.as_json()
+        name = f"{RUNS_FOLDER}/{short_hash(json.dumps(content), 16)}.json"
         if run.videos is None:
             self._end_file = _get_end_file(name)
             self._storage.write(self._end_file, b"")  # the list may have grown since the last run
         self._new_run_file = None if self._exists_locally(name) else name
-        self._storage.write(name, text.encode())  # even if it exists: runs are ordered by modification time
+        content["started_at"] = datetime.now(timezone.utc).isoformat()  # copying a folder changes the files' times
+        self._storage.write(name, json.dumps(content).encode())
 
     def register_end(self, num_videos: int) -> None:
         """Record that the registered run has processed all videos of its streamed list."""
@@ -192,8 +194,8 @@ class RunLog:
             except OSError as error:
                 raise OutputError(f"{self._storage.location(name)}: cannot be read ({error.strerror})") from error
 
-        latest_first = sorted(stats, key=lambda name: stats[name].modified, reverse=True)
-        runs = [run for run in self._storage.map(read, latest_first) if run is not None]
+        runs = [run for run in self._storage.map(read, stats) if run is not None]
+        runs.sort(key=attrgetter("started_at"), reverse=True)
         if not runs:
             folder = display_location(self._storage.location(RUNS_FOLDER))
             raise OutputError(f"{folder}: the metadata of the runs cannot be read; run `extract` again to rewrite it")
@@ -312,6 +314,7 @@ class RunMetadata:
         names: The name that selected each of `features`. Empty in legacy files.
         list_digest: Distinguishes the runs of different streamed list files. It is not read back.
         num_streamed: The length of a streamed list, if the run has reached its end. Set only when read.
+        extras: The files that the run writes beside the arrays, by `model_label`. Empty in legacy files.
     """
 
     features: list[Provenance]
@@ -322,6 +325,7 @@ class RunMetadata:
     names: Sequence[str] = ()
     list_digest: str = ""
     num_streamed: int | None = None
+    extras: dict[str, ExtraFiles] = field(default_factory=dict)
 
     @property
     def num_videos(self) -> int | None:
@@ -343,10 +347,12 @@ class RunMetadata:
         has_model_names = any(
             name != provenance.feature for name, provenance in zip(self.names, self.features, strict=False)
         )
+        extras = {label: vars(files) for label, files in self.extras.items() if files != ExtraFiles()}
         return {
             "made_by": [feature.as_json() for feature in self.features],
             **({"extractor_names": list(self.names)} if has_model_names else {}),
             "settings": self.get_recorded_settings(),
+            **({"extras": extras} if extras else {}),
             "videos": videos,
             **({"list": self.list_digest} if self.list_digest else {}),
             **({"folders": list(map(display_location, self.folders))} if self.folders else {}),
@@ -355,7 +361,7 @@ class RunMetadata:
 
     @classmethod
     def parse(
-        cls, text: bytes, root: Location, started_at: datetime, create_video: Callable[..., Video] = Video
+        cls, text: bytes, root: Location, modified: datetime, create_video: Callable[..., Video] = Video
     ) -> RunMetadata | None:
         """Parse a run file below `root`. Returns None if it is damaged, for example by a power failure."""
         try:
@@ -367,6 +373,9 @@ class RunMetadata:
             videos = None if keys is None else [create_video(*_parse_video_key(key)) for key in keys]
             folders = [parse_location(folder) for folder in data.get("folders", ())]
             names = list(map(str, data.get("extractor_names", ())))
-            return cls(list(map(Provenance.from_json, data["made_by"])), settings, videos, started_at, folders, names)
+            features = list(map(Provenance.from_json, data["made_by"]))
+            started_at = datetime.fromisoformat(data["started_at"]) if "started_at" in data else modified
+            extras = {label: ExtraFiles(**files) for label, files in data.get("extras", {}).items()}
+            return cls(features, settings, videos, started_at, folders, names, extras=extras)
         except (ValueError, KeyError, TypeError, AttributeError):
             return None

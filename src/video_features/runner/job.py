@@ -249,7 +249,8 @@ class Job:
             return None
         videos = None if self._run.streams_list else list(self.videos)
         provenances = list(self._decider.provenance.values())
-        metadata = RunMetadata(provenances, self._run, videos, folders=self._folders, names=self.names)
+        extras = {self._decider.provenance[one.name].model_label: one.extras for one in self._decider.extractors}
+        metadata = RunMetadata(provenances, self._run, videos, folders=self._folders, names=self.names, extras=extras)
         if videos is None and self._request.list_file is not None:
             list_file = Video(self._request.list_file).recorded_key()[0]
             metadata = replace(metadata, list_digest=short_hash(list_file, 16))

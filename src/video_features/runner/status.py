@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import partial
@@ -27,26 +27,27 @@ from ..errors import (
 from ..inputs.videos import Task
 from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
+from ..outputs.file_names import ExtraFiles
 from ..outputs.legacy_fingerprints import LegacyFingerprints
 from ..outputs.provenance import Provenance, WeightsMetadata
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.catalog import open_catalog
 from ..outputs.readers.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.index import OutputIndex
-from ..outputs.readers.output_lookup import is_in_place
-from ..outputs.run_log import LoggedOutcome, RunLog
+from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
+from ..storage.file_versions import is_unchanged_at
 from ..storage.leases import LeaseHolder
 from ..storage.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
-from .resume.unchanged_outputs import has_settings
-from .resume.update_decision import Action, Verb, decide_by_name, is_up_to_date
+from .resume.unchanged_outputs import SkipRule
+from .resume.update_decision import NO_EXTRAS, Action, Verb, decide_by_name
 
 
 @legacy_fields({"otherwise": "conflicting"})
@@ -165,12 +166,10 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     provenance, report.notes = _with_current_weights(logged)
     run = replace(latest.settings, verify=verify)
     sink = create_sink(run, cache_listings=True)
-    concurrency = 1 if sink.storage is None else sink.storage.concurrency
-    # The index settles most videos. The others are checked one by one, as a rerun would check them.
-    is_finished = None if verify or run.source_fps is not None else _build_finished_check(sink, provenance)
+    rerun = _Rerun(group, index, sink, provenance, run)
     videos: list[ExpectedVideo] = []
     output_names: list[str] = []
-    for expected in group.iter_videos(index, is_finished):
+    for expected in group.iter_videos(index, rerun.skips_in_place):
         output_names += (output.name for output in expected.outputs)
         if expected.is_settled:
             report.videos += 1
@@ -181,8 +180,7 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     others: list[ExpectedVideo] = []
     unlisted: list[ExpectedVideo] = []
     num_missing = 0
-    is_done = partial(_is_done, sink=sink, provenance=provenance, run=run)
-    for expected, done in zip(videos, map_concurrently(is_done, videos, concurrency), strict=True):
+    for expected, done in zip(videos, map_concurrently(rerun.skips, videos, rerun.concurrency), strict=True):
         if not done:
             (others if expected.is_listed else unlisted).append(expected)
         elif expected.saved_video is not None and expected.saved_video.is_missing:
@@ -190,22 +188,12 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
         else:
             report.videos += 1
             report.done += 1
-    fingerprints = LegacyFingerprints(sink.storage)
-
-    def decide(task: Task) -> tuple[Task, Action]:
-        if task.error is not None:
-            return task, Action.conflict(task.error)
-        source = task.source_metadata(run.source_fps)
-        return task, decide_by_name(
-            sink, task.name, provenance, source, content=task.fingerprint, fingerprints=fingerprints
-        )
-
-    for task, action in map_concurrently(decide, iter_expected_tasks(others, index), concurrency):
+    for task, action in rerun.decide(others):
         if action.damage is not None:
             report.damaged.append(action.damage)
         holder = get_claim_holder(sink, task.name, provenance) if action.verb is Verb.EXTRACT else None
         _count_video(report, task, action, holder, group.get_latest_outcome(task.video))
-    for task, action in map_concurrently(decide, iter_expected_tasks(unlisted, index), concurrency):
+    for task, action in rerun.decide(unlisted):
         if action.damage is not None:
             report.damaged.append(action.damage)
         if action.damage is not None or action.verb in (Verb.SKIP, Verb.UPDATE):  # the rest is of other settings
@@ -217,27 +205,66 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     return report, num_missing
 
 
-def _build_finished_check(sink: Sink, provenance: Provenance) -> Callable[[SavedOutput], bool]:
-    """Return the short way to `is_up_to_date`, for a video that is unchanged at its recorded path."""
-    fitting_kinds: dict[str, bool] = {}
+class _Rerun:
+    """Takes the update decision for the videos of a group of runs, from the run log instead of their extractors."""
 
-    def is_finished(output: SavedOutput) -> bool:
-        entry = output.entry
-        if entry.kind_text not in fitting_kinds:
-            fitting_kinds[entry.kind_text] = output.model_label == provenance.model_label and has_settings(
-                entry, provenance
-            )
+    def __init__(
+        self, group: RunGroup, index: OutputIndex, sink: Sink, provenance: Provenance, run: RunSettings
+    ) -> None:
+        self.concurrency = 1 if sink.storage is None else sink.storage.concurrency
+        self._index = index
+        self._sink = sink
+        self._provenance = provenance
+        self._label = provenance.model_label
+        self._source_fps = run.source_fps
+        self._fingerprints = LegacyFingerprints(sink.storage)
+        self._rules = {extras: SkipRule(provenance, extras, run) for extras in map(self._get_extras, group.runs)}
+
+    def skips_in_place(self, output: SavedOutput, run: RunMetadata) -> bool:
+        return is_unchanged_at(output.entry.path, output.entry) and self._passes_skip_rule(output, run)
+
+    def skips(self, expected: ExpectedVideo) -> bool:
+        """Decide about a video that the index has found unchanged, moved or deleted, as if it were in place."""
+        if expected.saved_video is None or expected.saved_video.is_changed:
+            return False
+        for output in expected.outputs:
+            if output.stored_metadata is None or not output.stored_metadata.source.is_local:
+                continue
+            if self._passes_skip_rule(output, expected.run):
+                return True
+            if expected.saved_video.is_missing or self._source_fps is None:  # or only `decide` knows the frame rate
+                saved, extras = output.stored_metadata.source, self._get_extras(expected.run)
+                if decide_by_name(self._sink, output.name, self._provenance, saved, extras).verb is Verb.SKIP:
+                    return True
+        return False
+
+    def decide(self, videos: Sequence[ExpectedVideo]) -> Iterator[tuple[Task, Action]]:
+        for extras in self._rules:
+            tasks = iter_expected_tasks([one for one in videos if self._get_extras(one.run) == extras], self._index)
+            yield from map_concurrently(partial(self._decide_task, extras), tasks, self.concurrency)
+
+    def _decide_task(self, extras: ExtraFiles, task: Task) -> tuple[Task, Action]:
+        if task.error is not None:
+            return task, Action.conflict(task.error)
+        source = task.source_metadata(self._source_fps)
+        return task, decide_by_name(
+            self._sink,
+            task.name,
+            self._provenance,
+            source,
+            extras,
+            content=task.fingerprint,
+            fingerprints=self._fingerprints,
+        )
+
+    def _passes_skip_rule(self, output: SavedOutput, run: RunMetadata) -> bool:
         try:
-            return fitting_kinds[entry.kind_text] and is_in_place(entry) and sink.is_intact(output)
-        except OutputError:  # the update decision reports it
+            return self._rules[self._get_extras(run)].accepts(output.entry) and self._sink.is_intact(output)
+        except OutputError:  # `decide` reports it
             return False
 
-    return is_finished
-
-
-def _is_done(expected: ExpectedVideo, *, sink: Sink, provenance: Provenance, run: RunSettings) -> bool:
-    video = expected.saved_video
-    return video is not None and any(is_up_to_date(video, output, sink, provenance, run) for output in expected.outputs)
+    def _get_extras(self, run: RunMetadata) -> ExtraFiles:
+        return run.extras.get(self._label, NO_EXTRAS)
 
 
 def _count_video(

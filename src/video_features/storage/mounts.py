@@ -8,6 +8,7 @@ import os
 import re
 import time
 from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 
 from .atomic_write import remove_temporary, temporary_path
@@ -15,6 +16,7 @@ from .atomic_write import remove_temporary, temporary_path
 log = logging.getLogger(__name__)
 
 CLOCK_READING_SECONDS = 10  # how long one reading is used
+MAX_SAMPLED_FILES = 1000
 MOUNT_TABLE = Path("/proc/self/mounts")
 BUCKET_MOUNTS = ("blobfuse", "blobfuse2", "gcsfuse", "geesefs", "goofys", "mountpoint-s3", "rclone", "s3fs")
 NETWORK_MOUNTS = ("9p", "beegfs", "ceph", "cifs", "glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3", "sshfs")
@@ -35,6 +37,17 @@ def _measure_clock_offset(folder: Path, period: float) -> float:
         log.debug("Using this machine's clock for %s: %s", folder, error)
         now = time.time()
     return now - time.monotonic()
+
+
+def updates_folder_times(folder: Path) -> bool:
+    """Return False if a folder is older than files that were renamed into it, as on cloud drives."""
+    try:
+        files = islice(folder.iterdir(), MAX_SAMPLED_FILES)
+        latest_ns = max((file.stat().st_mtime_ns for file in files), default=0)
+        return folder.stat().st_mtime_ns >= latest_ns
+    except OSError as error:
+        log.debug("Not relying on the times of folders beside %s: %s", folder, error)
+        return False
 
 
 def find_forbidden_characters(folder: Path, name: str) -> list[str]:

@@ -12,7 +12,7 @@ log = logging.getLogger(__name__)
 
 def fold_name(name: str) -> str:
     """Return a key that is equal for names that differ only in letter case, or in the form of their accents."""
-    return name.lower() if name.isascii() else normalize("NFC", name.casefold())
+    return name.lower() if name.isascii() else normalize("NFC", normalize("NFD", name).upper().casefold())
 
 
 class StoredSpellings:

@@ -35,6 +35,7 @@ from .locations import (
     split_location,
     why_not_a_file,
 )
+from .spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 
@@ -64,14 +65,29 @@ class LazyInputs:
         if self.may_include is not None and not self.may_include(location):
             return False
         identity = _identify(location)
-        if identity is None or identity not in self._by_identity:
+        if identity is None:
             return False
+        if identity not in self._by_identity:
+            return isinstance(location, Path) and self._includes_by_name(location)
         return _identify(self._by_identity[identity]) == identity  # the inode of a deleted input may have been reused
+
+    def _includes_by_name(self, path: Path) -> bool:
+        """FUSE mounts renumber inodes, and give each spelling of a name its own."""
+        spellings = StoredSpellings()
+        target = os.path.realpath(path)
+        namesakes = self._by_name.get(fold_name(Path(target).name), ())
+        return any(spellings.get(os.path.realpath(other)) == spellings.get(target) for other in namesakes)
+
+    @cached_property
+    def _by_name(self) -> dict[str, list[str]]:
+        by_name: dict[str, list[str]] = {}
+        for path in {os.fspath(path) for path in self.list_paths()}:
+            by_name.setdefault(fold_name(os.path.basename(path)), []).append(path)  # noqa: PTH119  # a Path is slower
+        return by_name
 
     @cached_property
     def _by_identity(self) -> dict[Hashable, str]:
-        paths = {os.fspath(path) for path in self.list_paths()}
-        return {_identify(path): path for path in paths}
+        return {_identify(path): path for paths in self._by_name.values() for path in paths}
 
 
 class WriteGuard:

@@ -6,17 +6,19 @@ download is preceded by a metadata request, which fails fast.
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import cache_folder, read_cache_entry, write_cache_entry
+from ..storage.file_lock import file_lock
 from ..storage.http.retries import (
     call_hub_with_retries,
     is_retryable_status,
@@ -134,8 +136,27 @@ def download_hub_file(repository: str, filename: str, revision: str | None = Non
 
     log.debug("Requesting %s of %s at %s from the Hub", filename, repository, revision or "main")
     download = partial(hf_hub_download, repository, filename, revision=revision)
-    with _explaining_gate(repository):
+    with _explaining_gate(repository), _locking_download(repository, filename):
         return Path(call_hub_with_retries(download, is_download=True))
+
+
+@contextmanager
+def _locking_download(repository: str, filename: str) -> Iterator[None]:
+    """Let jobs wait for each other here, because the library waits for its own lock silently and without a limit."""
+    from huggingface_hub import constants
+
+    folder = Path(constants.HF_HUB_CACHE, ".locks", f"models--{repository.replace('/', '--')}")
+    with ExitStack() as stack:
+        try:
+            folder.mkdir(parents=True, exist_ok=True)
+            stack.enter_context(file_lock(folder / f"{short_hash(filename, 16)}.lock"))
+        except OSError as error:
+            if error.errno == errno.EDEADLK:
+                raise
+            log.debug("Downloading without a lock: %s", error)  # a read-only cache may have the file
+        for lock in folder.glob("*.soft"):  # without `flock`, the library's lock outlives a killed process
+            log.warning("%s: may block this download; remove it if no other job is downloading", lock)
+        yield
 
 
 def _get_remote_size(repository: str, filename: str, revision: str) -> int | None:

@@ -53,23 +53,32 @@ class LoadedVideo:
         return declared if declared is not None and last <= declared + HEADER_TOLERANCE_SECONDS else last
 
 
+def _without_bare_arrays(index: OutputIndex) -> OutputIndex:
+    """Leave out the arrays without a sidecar file, with a warning. Raises OutputError if there is nothing else."""
+    bare = [output for output in index.listing.outputs if output.stored_metadata is None]
+    if not bare:
+        return index
+    others = [output for output in index.listing.outputs if output.stored_metadata is not None]
+    example = display_location(bare[0].files[0])
+    if not others:
+        raise OutputError(
+            f"{example}: has no metadata that names its video, like all outputs of v-iashin/video_features",
+            hints=["extract the video again with `extract --overwrite`"],
+        )
+    log.warning("no rows for %s without metadata, such as %s", pluralize(len(bare), "output"), example)
+    return OutputIndex(index.root, others)
+
+
 class SavedRun:
-    """The features that an index offers for a table. Raises OutputError if there are none, or some lack metadata.
+    """The features that an index offers for a table. Raises OutputError if there are none with metadata.
 
     Attributes:
         by_label: The outputs of each feature and model, such as `clip ViT-B/32`.
     """
 
     def __init__(self, index: OutputIndex) -> None:
-        self.index = index
-        for output in index.outputs:
-            if output.stored_metadata is None:
-                raise OutputError(
-                    f"{display_location(output.files[0])}: has no metadata that names its video, like all outputs of "
-                    "v-iashin/video_features; extract the video again with `extract --overwrite`, or move the file "
-                    "out of the folder if it is not an output"
-                )
-        self.by_label = {label: feature_set.videos for label, feature_set in index.select().items()}
+        self.index = _without_bare_arrays(index)
+        self.by_label = {label: feature_set.videos for label, feature_set in self.index.select().items()}
         if not self.by_label:
             advice = self.suggest_extraction("shots,quality", "run")
             raise OutputError(f"{self.name}: no saved features; if these are videos, {advice}")

@@ -300,7 +300,7 @@ class ShardFiles:
     def _load_index(self, folder: OutputFolder, file: str) -> ListedShard | None:
         if file in self._indexes or file in self.damaged:
             return self._indexes.get(file)
-        key = folder.get_catalog_key(basename(file))
+        key = folder.get_catalog_key(basename(file), is_immutable=True)
         if key:  # a newer release may share the catalog, and read shards that this one cannot
             key = make_key(f"{key} {shard_index.SHARD_INDEX_VERSION}")
         header = self._catalog.shards.get(key)

@@ -16,7 +16,7 @@ from ...storage.locations import Location, display_location
 from ..base import BareArrays, ExistingOutput, SinkResult, write_copy
 from ..buffers import Staging
 from ..checksums import checksum_features, checksum_texts
-from ..file_names import ExtraFiles, NameLimits, OutputPaths, get_model_folder
+from ..file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, get_model_folder
 from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
@@ -128,6 +128,7 @@ class DatasetSink:
         return self.get_dataset(provenance).get_unpacked_path(name, provenance.feature)
 
     def stage(self, name: str, provenance: Provenance, extras: ExtraFiles) -> FileStaging:
+        check_characters(name, self.storage)
         return FileStaging(partial(self.storage.temporary_path, self.record(name, provenance)), stream_to_files=True)
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:

@@ -1,6 +1,6 @@
 """The catalog of an output folder: what its unchanged files were found to hold, so that they are not opened again.
 
-It is only a cache, in the user's cache folder. Each row is tied to the size, inode and times of its files, as in git's
+It is only a cache, in the user's cache folder. Each row is tied to the size and times of its files, as in git's
 index, so deleting or damaging the catalog changes no answer.
 """
 
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import time
 import weakref
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,14 +15,13 @@ from typing import Any, NamedTuple
 
 from ...storage.atomic_write import short_hash
 from ...storage.disk_cache import cache_folder
+from ...storage.file_versions import FINE_TICK_NS, get_version, is_racy
 from ...storage.locations import Location, absolute_path, display_location
 from ...storage.table_cache import TableCache
 from .catalog_entry import CatalogEntry
 
-CATALOG_FORMAT = 1
+CATALOG_FORMAT = 2
 MIN_LOCAL_OUTPUTS = 200  # fewer are read about as fast as a catalog
-# A file can change twice within a tick of its file system's clock. That is 16 ms at most, or two seconds on FAT.
-FINE_TICK_NS, COARSE_TICK_NS = 20_000_000, 2_000_000_000
 
 
 class ShardHeader(NamedTuple):
@@ -102,7 +100,6 @@ def make_key(text: str) -> int:
 def hash_file_states(paths: Sequence[str]) -> int | None:
     """Return a number that changes when one of the files is modified, created or removed, or None if it might not."""
     states: list[tuple[int, ...]] = []
-    latest_ns = 0
     for path in paths:
         try:
             status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
@@ -111,8 +108,7 @@ def hash_file_states(paths: Sequence[str]) -> int | None:
             continue
         except OSError:  # opening the file reports the cause
             return None
-        states.append((status.st_size, status.st_ino, status.st_mtime_ns, status.st_ctime_ns))
-        if status.st_ctime_ns > latest_ns:
-            latest_ns = status.st_ctime_ns
-    tick_ns = FINE_TICK_NS if latest_ns % 1_000_000_000 else COARSE_TICK_NS
-    return hash(tuple(states)) if time.time_ns() - latest_ns > tick_ns else None  # hashes of integers are not salted
+        if is_racy(status, FINE_TICK_NS):
+            return None
+        states.append(get_version(status))
+    return hash(tuple(states))  # hashes of integers are not salted

@@ -18,8 +18,10 @@ from ...storage.locations import (
     relative_parent,
     split_location,
 )
+from ...storage.mounts import updates_folder_times
 from ..datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER
 from ..formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, find_dataset_format, list_array_formats
+from ..run_log import RUNS_FOLDER
 from .base import SavedOutput
 from .catalog import Catalog, FolderListing, hash_file_states, make_key, open_catalog
 from .catalog_entry import CatalogEntry
@@ -33,6 +35,7 @@ from .sidecar_outputs import (
     list_formats_by_preference,
     list_possible_files,
     read_sidecar,
+    respell_like_arrays,
 )
 
 DATASET_SUFFIXES = tuple(DATASET_FORMAT_SUFFIXES.values())
@@ -65,6 +68,7 @@ def list_outputs(
     _check_is_folder(root)
     catalog = open_catalog(root)
     catalog.entries.read_new_files()
+    trusts_folders = trusts_folders and isinstance(root, Path) and updates_folder_times(root / RUNS_FOLDER)
     folder = OutputFolder(open_storage(root), "", catalog, None, with_unfinished, trusts_folders)
     if subfolders is None:
         found = _walk_outputs(folder)
@@ -202,8 +206,11 @@ def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Ite
     sidecars = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
     entries, finished = [], []
     for entry in iter_sidecars(folder, sidecars):
-        entries.append(entry)
         format = find_array_format(folder, entry, formats)
+        if format is None:
+            entry = respell_like_arrays(folder, entry)
+            format = find_array_format(folder, entry, formats)
+        entries.append(entry)
         output = SidecarOutput(entry, folder, format or formats[0])
         if format is not None:
             finished.append(output)

@@ -62,7 +62,7 @@ class RunGroup:
         return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video, reread=False)
 
     def iter_videos(
-        self, index: VideoIndex, is_finished: Callable[[SavedOutput], bool] | None = None
+        self, index: VideoIndex, is_finished: Callable[[SavedOutput, RunMetadata], bool] | None = None
     ) -> Iterator[ExpectedVideo]:
         """Yield each video once, however often it has moved. A streamed list gives those with an outcome.
 
@@ -78,7 +78,7 @@ class RunGroup:
                 if video in seen:
                     continue
                 seen.add(video)
-                finished = None if is_finished is None else _find_at_path(video, index, addresses, is_finished)
+                finished = None if is_finished is None else _find_at_path(video, run, index, addresses, is_finished)
                 expected = ExpectedVideo(video, run, None, [finished], is_settled=True) if finished else None
                 expected = expected or self._locate(video, run, index, seen)
                 if expected is None:
@@ -152,7 +152,11 @@ class RunGroup:
 
 
 def _find_at_path(
-    video: Video, index: VideoIndex, addresses: LocalAddresses, is_finished: Callable[[SavedOutput], bool]
+    video: Video,
+    run: RunMetadata,
+    index: VideoIndex,
+    addresses: LocalAddresses,
+    is_finished: Callable[[SavedOutput, RunMetadata], bool],
 ) -> SavedOutput | None:
     """Return a finished output that has recorded a video's path, time range and ID."""
     lookup = index.listing.lookup
@@ -163,7 +167,8 @@ def _find_at_path(
     for position in positions:
         output = index.listing.outputs[position]
         entry = output.entry
-        if entry.key and entry.segment_key == segment_key and video.id in (None, entry.stem) and is_finished(output):
+        is_match = entry.key and entry.segment_key == segment_key and video.id in (None, entry.stem)
+        if is_match and is_finished(output, run):
             return output
     return None
 

@@ -12,7 +12,9 @@ from typing import Any, NamedTuple
 
 from ...errors import OutputError, iter_causes
 from ...storage import FileStat, Storage
+from ...storage.file_versions import get_version, is_racy
 from ...storage.locations import Location, absolute_path
+from ...storage.spellings import fold_name
 from .catalog import Catalog, make_key
 
 log = logging.getLogger(__name__)
@@ -88,8 +90,11 @@ class OutputFolder:
     def _remote_stats(self) -> dict[str, FileStat]:
         return self.storage.stat_files(self.name, recursive=False)
 
-    def get_file_version(self, name: str) -> str | None:
-        """Return a string that changes when a file is rewritten, or None if the file is missing."""
+    def get_file_version(self, name: str, *, trusts_new_file: bool = True) -> str | None:
+        """Return a string that changes when a file is rewritten, or None if the file is missing.
+
+        Without `trusts_new_file`, also None while the file could be replaced without getting another time.
+        """
         if self.local_path is None:
             stat = self._remote_stats.get(self.path(name))
             return None if stat is None else f"{stat.size_bytes} {stat.version}"
@@ -97,17 +102,24 @@ class OutputFolder:
             status = os.stat(self.local_path + os.sep + name)  # noqa: PTH116  # a Path is slower
         except OSError:  # the caller then reads the file, which reports the cause
             return None
-        return f"{status.st_size} {status.st_ino} {status.st_mtime_ns} {status.st_ctime_ns}"
+        if not trusts_new_file and is_racy(status):
+            return None
+        size, modified_ns, changed_ns = get_version(status)
+        return f"{size} {modified_ns} {changed_ns}"
 
-    def get_catalog_key(self, name: str) -> int:
-        """Return the key of a file as it is now, or 0 if it is missing or there is no catalog."""
-        version = None if self.catalog is None else self.get_file_version(name)
+    def get_catalog_key(self, name: str, *, is_immutable: bool = False) -> int:
+        """Return the key of a file as it is now, or 0 if it is missing or too new, or if there is no catalog."""
+        version = None if self.catalog is None else self.get_file_version(name, trusts_new_file=is_immutable)
         return 0 if version is None else make_key(f"{self.name}/{name} {version}")
 
     @cached_property
     def files(self) -> KeysView[str]:
         """The file names. Raises OutputError if the folder cannot be listed."""
         return self._children.files
+
+    @cached_property
+    def files_by_folded_name(self) -> dict[str, str]:
+        return {fold_name(name): name for name in self.files}
 
     @cached_property
     def sorted_files(self) -> list[str]:

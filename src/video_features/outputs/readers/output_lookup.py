@@ -10,15 +10,15 @@ Two outputs can belong to one video only if a chain of equal stems connects them
 
 from __future__ import annotations
 
-import os
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import TypeVar
-from unicodedata import normalize
 
 from ...media.identity import get_stem
+from ...storage.file_versions import is_unchanged_at
 from ...storage.locations import display_location, is_absolute_anywhere
+from ...storage.spellings import fold_name
 from ..legacy_fingerprints import LegacyFingerprints
 from ..provenance import SourceMetadata
 from .catalog_entry import CatalogEntry
@@ -78,7 +78,7 @@ class OutputLookup:
         return [
             position
             for position, entry in enumerate(self._entries)
-            if is_absolute_anywhere(entry.path) and not is_in_place(entry)
+            if is_absolute_anywhere(entry.path) and not is_unchanged_at(entry.path, entry)
         ]
 
     @cached_property
@@ -114,15 +114,6 @@ def _group_positions(keys: Iterable[Key]) -> dict[Key, list[int]]:
     return groups
 
 
-def is_in_place(entry: CatalogEntry) -> bool:
-    """Return True if one `stat` shows that the video is unchanged at its recorded path."""
-    try:
-        status = os.stat(entry.path)  # noqa: PTH116  # a Path takes longer than the system call
-    except (OSError, ValueError):
-        return False
-    return status.st_size == entry.size_bytes and status.st_mtime_ns == entry.modified_ns
-
-
 def _list_stems(entry: CatalogEntry) -> set[str]:
     """Return the last part of the output name, and the stems of the video's current and former paths."""
     stems = {_get_last_part(entry.name), get_stem(_get_last_part(entry.path or entry.name))}
@@ -136,4 +127,4 @@ def _get_last_part(name: str) -> str:
     if "://" in name:
         name = display_location(name)
     last = name.rstrip("/\\").rpartition("/")[2].rpartition("\\")[2]
-    return last.lower() if last.isascii() else normalize("NFC", last.casefold())
+    return fold_name(last)

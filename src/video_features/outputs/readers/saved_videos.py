@@ -15,16 +15,18 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cache, cached_property, partial
 from pathlib import Path
 
 from ...errors import MediaError, is_access_error
-from ...media.fingerprint import Fingerprint, has_same_time, is_same_content, may_be_same_content
+from ...media.fingerprint import Fingerprint, is_same_content, may_be_same_content
 from ...media.identity import identify
 from ...media.timeline.segments import Segment
+from ...storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
 from ...storage.locations import is_http_url, is_remote
+from ...storage.spellings import StoredSpellings, fold_name
 from ...weights.digests import get_file_digests
 from ..legacy_fingerprints import LegacyFingerprints
 from ..provenance import Provenance, SourceMetadata
@@ -147,10 +149,10 @@ def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False
     """
     if not metadata.is_local:
         return FileState.UNKNOWN
+    if is_unchanged_at(path, metadata):
+        return FileState.PRESENT
     try:
-        status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
-        if (status.st_size, status.st_mtime_ns) == (metadata.size_bytes, metadata.modified_ns):
-            return FileState.PRESENT
+        Path(path).stat()  # unlike `identify`, this distinguishes a missing file from an invalid one
         is_same = _has_content(Fingerprint(identify(path)), metadata, in_full=in_full)
     except (OSError, ValueError, MediaError) as error:
         if is_access_error(error):
@@ -164,9 +166,11 @@ def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) 
     """Raises OSError or MediaError if the file cannot be read."""
     if file.size_bytes != metadata.size_bytes:
         return False
-    if has_same_time(metadata, file):
+    if is_unchanged(metadata, file):  # a folder of frames
         return True
-    is_same = metadata.sample_digest is not None and metadata.sample_digest == file.sample_digest
+    if metadata.sample_digest is None:
+        return may_have_kept_time(metadata, file)
+    is_same = metadata.sample_digest == file.sample_digest
     if is_same and in_full:
         path = Path(file.identity.address)
         if metadata.sha256 is None or path.is_dir():
@@ -242,6 +246,30 @@ class _SourceLocator:
             else:
                 source.path = source.outputs[0].source
         self._move_to_links()
+        self._follow_respellings()
+
+    def _follow_respellings(self) -> None:
+        """Where letter case is ignored, `a.mp4` still opens after a rename to `A.mp4`. It is not a second file."""
+        by_folded_path = defaultdict[str, list[SavedSource]](list)
+        for source in self._sources:
+            if source.metadata.is_local and not source.is_missing:
+                by_folded_path[fold_name(source.path)].append(source)
+        spellings = StoredSpellings()
+        for sources in by_folded_path.values():
+            if len({source.path for source in sources}) == 1:
+                continue
+            for source in sources:
+                stored_path = spellings.get(source.path)
+                if stored_path == source.path:
+                    continue
+                successors = [other for other in sources if other.path == stored_path]
+                if successors:
+                    source.is_missing = True
+                else:
+                    source.path = stored_path
+                for other in successors:
+                    former_paths = dict.fromkeys([*(other.metadata.former_paths or ()), source.path])
+                    other.metadata = replace(other.metadata, former_paths=list(former_paths))
 
     def _move_to_links(self) -> None:
         """Legacy outputs of a link have its target's path. They join the outputs of that name that have the link's."""

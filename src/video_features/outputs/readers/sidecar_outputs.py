@@ -7,17 +7,19 @@ import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
+from itertools import product
 from posixpath import basename
 
 from ...errors import VERDICT_ERRNOS, OutputError, format_exception
 from ...results import Features
 from ...storage.locations import Location, join_location
+from ...storage.spellings import fold_name
 from ..file_names import ExtraFiles, OutputPaths, get_model_folder
 from ..formats import SIDECAR_SUFFIX, Format, list_array_formats
 from ..provenance import OutputMetadata, Provenance
 from .array_files import load_array_files
 from .base import PREDICTIONS, PREVIEW, CatalogedOutput
-from .catalog import hash_file_states
+from .catalog import hash_file_states, make_key
 from .catalog_entry import STEM, CatalogEntry, OutputKind
 from .output_folder import OutputFolder
 
@@ -47,7 +49,8 @@ class SidecarOutput(CatalogedOutput):
         names = [f"{self.entry.stem}_{key}{self.format.suffix}" for key in self.entry.kind.step_shapes]
         if not self.entry.key:
             names.append(self.sidecar_name)
-        return f"{self.entry.key} {self.folder.get_version(names)}"
+        key = self.entry.key or make_key(self.entry.details)  # which has the checksums
+        return f"{key} {self.folder.get_version(names)}"
 
     @property
     def has_predictions(self) -> bool:
@@ -162,6 +165,18 @@ def _parse_sidecar(folder: OutputFolder, name: str, key: int) -> CatalogEntry | 
         return None
     prefix = _get_name_prefix(folder.name, folder.parts, provenance.feature, provenance.model_name)
     return CatalogEntry.from_metadata(key, prefix + name.removesuffix(suffix), metadata)
+
+
+def respell_like_arrays(folder: OutputFolder, entry: CatalogEntry) -> CatalogEntry:
+    """Where letter case is ignored, `A_clip.json` may have been written for `a_clip.npy`. Read it as `a_clip.json`."""
+    for key, format in product(entry.kind.arrays[:1], list_array_formats()):
+        ending = f"_{key}{format.suffix}"
+        array = folder.files_by_folded_name.get(fold_name(entry.stem + ending))
+        if array is not None:
+            sidecar = OutputPaths("", array.removesuffix(ending), entry.kind.provenance.feature).sidecar
+            if sidecar not in folder.files:
+                return read_sidecar(folder, sidecar) or entry
+    return entry
 
 
 def list_possible_files(entry: CatalogEntry) -> set[str]:

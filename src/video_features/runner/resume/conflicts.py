@@ -14,6 +14,8 @@ from ...media.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.saved_videos import FileState, get_file_state, get_fingerprint
+from ...storage.file_versions import is_unchanged
+from ...storage.spellings import fold_name
 
 MAX_NAMED_SETTINGS = 3
 
@@ -32,8 +34,7 @@ class SourceMatch(Enum):
 def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Content) -> SourceMatch:
     """Compare a stored source with a video. Its `content` is read only if the path or the modification time differs."""
     path = redact_location(stored.path)  # legacy metadata may contain credentials
-    pairs = (stored.size_bytes, current.size_bytes), (stored.modified_ns, current.modified_ns)
-    has_same_state = all(before == after for before, after in pairs if None not in (before, after))
+    has_same_state = is_unchanged(stored, current)
     if path == current.path:
         if has_same_state:
             match = SourceMatch.SAME
@@ -42,7 +43,8 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
     elif has_same_state and _is_same_file(path, current.path):
         # A link keeps its own path, whereas legacy outputs have that of its target.
         has_link = os.path.realpath(current.path) != current.path or Path(path).is_symlink()
-        match = SourceMatch.MOVED if has_link else SourceMatch.SAME
+        is_respelled = fold_name(path) == fold_name(current.path)
+        match = SourceMatch.MOVED if has_link or is_respelled else SourceMatch.SAME
     elif is_same_content(stored, content) and (stored.sha256 is not None or _is_original_of(stored, content)):
         match = SourceMatch.MOVED
     else:

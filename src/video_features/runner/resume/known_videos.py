@@ -11,7 +11,7 @@ from functools import cached_property, lru_cache
 
 from ...errors import VideoFeaturesError, is_access_error
 from ...inputs.videos import Task
-from ...media.fingerprint import Content
+from ...media.fingerprint import Content, is_same_content
 from ...media.timeline.segments import Segment
 from ...models import registry
 from ...outputs.file_names import DIGEST_DIGITS
@@ -22,6 +22,8 @@ from ...outputs.readers.discovery import is_folder, list_outputs
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.saved_videos import FileState, SavedSource, SavedVideo
 from ...settings import RunSettings
+from ...storage.file_versions import is_unchanged
+from ...storage.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
 
@@ -74,6 +76,7 @@ class KnownVideos:
         self._listed_samples = set[Hashable]()  # whose outputs in the listing are among `_names`
         self._get_gone_sources = lru_cache(maxsize=MAX_STREAMED_OUTPUTS)(self._find_gone_sources)
         self._moved = set[SavedSource]()  # found at a new path during this run
+        self._spellings = StoredSpellings()
 
     @property
     def index(self) -> OutputIndex:
@@ -95,7 +98,16 @@ class KnownVideos:
         """Return the files that had a task's path when its time range was extracted."""
         assert task.identity is not None
         path, segment = task.identity.address, task.video.segment
-        return self._get_nearby_sources(path).by_path.get((path, segment), [])
+        sources = self._get_nearby_sources(path).by_path.get((fold_name(path), segment), [])
+        exact = [source for source in sources if source.path == path]
+        return exact or [source for source in sources if self._is_respelled(source, task)]
+
+    def _is_respelled(self, source: SavedSource, task: Task) -> bool:
+        """Return whether a task's file was renamed to another letter case, although its old path still opens it."""
+        address = task.fingerprint.identity.address
+        if source.path == address or self._spellings.get(source.path) != address:
+            return False
+        return is_same_content(source.metadata, task.fingerprint)
 
     def list_unchanged_names(self, task: Task) -> list[str]:
         """Return the names of the outputs that have a task's path, size, time and time range. This takes no I/O."""
@@ -139,8 +151,10 @@ class KnownVideos:
         if not self.index.listing.lookup.find_sample(fingerprint.sample_digest):
             return None
         for source in self.list_sources_at(task):
+            if self._is_respelled(source, task):
+                return source
             is_recorded_here = source.metadata.path == fingerprint.identity.address
-            if is_recorded_here and source.metadata.modified_ns == fingerprint.modified_ns and not source.is_gone:
+            if is_recorded_here and is_unchanged(source.metadata, fingerprint) and not source.is_gone:
                 return None
         gone = self._get_gone_sources(_get_task_key(task))
         if not gone:
@@ -209,14 +223,14 @@ class KnownVideos:
 
 
 class _SourceTables:
-    """The files of some videos, by path and time range, and by case-folded output name."""
+    """The files of some videos, by path and time range, and by output name, both case-folded."""
 
     def __init__(self, videos: Iterable[SavedVideo]) -> None:
         self.by_path = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
         self.by_name = defaultdict[str, list[tuple[str, SavedSource]]](list)
         for video in videos:
             for source in video.sources:
-                self.by_path[source.path, source.metadata.segment].append(source)
+                self.by_path[fold_name(source.path), source.metadata.segment].append(source)
                 for name in {output.name for output in source.outputs}:
                     self.by_name[name.casefold()].append((name, source))
 
@@ -226,9 +240,8 @@ def describes_task(entry: CatalogEntry, task: Task) -> bool:
     identity = task.identity
     if identity is None or identity.modified_ns is None:
         return False
-    is_same_file = entry.path == identity.address and entry.modified_ns == identity.modified_ns
     is_same_range = entry.segment_key == (get_segment_key(task.video.segment) if task.video.is_part else "")
-    return is_same_file and entry.size_bytes == identity.size_bytes and is_same_range
+    return entry.path == identity.address and is_same_range and is_unchanged(entry, identity)
 
 
 def _get_task_key(task: Task) -> SampleKey:

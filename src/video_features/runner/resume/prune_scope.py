@@ -26,6 +26,7 @@ from ...outputs.readers.saved_videos import (
 )
 from ...settings import RunSettings
 from ...storage.locations import Location, is_system_file
+from ...storage.spellings import StoredSpellings
 
 log = logging.getLogger(__name__)
 
@@ -48,7 +49,11 @@ class PruneScope:
         """Return whether a scan of the folders would find a file, and it is not there. Each call looks again."""
         if not source.metadata.is_local:
             return False
-        if get_file_state(source.path, source.metadata) not in (FileState.MISSING, FileState.REPLACED):
+        state = get_file_state(source.path, source.metadata)
+        if state is FileState.UNKNOWN:
+            return False
+        # Where letter case is ignored, a former spelling still opens the file.
+        if state is FileState.PRESENT and StoredSpellings().get(source.path) == source.path:
             return False
         for root in self._roots:
             for name in self._list_places(source, root):
@@ -96,7 +101,7 @@ class PruneScope:
                 for path, size in first.items() | second.items():
                     by_size[size].append(str(path))
         except OSError as error:
-            text = "nothing is pruned, because %s cannot be read (%s); prune again later"
+            text = "nothing is pruned, because %s cannot be read (%s); prune again once it can"
             log.warning(text, escape_unprintable(str(error.filename)), error.strerror)
             return None
         return by_size
@@ -172,9 +177,8 @@ def _strip_prefix(parts: PathParts, prefix: PathParts) -> PathParts:
 def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
     """Return the size of each file and folder of frames below a folder. Raises OSError if some may be hidden."""
     walk = FolderWalk(root, Glob(None, recursive=True), output_path, warns=False)
-    for error in walk.errors:
-        if not isinstance(error, PermissionError):  # another user's subfolder is as good as outside
-            raise error
+    if walk.errors:
+        raise walk.errors[0]
     if _is_empty(root):
         raise FileNotFoundError(errno.ENOENT, "is its disk mounted?", str(root))
     sizes = defaultdict[Path, int](int)

@@ -24,6 +24,23 @@ from .legacy_defects import has_legacy_reading, list_missing_corrections
 ALREADY_EXTRACTED = "already extracted"
 
 
+class SkipRule:
+    """Judges by its catalog entry alone whether an intact output of an unchanged video is what a run wants."""
+
+    def __init__(self, provenance: Provenance, extras: ExtraFiles, run: RunSettings) -> None:
+        self.is_applicable = not run.verify and extras == ExtraFiles() and run.source_fps is None
+        self._provenance = provenance
+        self._accepted_kinds: dict[str, bool] = {}
+
+    def accepts(self, entry: CatalogEntry) -> bool:
+        if entry.kind_text not in self._accepted_kinds:
+            metadata = entry.to_metadata()
+            is_same_model = metadata.provenance.model_label == self._provenance.model_label
+            conflict = describe_settings_conflict(metadata, self._provenance, SourceMetadata(entry.path))
+            self._accepted_kinds[entry.kind_text] = self.is_applicable and is_same_model and not conflict
+        return self._accepted_kinds[entry.kind_text]
+
+
 class UnchangedOutputs:
     """Recognizes the videos that a run skips. See `UpdateDecider` for the arguments."""
 
@@ -38,10 +55,10 @@ class UnchangedOutputs:
         self._extractors = extractors
         self._known = known
         self._provenance = provenance
-        has_extras = any(extractor.extras != ExtraFiles() for extractor in extractors)
-        is_plain_run = not (run.verify or has_extras or run.source_fps is not None)
+        self._rules = {one.name: SkipRule(provenance[one.name], one.extras, run) for one in extractors}
+        is_plain_run = all(rule.is_applicable for rule in self._rules.values())
         self._sink = sink if is_plain_run and isinstance(sink, FileSink | DatasetSink) else None
-        self._fitting_kinds: dict[tuple[str, str], bool] = {}  # by extractor name and `kind_text`
+        self._legacy_kinds: dict[tuple[str, str], bool] = {}  # by extractor name and `kind_text`
 
     def skip(self, task: Task) -> list[Outcome] | None:
         """Return a video's outcomes if all its outputs are intact, current, and of its file as it is now."""
@@ -53,7 +70,9 @@ class UnchangedOutputs:
             if found is None:
                 return None
             entry, output = found
-            if not describes_task(entry, task) or not self._fits(entry, extractor):
+            if not describes_task(entry, task) or not self._rules[extractor.name].accepts(entry):
+                return None
+            if self._is_legacy(entry, extractor):
                 return None
             if self._known is not None:
                 self._known.add_unless_listed(entry)
@@ -70,17 +89,10 @@ class UnchangedOutputs:
             outcomes.append(outcome)
         return outcomes
 
-    def _fits(self, entry: CatalogEntry, extractor: Extractor) -> bool:
-        """Return whether an output has the run's settings, and needs neither a fingerprint nor a legacy audit."""
+    def _is_legacy(self, entry: CatalogEntry, extractor: Extractor) -> bool:
+        """Return whether the run has to give an output a fingerprint, or audit it for defects."""
         key = extractor.name, entry.kind_text
-        if key not in self._fitting_kinds:
-            metadata = entry.to_metadata()
-            record = metadata.as_json()
-            is_legacy = has_legacy_reading(record) or list_missing_corrections(extractor, record)
-            self._fitting_kinds[key] = not is_legacy and has_settings(entry, self._provenance[extractor.name])
-        return self._fitting_kinds[key] and entry.sample_digest is not None
-
-
-def has_settings(entry: CatalogEntry, provenance: Provenance) -> bool:
-    """The answer is the same for all entries of a kind."""
-    return not describe_settings_conflict(entry.to_metadata(), provenance, SourceMetadata(entry.path))
+        if key not in self._legacy_kinds:
+            record = entry.to_metadata().as_json()
+            self._legacy_kinds[key] = bool(has_legacy_reading(record) or list_missing_corrections(extractor, record))
+        return self._legacy_kinds[key] or entry.sample_digest is None

@@ -39,14 +39,13 @@ from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError,
 from ...extraction import Extractor
 from ...inputs.videos import Task
 from ...media.fingerprint import Content, Fingerprint, may_be_same_content
-from ...media.timeline.frame_rates import as_fraction
 from ...outputs.base import BareArrays, Sink, SinkResult
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.saved_videos import FileState, SavedSource, SavedVideo, can_replace
+from ...outputs.readers.saved_videos import FileState, SavedSource, can_replace
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
 from ...settings import RunSettings
@@ -388,21 +387,6 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Acti
     if arrays.is_native and mismatch is None:
         return Action(Verb.EXTRACT, "its outputs were not finished")
     return Action.conflict(error, lacks_metadata=True)
-
-
-def is_up_to_date(video: SavedVideo, output: SavedOutput, sink: Sink, wanted: Provenance, run: RunSettings) -> bool:
-    """Return True if a listed output needs no extraction, without looking it up again. The video may be missing.
-
-    With False, `decide_by_name` has the answer.
-    """
-    metadata = output.metadata
-    has_other_rate = run.source_fps is not None and metadata.source.fps != float(as_fraction(run.source_fps))
-    if not metadata.source.is_local or video.is_changed or (has_other_rate and not video.is_missing):
-        return False
-    try:
-        return not describe_settings_conflict(metadata, wanted, metadata.source) and sink.is_intact(output)
-    except OutputError:
-        return False
 
 
 @dataclass(frozen=True)
