@@ -389,8 +389,8 @@ FAULTS = [
     Fault(
         "a lock is not taken",
         "storage/file_lock.py",
-        "lock_descriptor(file.fileno())  # released when the file is closed",
-        "pass",
+        "return lock_descriptor(file.fileno(), blocking=False)",
+        "return True",
         "storage/test_storage.py",
     ),
     Fault(
@@ -424,7 +424,7 @@ FAULTS = [
     ),
     Fault(
         "outcomes are out of order",
-        "runner/scheduler.py",
+        "runner/scheduling/outcome_order.py",
         "            if finished is None:\n                return\n",
         "            if finished is None:\n                continue\n",
         "runner/test_api.py runner/test_runs.py",

@@ -257,9 +257,7 @@ class Archive:
 
         def fail(path: str) -> None:
             self.history.append(f"{errno.errorcode[number]} {os.path.relpath(path, self.base)}")
-            # A subfolder that we may not list counts as outside the archive, so a video in it has left.
-            if number != errno.EACCES or path.lower().endswith(".avi") or not path.startswith(str(self.videos)):
-                raise make_error(number, path)
+            raise make_error(number, path)
 
         self._disturb(fail, num_times=self.random.choice([1, 1, 3, 30]))
 

@@ -121,7 +121,7 @@ class FileSink:
             stored_paths = self._keep_spelling(paths, previous)
             if stored_paths != paths and not may_be_same_content(previous.source, metadata.source):
                 raise OutputError(
-                    f"the file system ignores letter case, so its outputs would replace those of {previous.source.path}",
+                    f"its outputs differ only in letter case from those of {previous.source.path}",
                     hints=["give each video an id (a CSV with the columns path and id)"],
                 )
             paths = stored_paths
