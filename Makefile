@@ -44,7 +44,7 @@ export GLIBC_TUNABLES := glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_
 export PATH := $(PATH):$(CURDIR)/$(BIN)
 
 .PHONY: demo test test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
-.PHONY: test-images smoke-image lint-workflows doctor test-published docs dist clean
+.PHONY: test-nfs test-images smoke-image lint-workflows doctor test-published docs dist clean
 
 demo: $(DEMO)
 	$(BIN)/video-features demo
@@ -67,6 +67,9 @@ lint: $(READY)
 
 test-offline: $(READY)
 	scripts/loopback_only.sh env $(PYTEST) -m "not downloads"
+
+test-nfs: $(READY)
+	scripts/nfs.sh env PYTHONPATH=$(CURDIR)/tests $(CURDIR)/$(BIN)/python -m support.nfs_resume
 
 # What a new user gets today. `doctor` fails if a model falls back from OpenVINO.
 test-newest: | $(UV)

@@ -882,7 +882,7 @@ def test_prune_keeps_the_old_name_if_the_copy_is_damaged() -> None:
     assert Path("out/colour/a_colour.npy").exists()
 
 
-@pytest.mark.parametrize(("number", "remaining"), [(errno.EACCES, ["a", "sub/c"]), (errno.EIO, ["a", "b", "sub/c"])])
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EIO])
 def test_prune_with_a_subfolder_that_cannot_be_listed(number: int, remaining: list[str]) -> None:
     write(v__a=1, v__b=2, v__sub__c=3)
     run(recursive=True)
@@ -891,7 +891,7 @@ def test_prune_with_a_subfolder_that_cannot_be_listed(number: int, remaining: li
     with pytest.MonkeyPatch.context() as patch:
         fail_to_read(patch, "v/sub", number)
         run(recursive=True, prune=True)
-    assert sorted(features.name for features in iter_features("out")) == remaining
+    assert sorted(features.name for features in iter_features("out")) == ["a", "b", "sub/c"]
 
 
 # Reports
@@ -973,5 +973,6 @@ def test_folder_that_was_refused_does_not_stay_failed() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(14))
-def test_random_changes(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert changing_archive.check_sequence(tmp_path, seed, monkeypatch).total() >= 1
+@pytest.mark.parametrize("is_limited", [False, True])
+def test_random_changes(seed: int, is_limited: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert changing_archive.check_sequence(tmp_path, seed, monkeypatch, is_limited=is_limited).total() >= 1

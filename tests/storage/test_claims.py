@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import errno
+import logging
 import os
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from filelock import SoftFileLease
+from filelock import FileLock, SoftFileLease, Timeout
 
 from support.platforms import skip_on_windows
-from video_features.storage.claims import ClaimManager, claim_path, lease_path, read_claim_holder
+from video_features.errors import WriteError
+from video_features.storage import file_lock, open_storage
+from video_features.storage.claims import ClaimManager, claim_path, hold_claim, lease_path, read_claim_holder
 
 
 def test_claim_names_its_process_until_it_is_released(tmp_path: Path) -> None:
@@ -125,3 +130,85 @@ def test_close_leaves_no_files(tmp_path: Path) -> None:
     claims.claim([tmp_path / "f" / "a_f.json"]).release()  # type: ignore[union-attr]
     claims.close()
     assert not list(folder.iterdir())
+
+
+def leave_claim(root: Path, heartbeat: float, seconds: float = 60) -> Path:
+    """Leave a claim as a killed process of another host does, and return its sidecar."""
+    path = claim_path(root, root / "a.json")
+    path.parent.mkdir(parents=True)
+    path.write_text("dead.lease")
+    lease = path.with_name("dead.lease")
+    lease.write_text(f"filelock/2\npid=41\nhost=node7\nmode=lease\ntoken=9c\nduration={seconds}\n")
+    os.utime(lease, (heartbeat, heartbeat))
+    return root / "a.json"
+
+
+def test_released_versions_and_this_one_respect_each_others_leases(tmp_path: Path) -> None:
+    ours, theirs = tmp_path / "a.json", tmp_path / "b.json"
+    with closing(ClaimManager(tmp_path, 60)) as claims:
+        assert claims.claim([ours]) is not None
+        lease = SoftFileLease(lease_path(tmp_path, ours), lease_duration=60)
+        assert lease.owner.pid == os.getpid()
+        with pytest.raises(Timeout):
+            lease.acquire(blocking=False)
+        claim_path(tmp_path, theirs).write_text("theirs.lease")
+        with SoftFileLease(lease_path(tmp_path, theirs), lease_duration=60):
+            assert claims.claim([theirs]) is None
+
+
+@pytest.mark.parametrize(("skew", "age", "is_alive"), [(120, 0, True), (-120, 90, False)])
+def test_heartbeat_is_judged_by_the_file_systems_clock(skew, age, is_alive, tmp_path, monkeypatch) -> None:
+    now = time.time
+    sidecar = leave_claim(tmp_path, now() - age)
+    monkeypatch.setattr(time, "time", lambda: now() + skew)
+    assert (read_claim_holder(tmp_path, sidecar) is not None) == is_alive
+    with hold_claim(tmp_path, sidecar, 60, blocking=False) as is_acquired:
+        assert is_acquired != is_alive
+
+
+def test_wait_names_the_holder_and_ends_despite_a_heartbeat_in_the_future(tmp_path, caplog) -> None:
+    caplog.set_level(logging.INFO, "video_features")
+    with hold_claim(tmp_path, leave_claim(tmp_path, 2e9 + 0.5, seconds=0.5), 0.5) as is_acquired:
+        assert is_acquired and "node7, process 41" in caplog.text
+
+
+@pytest.mark.parametrize("error", [PermissionError(errno.EPERM, "Operation not permitted"), None])
+def test_claim_that_cannot_be_removed_stops_the_wait(error, tmp_path, monkeypatch) -> None:
+    sidecar = leave_claim(tmp_path, 1e9)
+    unlink, fail = Path.unlink, Mock(side_effect=error)
+    monkeypatch.setattr(
+        Path, "unlink", lambda path, **given: (fail if path.suffix == ".claim" else unlink)(path, **given)
+    )
+    with (
+        pytest.raises(WriteError, match="not permitted" if error else "still there"),
+        hold_claim(tmp_path, sidecar, 60),
+    ):
+        pass
+
+
+def test_only_one_process_takes_over_even_after_a_kill_during_a_takeover(tmp_path) -> None:
+    for root in (tmp_path / str(number) for number in range(20)):
+        sidecar = leave_claim(root, 1e9)
+        Path(f"{claim_path(root, sidecar)}~").write_text("dead.lease")
+        managers = [ClaimManager(root, 60) for _ in range(4)]
+        with ThreadPoolExecutor(4) as pool:
+            claims = list(pool.map(ClaimManager.claim, managers, [[sidecar]] * 4))
+        assert len(list(filter(None, claims))) == 1
+        for manager in managers:
+            manager.close()
+
+
+def test_stuck_system_lock_does_not_block_the_log(tmp_path, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(file_lock, "BRIEF_LOCK_SECONDS", 0)
+    with FileLock(tmp_path / ".video_features" / "outcomes.lock"):
+        for line in (b"1\n", b"2\n"):
+            open_storage(tmp_path).append("outcomes", line)
+    assert (tmp_path / "outcomes.jsonl").read_bytes() == b"1\n2\n" and caplog.text.count("has stopped") == 1
+
+
+def test_system_lock_of_a_crashed_machine_stops_the_wait(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(file_lock, "LEASE_SECONDS", 0)
+    lease_path(tmp_path, leave_claim(tmp_path, 1e9)).rename(tmp_path / "a.lock.holder")
+    lock = tmp_path / "a.lock"
+    with FileLock(lock), pytest.raises(OSError, match="locked by node7, process 41"), file_lock.file_lock(lock):
+        pass

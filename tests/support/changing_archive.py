@@ -4,6 +4,7 @@
 
 Each video has one flat color, which is its content and also its embedding. All files have the same size, so only a
 fingerprint tells them apart. Files also change during a run, two runs overlap, and file system calls fail.
+With `--limited`, times are coarse, inode numbers change and names ignore case.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ import pytest
 from click.testing import CliRunner
 
 from plugins import colour
+from support import file_systems
 from support.file_calls import before_file_calls, make_error
 from support.media_files import write_video
 from video_features import (
@@ -56,7 +58,7 @@ from video_features.viewer.folder_contents import FolderContents
 FORMATS = ("numpy", "parquet", "safetensors", "pickle", "hdf5", "webdataset", "lance")
 FOLDERS = ("cat", "dog", "dog/young")
 NAMES = ("a.avi", "b.avi", "a.AVI", "c.avi", "d.avi")
-CHANGES = ("add", "add", "rename", "move", "copy", "touch", "replace", "delete", "move_root", "move_all")
+CHANGES = ("add", "add", "rename", "change_case", "move", "copy", "touch", "replace", "delete", "move_root", "move_all")
 CHANGES_DURING_A_RUN = ("rename", "move", "swap", "swap", "copy", "touch", "replace", "delete", "move_root", "unmount")
 DISTURBED_RUNS = ("interrupt", "change_during_run", "overlap_runs", "fail_file_calls")
 RUNS = ("rerun", "rerun", "prune", *DISTURBED_RUNS)
@@ -168,6 +170,12 @@ class Archive:
     def rename(self) -> None:
         path = self._choose_file()
         self._move(path, self._choose_free_path(folder=path.rpartition("/")[0]))
+
+    def change_case(self) -> None:
+        path = self._choose_file()
+        folder, _, name = path.rpartition("/")
+        if f"{folder}/{name.swapcase()}" not in self.files:
+            self._move(path, f"{folder}/{name.swapcase()}")
 
     def move(self) -> None:
         path = self._choose_file()
@@ -421,7 +429,9 @@ def damage_a_catalog_file(rng: random.Random) -> None:
         path.write_bytes(content)
 
 
-def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+def check_sequence(
+    folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch, *, is_limited: bool = False
+) -> Counter[str]:
     """Run one sequence, and return how often each kind of run was checked."""
     embedded: list[int] = []
 
@@ -433,6 +443,9 @@ def check_sequence(folder: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> 
     for module in ("runner.scheduler", "storage.claims"):
         monkeypatch.setattr(f"video_features.{module}.POLL_SECONDS", 0.01)
     monkeypatch.setattr("video_features.outputs.readers.catalog.MIN_LOCAL_OUTPUTS", 0)
+    if is_limited:
+        for limit in file_systems.LIMITS:
+            limit(monkeypatch, folder.resolve())
     archive = Archive(folder.resolve(), seed, embedded)
     try:
         archive.extract(archive.outputs)
@@ -451,6 +464,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--sequences", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=0, help="The first seed.")
+    parser.add_argument("--limited", action="store_true", help="Simulate exFAT and FUSE mounts.")
     arguments = parser.parse_args()
     logging.disable(logging.WARNING)
     runs = Counter[str]()
@@ -458,7 +472,7 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
             patch.setenv("TORCH_HOME", folder)
             patch.setattr("video_features.runtimes.model_runner.has_openvino", lambda: False)
-            runs += check_sequence(Path(folder), seed, patch)
+            runs += check_sequence(Path(folder), seed, patch, is_limited=arguments.limited)
     print(f"{arguments.sequences} sequences passed, with these runs: {dict(runs.most_common())}")
 
 

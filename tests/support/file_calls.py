@@ -75,7 +75,7 @@ def record_path_calls(patch: pytest.MonkeyPatch, folder: Path) -> list[str]:
     """Return a list that gets the path of each call in Python that looks up or changes a name below a folder."""
     paths: list[str] = []
 
-    def wrap(function: Any) -> Any:
+    def wrap(name: str, function: Any) -> Any:
         def recorded(*arguments: Any, **keywords: Any) -> Any:
             given = [os.fspath(path) for path in arguments[:2] if isinstance(path, (str, os.PathLike))]
             paths.extend([path for path in given if str(path).startswith(str(folder))][-1:])
@@ -83,11 +83,16 @@ def record_path_calls(patch: pytest.MonkeyPatch, folder: Path) -> list[str]:
 
         return recorded
 
+    wrap_path_calls(patch, wrap)
+    return paths
+
+
+def wrap_path_calls(patch: pytest.MonkeyPatch, wrap: Callable[[str, Any], Any]) -> None:
+    """Replace each function that looks up or changes a name with `wrap(its name, the function)`."""
     names = ("stat", "lstat", "open", "scandir", "listdir", "mkdir", "link", "unlink", "replace", "rename", "utime")
     for module, name in ((builtins, "open"), (io, "open"), *((os, name) for name in names)):
-        patch.setattr(module, name, wrap(getattr(module, name)))
+        patch.setattr(module, name, wrap(name, getattr(module, name)))
     if sys.version_info < (3, 11):  # see CALLS
         for name in names:
             function = getattr(io if name == "open" else os, name)
             patch.setattr(pathlib._NormalAccessor, name, staticmethod(function), raising=False)
-    return paths

@@ -14,6 +14,7 @@ from typing import NamedTuple, Protocol
 from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
 from ...storage.locations import URL_PREFIX, LocalAddresses, is_remote, local_address, relative_parent, to_local_path
+from ...storage.spellings import fold_name
 from ..provenance import Provenance, segment_as_json
 from ..run_log import LoggedOutcome, RunLog, RunMetadata
 from .base import SavedOutput
@@ -71,6 +72,7 @@ class RunGroup:
         """
         seen = set[Hashable]()
         seen_outputs = defaultdict[str | None, set[int]](set)  # their keys, by the video's ID
+        spellings: dict[str, str] = {}  # the latest of each folded path; an earlier one may open the same file
         for run in self.runs:
             videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
             addresses = LocalAddresses(run.folders)
@@ -78,7 +80,10 @@ class RunGroup:
                 if video in seen:
                     continue
                 seen.add(video)
-                finished = None if is_finished is None else _find_at_path(video, run, index, addresses, is_finished)
+                is_respelled = spellings.setdefault(fold_name(video.path), video.path) != video.path
+                finished = None
+                if is_finished is not None and not is_respelled:
+                    finished = _find_at_path(video, run, index, addresses, is_finished)
                 expected = ExpectedVideo(video, run, None, [finished], is_settled=True) if finished else None
                 expected = expected or self._locate(video, run, index, seen)
                 if expected is None:

@@ -69,7 +69,7 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
         yield task if task.error else replace(task, name=expected.outputs[0].name)
     for group in by_run.values():
         run = group[0].run
-        names = OutputNames(KnownVideos(run.settings, index=index), run.settings, run.folders)
+        names = OutputNames(KnownVideos(run.settings, index=index), run.settings, run.folders, run.videos or ())
         yield from iter_tasks((expected.video for expected in group), run.settings, names.choose_name, run.folders)
 
 
