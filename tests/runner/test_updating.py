@@ -883,7 +883,7 @@ def test_prune_keeps_the_old_name_if_the_copy_is_damaged() -> None:
 
 
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EIO])
-def test_prune_with_a_subfolder_that_cannot_be_listed(number: int, remaining: list[str]) -> None:
+def test_prune_with_a_subfolder_that_cannot_be_listed(number: int) -> None:
     write(v__a=1, v__b=2, v__sub__c=3)
     run(recursive=True)
     Path("v/b.avi").unlink()
