@@ -7,6 +7,7 @@ import os
 import shutil
 from pathlib import Path
 
+import av
 import pytest
 from click.testing import CliRunner
 
@@ -19,6 +20,7 @@ from video_features import (
     OutputError,
     Video,
     VideoFeaturesError,
+    convert,
     extract,
     find_duplicates,
     iter_features,
@@ -107,6 +109,20 @@ def test_features_from_before_and_after_a_new_letter_case_are_of_one_video(root,
     run(feature="channel", recursive=True, prune=True)
     (video,) = open_index("out").videos
     assert video.path == str(root / "v/Trip/a.avi") and len(video.outputs) == 2 and not video.is_missing
+
+
+@pytest.mark.parametrize("content", [1, 2])
+@pytest.mark.parametrize("recursive", [False, True])
+def test_folder_that_is_typed_in_another_case_has_the_same_videos(content, recursive, root, monkeypatch):
+    write("v/a.avi")
+    run(recursive=recursive)
+    write("v/a.avi", first=content)
+    file_systems.ignore_case(monkeypatch, root)
+    open_video = av.open
+    monkeypatch.setattr(av, "open", lambda path, **options: open_video("v/a.avi", **options))
+    for _ in range(2):
+        run("V", recursive=recursive, overwrite=True, prune=True)
+        assert [(one.name, to_content(one.embeddings[0])) for one in iter_features("out")] == [("a", content)]
 
 
 def test_sidecar_in_another_case_than_its_arrays_is_read(root, monkeypatch):
@@ -217,9 +233,13 @@ def test_order_of_runs_survives_a_copy():
     assert [report.settings["extraction_total"] for report in status("out")] == [2, 1]
 
 
-def test_table_leaves_out_a_stray_array(caplog):
+def test_stray_array_is_left_out(caplog):
     write("v/a.avi")
+    shutil.copy("v/a.avi", "v/b.avi")
     run()
     shutil.copy("out/colour/a_colour.npy", "out/colour/backup_colour.npy")
-    assert [Path(row.path).name for row in table("out")] == ["a.avi"]
+    list(convert("out", "parquet", output="packed"))
+    for folder in ("out", "packed"):
+        assert [Path(row.path).name for row in table(folder)] == ["a.avi", "b.avi"]
+        assert len(find_duplicates(folder, threshold=0.99999, with_flat=True).pairs) == 1
     assert "backup_colour.npy" in caplog.text

@@ -154,7 +154,7 @@ class Archive:
         self.history.append(name)
         getattr(self, name)()
         for path, content in self.files.items():
-            self.contents_by_path[path].add(content)
+            self.contents_by_path[path.lower()].add(content)
 
     # Changes
 

@@ -132,7 +132,7 @@ def translate_write_errors(path: Path) -> Iterator[None]:
     except OSError as error:
         where = error.filename2 or error.filename or path
         hint = "; is it open in another program?" if _is_in_use(error) else ""
-        if error.errno in (errno.ESPIPE, errno.ENOTSUP):
+        if error.errno in (errno.ESPIPE, errno.ENOTSUP, errno.EPERM):
             hint = "; if this is a cloud drive, mount it with a write cache, or use its URL, such as s3://bucket/folder"
         raise WriteError(f"{where}: cannot be written ({error.strerror or error}){hint}") from error
 

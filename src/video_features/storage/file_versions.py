@@ -78,5 +78,5 @@ def is_racy(status: os.stat_result, fine_tick_ns: int = 0) -> bool:
         fine_tick_ns: Applies where times have fractions. By default none, for a file that is only replaced as a whole.
     """
     if status.st_mtime_ns % SECOND_NS:
-        return abs(time.time_ns() - status.st_ctime_ns) < fine_tick_ns
-    return abs(time.time_ns() - max(status.st_mtime_ns, status.st_ctime_ns)) < COARSE_TICK_NS
+        return fine_tick_ns > 0 and time.time_ns() - status.st_ctime_ns < fine_tick_ns
+    return time.time_ns() - max(status.st_mtime_ns, status.st_ctime_ns) < COARSE_TICK_NS

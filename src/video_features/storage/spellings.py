@@ -32,6 +32,10 @@ class StoredSpellings:
             stored /= spellings[0] if len(spellings) == 1 else name
         return str(stored)
 
+    def is_same_path(self, path: str, other: str) -> bool:
+        """Return whether two absolute paths are equal, or are two spellings of one existing name."""
+        return path == other or (fold_name(path) == fold_name(other) and self.get(path) == self.get(other))
+
     def _list_folder(self, folder: Path) -> dict[str, list[str]]:
         """Return the names in a folder by their folded form."""
         if folder not in self._listings:

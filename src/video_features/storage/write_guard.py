@@ -76,7 +76,7 @@ class LazyInputs:
         spellings = StoredSpellings()
         target = os.path.realpath(path)
         namesakes = self._by_name.get(fold_name(Path(target).name), ())
-        return any(spellings.get(os.path.realpath(other)) == spellings.get(target) for other in namesakes)
+        return any(spellings.is_same_path(os.path.realpath(other), target) for other in namesakes)
 
     @cached_property
     def _by_name(self) -> dict[str, list[str]]:

@@ -193,14 +193,14 @@ def _open_sets(
     path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None
 ) -> tuple[FeatureSet, FeatureSet | None]:
     """Return the features of one model in the folder and, if there is one, in the folder to check against."""
-    index = open_index(path)
+    index = open_index(path).without_stray_arrays()
     first = index.select_embeddings(feature)
     index.warn_about_missing()
     index.warn_about_changed()
     if against is None:
         return get_single_feature_set(first), None
     check_not_empty(Setting("against"), fspath(against))
-    other_index = open_index(against)
+    other_index = open_index(against).without_stray_arrays()
     second = other_index.select_embeddings(feature)
     other_index.warn_about_missing()
     return get_single_feature_set(first, among=second), get_single_feature_set(second, among=first)

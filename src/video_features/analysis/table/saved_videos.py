@@ -53,22 +53,6 @@ class LoadedVideo:
         return declared if declared is not None and last <= declared + HEADER_TOLERANCE_SECONDS else last
 
 
-def _without_bare_arrays(index: OutputIndex) -> OutputIndex:
-    """Leave out the arrays without a sidecar file, with a warning. Raises OutputError if there is nothing else."""
-    bare = [output for output in index.listing.outputs if output.stored_metadata is None]
-    if not bare:
-        return index
-    others = [output for output in index.listing.outputs if output.stored_metadata is not None]
-    example = display_location(bare[0].files[0])
-    if not others:
-        raise OutputError(
-            f"{example}: has no metadata that names its video, like all outputs of v-iashin/video_features",
-            hints=["extract the video again with `extract --overwrite`"],
-        )
-    log.warning("no rows for %s without metadata, such as %s", pluralize(len(bare), "output"), example)
-    return OutputIndex(index.root, others)
-
-
 class SavedRun:
     """The features that an index offers for a table. Raises OutputError if there are none with metadata.
 
@@ -77,7 +61,14 @@ class SavedRun:
     """
 
     def __init__(self, index: OutputIndex) -> None:
-        self.index = _without_bare_arrays(index)
+        self.index = index.without_stray_arrays(of_any_model=True)
+        for output in self.index.outputs:
+            if output.stored_metadata is None:
+                raise OutputError(
+                    f"{display_location(output.files[0])}: has no metadata that names its video, like all outputs of "
+                    "v-iashin/video_features",
+                    hints=["extract the video again with `extract --overwrite`"],
+                )
         self.by_label = {label: feature_set.videos for label, feature_set in self.index.select().items()}
         if not self.by_label:
             advice = self.suggest_extraction("shots,quality", "run")

@@ -105,6 +105,11 @@ class CatalogEntry(NamedTuple):
         return self.name.rpartition("/")[2]
 
     @property
+    def names_video(self) -> bool:
+        """False for arrays without a sidecar file, also after `convert` has put their name in place of a path."""
+        return self.path not in ("", self.stem)
+
+    @property
     def extra(self) -> Any:
         return json.loads(self.details)[-1]
 

@@ -296,6 +296,22 @@ class OutputIndex:
         """Return the video that an output of this index belongs to."""
         return self.listing.get_video(output)
 
+    def without_stray_arrays(self, *, of_any_model: bool = False) -> OutputIndex:
+        """Leave out, with a warning, the arrays of unknown videos beside regular outputs of their model, or of any."""
+        regular_models = {output.model_label for output in self.listing.outputs if output.entry.names_video}
+        kept, strays = [], []
+        for output in self.listing.outputs:
+            is_beside_regular = bool(regular_models) if of_any_model else output.model_label in regular_models
+            if is_beside_regular and not output.entry.names_video:
+                strays.append(output)
+            else:
+                kept.append(output)
+        if not strays:
+            return self
+        count, file = pluralize(len(strays), "output"), display_location(strays[0].files[0])
+        log.warning("skipping %s without metadata, such as %s in %s", count, strays[0].name, file)
+        return OutputIndex(self.root, kept)
+
     def warn_about_missing(self, videos: Collection[SavedVideo] | None = None) -> None:
         """Log one warning if some of the videos, by default of all, are gone."""
         candidates = self.listing.iter_displaced_videos() if videos is None else videos

@@ -262,7 +262,11 @@ class _SourceLocator:
                 stored_path = spellings.get(source.path)
                 if stored_path == source.path:
                     continue
-                successors = [other for other in sources if other.path == stored_path]
+                successors = [
+                    other
+                    for other in sources
+                    if other.path == stored_path and is_same_content(source.metadata, other.metadata)
+                ]
                 if successors:
                     source.is_missing = True
                 else:

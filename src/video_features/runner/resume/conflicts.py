@@ -15,7 +15,7 @@ from ...media.timeline.segments import Segment
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.saved_videos import FileState, get_file_state, get_fingerprint
 from ...storage.file_versions import is_unchanged
-from ...storage.spellings import fold_name
+from ...storage.spellings import StoredSpellings, fold_name
 
 MAX_NAMED_SETTINGS = 3
 
@@ -47,6 +47,8 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
         match = SourceMatch.MOVED if has_link or is_respelled else SourceMatch.SAME
     elif is_same_content(stored, content) and (stored.sha256 is not None or _is_original_of(stored, content)):
         match = SourceMatch.MOVED
+    elif StoredSpellings().is_same_path(path, current.path):
+        match = SourceMatch.CHANGED
     else:
         return SourceMatch.OTHER_VIDEO
     return match if stored.has_segment(current.segment) else SourceMatch.OTHER_SEGMENT

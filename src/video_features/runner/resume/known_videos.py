@@ -100,14 +100,7 @@ class KnownVideos:
         path, segment = task.identity.address, task.video.segment
         sources = self._get_nearby_sources(path).by_path.get((fold_name(path), segment), [])
         exact = [source for source in sources if source.path == path]
-        return exact or [source for source in sources if self._is_respelled(source, task)]
-
-    def _is_respelled(self, source: SavedSource, task: Task) -> bool:
-        """Return whether a task's file was renamed to another letter case, although its old path still opens it."""
-        address = task.fingerprint.identity.address
-        if source.path == address or self._spellings.get(source.path) != address:
-            return False
-        return is_same_content(source.metadata, task.fingerprint)
+        return exact or [source for source in sources if self._spellings.is_same_path(source.path, path)]
 
     def list_unchanged_names(self, task: Task) -> list[str]:
         """Return the names of the outputs that have a task's path, size, time and time range. This takes no I/O."""
@@ -151,8 +144,8 @@ class KnownVideos:
         if not self.index.listing.lookup.find_sample(fingerprint.sample_digest):
             return None
         for source in self.list_sources_at(task):
-            if self._is_respelled(source, task):
-                return source
+            if source.path != fingerprint.identity.address and is_same_content(source.metadata, fingerprint):
+                return source  # renamed to another letter case, although its old path still opens it
             is_recorded_here = source.metadata.path == fingerprint.identity.address
             if is_recorded_here and is_unchanged(source.metadata, fingerprint) and not source.is_gone:
                 return None

@@ -50,10 +50,9 @@ class PruneScope:
         if not source.metadata.is_local:
             return False
         state = get_file_state(source.path, source.metadata)
-        if state is FileState.UNKNOWN:
-            return False
         # Where letter case is ignored, a former spelling still opens the file.
-        if state is FileState.PRESENT and StoredSpellings().get(source.path) == source.path:
+        is_respelled = source.is_former and StoredSpellings().get(source.path) != source.path
+        if state is FileState.UNKNOWN or (state is FileState.PRESENT and not is_respelled):
             return False
         for root in self._roots:
             for name in self._list_places(source, root):

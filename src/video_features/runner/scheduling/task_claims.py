@@ -6,6 +6,7 @@ import logging
 import math
 import time
 from collections.abc import Collection, Iterable, Iterator
+from itertools import product
 from pathlib import Path
 
 from ...errors import pluralize
@@ -106,14 +107,15 @@ class TaskClaims:
 
     def report_wait(self) -> None:
         """Log for whom the run is waiting, at most once a minute."""
-        if not self._held_elsewhere or time.monotonic() - self._reported_at < REMINDER_SECONDS:
+        if time.monotonic() - self._reported_at < REMINDER_SECONDS:
             return
-        self._reported_at = time.monotonic()
-        task = next(iter(self._held_elsewhere))
-        holders = (get_claim_holder(self._decider.sink, task.name, one) for one in self._decider.provenance.values())
-        holder = next(filter(None, holders), "its claim is about to expire")
-        count = pluralize(len(self._held_elsewhere), "video")
-        log.info("Waiting for %s that other processes are extracting, such as %s (%s)", count, task.location, holder)
+        for task, provenance in product(self._held_elsewhere, self._decider.provenance.values()):
+            holder = get_claim_holder(self._decider.sink, task.name, provenance)
+            if holder is not None:  # any other claim has just been released, or is about to be taken over
+                self._reported_at = time.monotonic()
+                text = "Waiting for %s that other processes are extracting, such as %s (%s)"
+                log.info(text, pluralize(len(self._held_elsewhere), "video"), task.location, holder)
+                return
 
     def close(self) -> None:
         for claim in self._held.values():
