@@ -54,22 +54,22 @@ class LoadedVideo:
 
 
 class SavedRun:
-    """The features that an index offers for a table. Raises OutputError if there are none, or some lack metadata.
+    """The features that an index offers for a table. Raises OutputError if there are none with metadata.
 
     Attributes:
         by_label: The outputs of each feature and model, such as `clip ViT-B/32`.
     """
 
     def __init__(self, index: OutputIndex) -> None:
-        self.index = index
-        for output in index.outputs:
+        self.index = index.without_stray_arrays(of_any_model=True)
+        for output in self.index.outputs:
             if output.stored_metadata is None:
                 raise OutputError(
                     f"{display_location(output.files[0])}: has no metadata that names its video, like all outputs of "
-                    "v-iashin/video_features; extract the video again with `extract --overwrite`, or move the file "
-                    "out of the folder if it is not an output"
+                    "v-iashin/video_features",
+                    hints=["extract the video again with `extract --overwrite`"],
                 )
-        self.by_label = {label: feature_set.videos for label, feature_set in index.select().items()}
+        self.by_label = {label: feature_set.videos for label, feature_set in self.index.select().items()}
         if not self.by_label:
             advice = self.suggest_extraction("shots,quality", "run")
             raise OutputError(f"{self.name}: no saved features; if these are videos, {advice}")
