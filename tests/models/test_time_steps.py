@@ -54,7 +54,7 @@ def test_vggish_hears_each_window_as_a_file(small_vggish: Callable[..., Any], tm
 
 def test_i3d_computes_flow_between_the_spread_frames(synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
-    weights["pwc"] = synthetic_checkpoint("pwc", "pwc_net_sintel")
+    weights["pwc"] = synthetic_checkpoint("pwc", "pwc")
     settings: dict[str, Any] = {"weights": weights, "flow_type": "pwc", "stack_size": 10, "device": "cpu"}
     frames = np.random.default_rng(0).integers(0, 256, (20, 16, 16, 3), np.uint8)
     actual = load("i3d", every="10f", window="20f", **settings).extract(frames, source_fps=25)
