@@ -12,7 +12,6 @@ MAX_MESSAGE_CHARACTERS = 300  # of another library's error
 MAX_REPR_CHARACTERS = 100
 # These say something about a file or its name. Any other error number means that the file could not be looked at.
 VERDICT_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EOVERFLOW)
-TRACEBACK_HINT = "; --verbose shows the traceback"
 
 Fault = Literal["", "video", "storage", "model"]
 
@@ -37,6 +36,10 @@ def _redact_argument(argument: object) -> object:
     return redact_urls(argument) if isinstance(argument, str) else argument
 
 
+class UnexpectedError(VideoFeaturesError):
+    """Other code, such as a model's, has raised an exception, whose traceback is logged at the level DEBUG."""
+
+
 class SettingsError(VideoFeaturesError, ValueError):
     """A setting, a name or a command line is invalid."""
 
@@ -52,7 +55,7 @@ class MediaError(VideoFeaturesError):
 class NotApplicableError(MediaError):
     """An otherwise valid input lacks the video or audio stream that a feature needs."""
 
-    HINT = "; omit this input, or choose another feature from `video-features models`"  # if no feature applies
+    HINT = "omit this input, or choose another feature from `video-features models`"  # if no feature applies
 
 
 class WeightsError(VideoFeaturesError):
@@ -67,18 +70,18 @@ class DamagedError(OutputError):
     """Output files are missing, truncated or corrupt."""
 
     REPAIR_HINT = (
-        "; to repair it, rerun the command that wrote it as `extract --verify` or `convert --verify` (verify=True)"
+        "to repair it, rerun the command that wrote it as `extract --verify` or `convert --verify` (verify=True)"
     )
 
     @classmethod
     def at(cls, where: object, cause: str) -> "DamagedError":
         """Create the error for a damaged file, with instructions for repairing it."""
-        return cls(f"{where}: {cause}{cls.REPAIR_HINT}")
+        return cls(Message("{}: {}", where, cause), hints=[cls.REPAIR_HINT])
 
     @property
     def problem(self) -> str:
         """The message without the repair instructions."""
-        return str(self).removesuffix(self.REPAIR_HINT)
+        return str(to_message(self).cause)
 
 
 class LongNameError(OutputError):

@@ -1,9 +1,13 @@
-"""Every hint in an error or warning names only options that the running command has."""
+"""Messages name only options that the running command has, and leave users' text whole."""
 
 from __future__ import annotations
 
 import ast
+import csv
+import json
 import re
+import string
+import sys
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -12,48 +16,32 @@ import click
 import numpy as np
 import pytest
 from click.testing import CliRunner
+from PIL import Image
 
 import video_features
+from support.media_files import gray_frames, write_video
 from support.viewer_run import write_features
-from video_features._utils.hints import CommandOptions
-from video_features.cli.error_handling import get_command_options
+from video_features._utils.hints import EXTRACT, render
+from video_features._utils.logs import get_record_message
+from video_features._utils.option_names import preferred_option, to_option
 from video_features.cli.extract import extract
 from video_features.cli.main import cli
 from video_features.models import registry
 
 SOURCE = Path(video_features.__file__).parent
-# The commands that show the messages of a module, by the start of its path. The first match counts. All other modules
-# are shared: any command may show their messages.
+# The commands that show the messages of a module of `cli`, by the start of its path. The first match counts.
 OWNERS = {
-    "api.py": "extract",
-    "analysis/classification/": "classify",
-    "analysis/duplicates/comparability": None,
-    "analysis/duplicates/": "duplicates",
-    "analysis/metrics/": "compare",
-    "analysis/search/text_embeddings": None,
-    "analysis/search/": "search",
-    "analysis/table/": "table",
-    "cli/cut": "cut",
     "cli/embed_text": "embed-text",
     "cli/export": "convert push",
     "cli/main": "view",
     "cli/config": "extract config",
     **{f"cli/{name}": name for name in cli.commands if name != "config"},
     "cli/": "extract",
-    "outputs/export/segment_exports": "convert",
-    "cutting/": "cut",
-    "runner/engines/": "extract",
-    "runner/job": "extract",
-    "settings/recipes/": "extract",
-    "settings/run_settings": "extract",
-    "viewer/": "view",
 }
-OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*")
+OPTION = re.compile(r"(?<![\w-])(?:--[a-z][a-z0-9-]*|-[or]\b)")
 COMMAND_LINE = re.compile(r"`[^`]*`|\b(video-features|pip install|nvidia-smi) [^;\n]*")
-ADVICE = re.compile(
-    r"\b(?:set|give|use|remove|add|pass|raise|lower|omit) (?:an? |another )?([a-z]+_[a-z_]+|[a-z]+(?==))"
-)
-HELP_CALLS = ("option", "Option", "argument", "command", "setting", "field", "_file_option", "_choice_option")
+COMMAND_FRAGMENTS = (" --model X", "view --output")  # quoted as part of a command by the code that uses them
+HELP_CALLS = ("option", "Option", "argument", "command", "_file_option", "_choice_option")
 
 
 @cache
@@ -71,7 +59,7 @@ def list_options(name: str) -> frozenset[str]:
 
 
 def iter_texts(node: ast.AST) -> Iterator[ast.expr]:
-    """Yield the strings and f-strings, except for docstrings and help texts."""
+    """Yield the strings and f-strings, except for docstrings and the help texts of click."""
     if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
         return
     if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] in HELP_CALLS:
@@ -83,74 +71,56 @@ def iter_texts(node: ast.AST) -> Iterator[ast.expr]:
             yield from iter_texts(child)
 
 
-def render(node: ast.expr, variables: dict[str, ast.expr]) -> str:
-    """Return a string's text, with that of the variables in it, and X for other values."""
-    if isinstance(node, ast.Constant):
-        return str(node.value)
+def get_text(node: ast.expr) -> str:
+    """Return a string's text, with X for the values in it."""
     if isinstance(node, ast.JoinedStr):
-        return "".join(render(part, variables) for part in node.values)
-    if isinstance(node, ast.FormattedValue):
-        return render(node.value, variables)
-    if isinstance(node, ast.IfExp):
-        return max(render(node.body, variables), render(node.orelse, variables), key=len)
-    if isinstance(node, ast.Name) and node.id in variables:
-        return render(variables[node.id], {})
-    return "X"
+        return "".join(map(get_text, node.values))
+    return str(node.value) if isinstance(node, ast.Constant) else "X"
 
 
 @cache
+def parse_source() -> dict[str, ast.Module]:
+    return {path.relative_to(SOURCE).as_posix(): ast.parse(path.read_bytes()) for path in sorted(SOURCE.rglob("*.py"))}
+
+
 def list_messages() -> list[tuple[str, str]]:
-    """Return (place, text) for each sentence in the source. One that is only a part of a message gets a cause."""
-    messages = []
-    for path in sorted(SOURCE.rglob("*.py")):
-        tree = ast.parse(path.read_text(encoding="utf-8"))
-        variables, whole = {}, set()
+    """Return (place, text) for each sentence in the source."""
+    texts = [
+        (f"{name}:{node.lineno}", get_text(node)) for name, tree in parse_source().items() for node in iter_texts(tree)
+    ]
+    return [(place, text) for place, text in texts if " " in text]
+
+
+def iter_template_calls() -> Iterator[tuple[str, ast.Call]]:
+    for name, tree in parse_source().items():
         for node in ast.walk(tree):
-            if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
-                variables[node.targets[0].id] = node.value
-            elif isinstance(node, ast.Call) and re.search(r"Error$|^log\.|warn|warnings\.", ast.unparse(node.func)):
-                whole.update(node.args[:1])
-        for text in iter_texts(tree):
-            if " " in (message := render(text, variables)):
-                place = f"{path.relative_to(SOURCE).as_posix()}:{text.lineno}"
-                messages.append((place, message if text in whole else f"cause; {message.removeprefix('; ')}"))
-    return messages
-
-
-def get_owners(place: str) -> list[str]:
-    return (next((names for start, names in OWNERS.items() if place.startswith(start)), None) or "").split()
-
-
-def find_unknown_options(message: str, options: frozenset[str]) -> set[str]:
-    return set(OPTION.findall(COMMAND_LINE.sub("", message))) - options
+            if name != "messages.py" and isinstance(node, ast.Call) and ast.unparse(node.func) in ("Hint", "Message"):
+                yield f"{name}:{node.lineno}", node
 
 
 @pytest.mark.slow
-def test_the_hints_of_a_command_name_its_own_options() -> None:
+def test_only_a_command_spells_options_by_hand_and_only_its_own() -> None:
     wrong = []
     for place, message in list_messages():
-        # In shared code, the option must at least exist.
-        options = frozenset().union(*map(list_options, get_owners(place) or cli.commands))
-        if unknown := find_unknown_options(message, options):
-            wrong.append(f"{place}: {unknown} in {message}")
+        owners = next((names.split() for start, names in OWNERS.items() if place.startswith(start)), [])
+        own_options = frozenset().union(*map(list_options, owners))
+        if message not in COMMAND_FRAGMENTS and set(OPTION.findall(COMMAND_LINE.sub("", message))) - own_options:
+            wrong.append(f"{place}: {message}")
     assert not wrong, "\n".join(wrong)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(cli.commands.keys() - {"extract"}))
-def test_shared_hints_are_fitted_to_each_command(name: str) -> None:
-    command = get_command_options(cli.commands[name])
-    assert command is not None
-    wrong = []
-    for place, message in list_messages():
-        shown = command.remove_foreign_hints(message)
-        if get_owners(place) == [name] and shown != message:
-            wrong.append(f"{place}: loses a hint in {message}")
-        elif not get_owners(place):
-            advised = " ".join(f"{setting}=" for setting in ADVICE.findall(COMMAND_LINE.sub("", shown)))
-            if find_unknown_options(shown, list_options(name)) or command.find_foreign(advised):
-                wrong.append(f"{place}: put the hint after a semicolon in {shown}")
-    assert not wrong, "\n".join(wrong)
+def test_templates_are_literals_whose_fields_match_their_arguments() -> None:
+    options = frozenset().union(*map(list_options, cli.commands))
+    for place, call in iter_template_calls():
+        template, *values = call.args
+        assert isinstance(template, ast.Constant), place
+        fields = [name for _, name, _, _ in string.Formatter().parse(str(template.value))]
+        if not any(isinstance(value, ast.Starred) for value in values):
+            assert fields.count("") == len(values), place
+        assert {keyword.arg for keyword in call.keywords} <= {*fields, "hints"}, place
+        for name in filter(None, fields):
+            assert options & {preferred_option(name), to_option(f"no_{name}")}, f"{place}: {name}"
 
 
 @pytest.mark.slow
@@ -164,25 +134,105 @@ def test_quoted_commands_have_their_options() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize(
-    ("message", "expected"),
-    [
-        ("dark; bit_depth=10 (--bit-depth 10) scales it; see the manual", "dark; see the manual"),
-        ("two tracks; audio_stream selects another", "two tracks"),
-        ("no rate: set bit_depth, such as 10", "no rate"),
-        ("they differ (bit_depth=8 (a); channels=left)", None),
-        ("no such column; there are path, bit_depth and id", None),
-        ("silent; use channels=left", "silent"),
-        ("taken; choose another folder, or set overwrite (--overwrite)", "taken; choose another folder"),
-        ("needs a model (--model), such as a", "needs a model, such as a"),
-        ("missing; give --video-root DIR", None),
-        ("old; run `video-features extract --overwrite`", None),
-        ("a --b; bit_depth.mp4: no such file; see x/--c or 'a --d'", None),
-    ],
-)
-def test_only_foreign_hints_are_removed(message: str, expected: str | None) -> None:
-    command = CommandOptions(frozenset({"--video-root"}), frozenset({"audio_stream", "bit_depth", "channels"}))
-    assert command.remove_foreign_hints(message) == (expected or message)
+@pytest.fixture
+def workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed_families: None) -> None:
+    monkeypatch.chdir(tmp_path)
+    video = write_video(tmp_path / "a.mp4", gray_frames(5))
+    write_features(tmp_path / "run", video, "clip", np.eye(2, dtype=np.float32), "ViT-B_32")
+
+
+def run(line: str, name: str = "") -> str:
+    """Run a command with `name` in place of each `@`, and return what it prints."""
+    return CliRunner().invoke(cli, [word.replace("@", name) for word in line.split()]).output
+
+
+def write_inputs(name: str) -> None:
+    Path(f"{name}.mp4").write_bytes(b"not a video" * 100)
+    tables = {"paths.csv": [f"{name}.mp4", 0, 1, "x"], "cells.csv": ["a.mp4", name, 1, "x"]}
+    for file, row in tables.items():
+        with Path(file).open("w", newline="", encoding="utf-8") as opened:
+            csv.writer(opened).writerows([["path", "start_seconds", "end_seconds", "label"], row])
+
+
+AWKWARD_NAME = "Gym (--fps) {tail} 5%s: use weights safely; set overwrite, or --tail pad"
+if sys.platform == "win32":
+    AWKWARD_NAME = AWKWARD_NAME.replace(":", "")
+NOT_A_VIDEO, NOT_A_TIME = "not a video", "must be a time"
+# {command line: a part of the cause}. `cache` and `demo` take no input.
+FAILURES = {
+    "extract colour @.mp4": NOT_A_VIDEO,
+    "extract colour @.mp4 --dry-run": NOT_A_VIDEO,
+    "extract colour @.mp4 --log-json": NOT_A_VIDEO,
+    "extract colour a.mp4 --from-list paths.csv": NOT_A_VIDEO,
+    "extract colour --from-list cells.csv": NOT_A_TIME,
+    "extract colour a.mp4 --segments @.csv": "no such file",
+    "cut paths.csv -o clips": NOT_A_VIDEO,
+    "cut paths.csv -o clips --log-json": NOT_A_VIDEO,
+    "cut cells.csv -o clips": NOT_A_TIME,
+    "classify run --labels cells.csv": NOT_A_TIME,
+    "classify run --labels paths.csv": "no saved features",
+    "table run --segments cells.csv": NOT_A_TIME,
+    "table run --segments paths.csv": "none of the table's videos",
+    "view run --segments cells.csv -o page": NOT_A_TIME,
+    "view run --video @.mp4 -o page": "no saved features",
+    "search run --like @.jpg": "no such file",
+    "search @ dog": "no such",
+    "compare run @": "no such",
+    "convert @ --format pickle -o copy": "no such",
+    "duplicates run --against @": "no such",
+    "embed-text clip --queries @.jsonl": "no such file",
+    "push @ hf://datasets/me/videos --dry-run": "no such",
+    "status @": "no run",
+    "config colour -o @.mp4": "already exists",
+    "recipes @.yaml": "no such file",
+    "models @": "unknown",
+    "weights fetch resnet --model @": "unknown",
+    "doctor resnet --weights @.pt": "no such weights file",
+}
+
+
+def test_each_command_is_given_awkward_text() -> None:
+    assert {line.split()[0] for line in FAILURES} == cli.commands.keys() - {"cache", "demo"}
+
+
+@pytest.mark.usefixtures("workspace")
+@pytest.mark.parametrize("line", FAILURES)
+def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:
+    messages = []
+    for name in ("an ordinary name", AWKWARD_NAME):
+        write_inputs(name)
+        printed = re.sub(r'"elapsed_seconds": [\d.]+', "", run(line, name))
+        messages.append([text.replace(name, "@") for text in printed.splitlines() if name in text])
+    ordinary, awkward = messages
+    assert awkward == ordinary
+    assert any(FAILURES[line] in text for text in awkward), printed
+
+
+@pytest.mark.usefixtures("workspace")
+@pytest.mark.parametrize("isolate", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.LogCaptureFixture) -> None:
+    Image.new("RGBA", (32, 32)).save("clear.png")
+    Path(AWKWARD_NAME).mkdir()
+    for index in range(2):
+        Image.new("RGB", (32, 32)).save(Path(AWKWARD_NAME, f"{index}.png"))
+    done, failed = video_features.extract(["clear.png", AWKWARD_NAME], "colour", output="out", isolate=isolate)
+
+    (record,) = (record for record in caplog.records if "transparency" in record.getMessage())
+    for warning in (done.warnings[0], get_record_message(record)):
+        assert 'background="white"' in warning
+        assert "--background white" in render(warning, EXTRACT)
+    cause = "a folder of images has no frame rate of its own"
+    assert failed.reason == f"{AWKWARD_NAME}: {cause}; set source_fps, such as 25"
+    assert type(failed.as_json()["reason"]) is str
+    assert f"{cause}; set --source-fps, such as 25" in run("status out")
+    assert f"{cause}; set --source-fps, such as 25" in run("status out --json")
+
+    log = Path("out/outcomes.jsonl")
+    entries = [json.loads(line) for line in log.read_text(encoding="utf-8").splitlines()]
+    for entry in entries:
+        entry.pop("reason_parts", None)  # as older releases wrote it
+    log.write_text("".join(f"{json.dumps(entry)}\n" for entry in entries), encoding="utf-8")
+    assert f"{cause}; set source_fps, such as 25" in run("status out")
 
 
 @pytest.mark.parametrize("options", [[], ["--log-json"]])

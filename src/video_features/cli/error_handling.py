@@ -19,9 +19,9 @@ from .._utils.logs import PACKAGE, get_record_message, is_verbose, log_traceback
 from .._utils.option_names import ALIASES
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import (
-    TRACEBACK_HINT,
     MissingInputError,
     SettingsError,
+    UnexpectedError,
     VideoFeaturesError,
     escape_unprintable,
     format_exception,
@@ -37,6 +37,7 @@ from .option_groups import POSITIONS
 log = logging.getLogger(__name__)
 
 VERBOSE_FLAGS = ("-v", "--verbose")
+TRACEBACK_HINT = "--verbose shows the traceback"
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 MAX_NAMED_FEATURES = 3  # in the message about a setting of other features
 # Options of similar tools, for which the closest spelling would be the wrong advice.
@@ -89,11 +90,10 @@ def _choose_exit_status(error: Exception) -> int:
 
 def _print_error(error: Exception, *, as_json: bool) -> None:
     log_traceback(log, "The command failed", error)
-    message: str = to_message(error)
     if not isinstance(error, VideoFeaturesError):
-        message = f"unexpected {format_exception(error)}{TRACEBACK_HINT}"
-    if is_verbose() and TRACEBACK_HINT in message:
-        message = message.replace(TRACEBACK_HINT, "")
+        error = UnexpectedError(f"unexpected {format_exception(error)}")
+    hides_traceback = isinstance(error, UnexpectedError) and not is_verbose()
+    message = to_message(error, hints=[TRACEBACK_HINT] if hides_traceback else [])
     if as_json:
         click.echo(json.dumps({"event": "error", "message": render(message)}), err=True)
     else:

@@ -16,13 +16,13 @@ from .._utils.hints import render
 from .._utils.logs import is_verbose
 from .._utils.signals import EXIT_INTERRUPTED
 from .._utils.strict_json import dump_json
-from ..errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable, failure_category, pluralize
+from ..errors import VideoFeaturesError, escape_unprintable, failure_category, pluralize
 from ..inputs.similar_files import FileSuggester
 from ..messages import to_message
 from ..results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
 from ..runner.request import Request
 from ..storage.locations import Location, display_location
-from .error_handling import EXIT_FAILED, EXIT_OK
+from .error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
 
 if TYPE_CHECKING:
     from ..runner.dry_run import Plan
@@ -123,11 +123,11 @@ class OutcomePrinter:
 
     def flush(self) -> None:
         for outcome in self._held_back:
-            reason = render(outcome.reason)
+            reason = outcome.reason
             if outcome.status == "failed":
                 reason = self._suggester.annotate(reason, outcome.location)
             if outcome.fault == "model" and not is_verbose():
-                reason += TRACEBACK_HINT
+                reason = to_message(reason, hints=[TRACEBACK_HINT])
             shown = replace(outcome, reason=reason)
             print_outcome(shown, quiet=self.quiet, with_speed=self.with_speed, with_logits=self.with_logits)
         self._held_back.clear()
@@ -147,7 +147,7 @@ def report_dry_run(request: Request) -> int:
         for name, reason in plan.reasons.items():
             if (name, reason) not in failures:
                 failures.add((name, reason))
-                _print_problem("would fail", name, suggester.annotate(render(reason), plan.location))
+                _print_problem("would fail", name, suggester.annotate(reason, plan.location))
     removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
     for removal in removals:
         click.echo(f"would remove {removal}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ..errors import OutputError, SettingsError
+from ..messages import Message
 from ..settings import RunSettings
 from .base import NullSink, Sink
 from .datasets.dataset_sink import DatasetSink
@@ -22,15 +23,19 @@ def create_sink(run: RunSettings, *, cache_listings: bool = False) -> Sink:
     if not run.writes_files:
         return NullSink()
     if run.output_path is None:
-        raise SettingsError(f"on_extraction={run.on_extraction} needs an output_path")
+        raise SettingsError(Message("{on_extraction} needs an {output_path}", on_extraction=run.on_extraction))
     format = find_format(run.on_extraction or DEFAULT_FORMAT)
     if isinstance(run.output_path, Path):
         try:
             run.output_path.mkdir(parents=True, exist_ok=True)
         except FileExistsError as error:
-            raise OutputError(f"output_path={run.output_path}: is a file; give a folder") from error
+            raise OutputError(
+                Message("{output_path}: is a file", output_path=run.output_path), hints=["give a folder"]
+            ) from error
         except OSError as error:
-            raise OutputError(f"output_path={run.output_path}: cannot be written ({error.strerror})") from error
+            raise OutputError(
+                Message("{output_path}: cannot be written ({})", error.strerror, output_path=run.output_path)
+            ) from error
     if isinstance(format, DatasetFormat):
         return DatasetSink(run.output_path, format, verify=run.verify, cache_listings=cache_listings)
     return FileSink(run.output_path, format, overwrite=run.overwrite, verify=run.verify, cache_listings=cache_listings)

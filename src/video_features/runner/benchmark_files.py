@@ -19,6 +19,7 @@ import numpy.typing as npt
 
 from ..errors import DamagedError, OutputError, SettingsError, WriteError
 from ..extraction import Extractor
+from ..messages import Hint, Message
 from ..models.registry import names
 from ..outputs.formats import Format, list_array_formats
 from ..outputs.integrity import check_array_file
@@ -63,9 +64,11 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
     recipe.check(crops)
     if isinstance(run.output_path, str):
         log.warning(
-            "the files of %s are written only to a local folder: download the outputs, and run the same "
-            "command with their folder as output_path",
-            recipe.name,
+            Message(
+                "the files of {} are written only to a local folder",
+                recipe.name,
+                hints=[Hint("download the outputs, and run the same command with their folder as {output_path}")],
+            )
         )
         return None
     return recipe

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 
+from ..messages import Hint, to_message
 from ..results import Outcome
 
 log = logging.getLogger(__name__)
@@ -29,8 +30,9 @@ class DroppedTails:
     def warn(self) -> None:
         for name, dropped in self._dropped.items():
             if dropped >= max(MIN_DROPPED_SECONDS, LARGE_SHARE * self._read[name]):
-                message = (
-                    "%s: %.0f%% of the footage follows the last full clip of its video or segment, and has no "
-                    "embedding; to cover it, extract with tail=pad (--tail pad) into a new folder"
+                cause = (
+                    f"{name}: {dropped / self._read[name]:.0%} of the footage follows the last full clip of its video "
+                    "or segment, and has no embedding"
                 )
-                log.warning(message, name, 100 * dropped / self._read[name])
+                hint = Hint("to cover it, extract with {tail} into a new folder", tail="pad")
+                log.warning(to_message(cause, hints=[hint]))

@@ -14,6 +14,7 @@ from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings
 from ..inputs.videos import Task
 from ..media import MediaSource, ReadOptions, iter_samples
+from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
@@ -199,7 +200,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
             extractor.check_files()
             extractors.append(extractor)
         except WeightsError as error:
-            weights_errors[name] = str(error)
+            weights_errors[name] = to_message(error)
             if len(weights_errors) == len(features):
                 raise
     if any(extractor.feature == SHOTS for extractor in extractors):
@@ -207,7 +208,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
     if any(get_segmentation_settings(settings)[0] == SENTENCES for settings in features.values()):
         log.info("A dry run does not transcribe: a video whose speech is not saved yet counts as one sentence")
     if any(get_min_change(extractor.settings) is not None for extractor in extractors):
-        log.info("A dry run does not compare frames: with min_change, the numbers are upper bounds")
+        log.info(Message("A dry run does not compare frames: with {min_change}, the numbers are upper bounds"))
     return extractors, weights_errors
 
 
@@ -303,7 +304,10 @@ def _plan_source(
         except MediaError as error:
             plan.reasons[name] = failure_reason(error, location)
     if len(plan.not_applicable) == len(extractors):  # the file is of no use to this run
-        reasons = {feature: reason + NotApplicableError.HINT for feature, reason in plan.not_applicable.items()}
+        reasons = {
+            feature: to_message(reason, hints=[NotApplicableError.HINT])
+            for feature, reason in plan.not_applicable.items()
+        }
         plan = replace(plan, reasons=reasons, not_applicable={})
     duration = None if seconds is None else float(seconds)
     return replace(plan, seconds=duration, fps=fps, is_estimate=is_estimate)

@@ -9,8 +9,9 @@ import logging
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
-from ..errors import TRACEBACK_HINT, MediaError, VideoFeaturesError, escape_unprintable
+from ..errors import MediaError, UnexpectedError, VideoFeaturesError, escape_unprintable
 from ..inputs.videos import Task
+from ..messages import Message
 from ..outputs.provenance import Provenance
 from ..outputs.run_log import LoggedOutcome, RunLog
 from ..results import Outcome
@@ -40,7 +41,7 @@ class RunHealth:
         self._rejected_starts: Counter[str] = Counter()
         # The first failed tasks since the last success, each with what the log had for it until then.
         self._failed: defaultdict[str, list[tuple[Task, LoggedOutcome | None]]] = defaultdict(list)
-        self._stop_reason: str | None = None
+        self._stop_error: VideoFeaturesError | None = None
 
     def add(self, task: Task, outcomes: Sequence[Outcome]) -> None:
         """Note the outcomes of a task, before they are logged."""
@@ -59,16 +60,16 @@ class RunHealth:
 
     def check(self) -> None:
         """Raise VideoFeaturesError if the run should stop."""
-        if self._stop_reason is not None:
-            raise VideoFeaturesError(self._stop_reason)
+        if self._stop_error is not None:
+            raise self._stop_error
 
     def _add_rejected_start(self, outcome: Outcome) -> None:
         """A result such as NaN shows that the model runs. Black or silent videos may cause it, so the run continues."""
         name = outcome.extractor_name
         self._rejected_starts[name] += 1
         if self._rejected_starts[name] == MAX_FAILED_STARTS:
-            text = "%s failed on each of the first %d videos, and continues with the others (%s)"
-            log.warning(text, escape_unprintable(name), MAX_FAILED_STARTS, describe_cause(outcome))
+            what = f"{escape_unprintable(name)} failed on each of the first {MAX_FAILED_STARTS} videos"
+            log.warning(Message("{}, and continues with the others ({})", what, describe_cause(outcome)))
 
     def _add_failed_start(self, task: Task, outcome: Outcome) -> None:
         name = outcome.extractor_name
@@ -77,10 +78,12 @@ class RunHealth:
         if logged is None or logged.status != "failed":
             self._failed_starts[name] += 1
         if self._failed_starts[name] == MAX_FAILED_STARTS:
-            rerun_hint = "" if self._run_log is None else "; if only these videos are at fault, a rerun gets past them"
-            self._stop_reason = (
-                f"{escape_unprintable(name)} cannot run here: it failed on each of the first {MAX_FAILED_STARTS} "
-                f"videos, with every worker ({describe_cause(outcome)}){TRACEBACK_HINT}{rerun_hint}"
+            what = (
+                f"{escape_unprintable(name)} cannot run here: it failed on each of the first {MAX_FAILED_STARTS} videos"
+            )
+            self._stop_error = UnexpectedError(
+                Message("{}, with every worker ({})", what, describe_cause(outcome)),
+                hints=[] if self._run_log is None else ["if only these videos are at fault, a rerun gets past them"],
             )
 
     def _compare_with_other_runs(self, task: Task, outcome: Outcome) -> None:
@@ -93,9 +96,12 @@ class RunHealth:
             if logged is not None and logged is not logged_before and logged.status == "done":
                 num_done_elsewhere += 1
         if num_done_elsewhere >= MAX_STRIKES:
-            self._stop_reason = (
-                f"this run keeps failing on videos that other runs extract ({describe_cause(outcome)}), so it leaves "
-                "the rest to them; check the devices and mounts of this machine"
+            self._stop_error = VideoFeaturesError(
+                Message(
+                    "this run keeps failing on videos that other runs extract ({}), so it leaves the rest to them",
+                    describe_cause(outcome),
+                ),
+                hints=["check the devices and mounts of this machine"],
             )
         if len(failed) < MAX_WATCHED_FAILURES:
             failed.append((task, logged_now))

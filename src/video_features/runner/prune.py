@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ..errors import MissingInputError, OutputError, SettingsError, WriteError, escape_unprintable
 from ..media.video_spec import Video
+from ..messages import Message
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
 from ..outputs.formats import DatasetFormat
@@ -33,7 +34,7 @@ def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> 
         if not URL_PREFIX.match(path) and not any(sign in path for sign in "*?") and not Path(path).exists():
             raise MissingInputError(f"{path}: no such folder, so nothing is pruned; is its disk mounted?")
     if not folders or not all(isinstance(folder, Path) for folder in folders):
-        raise SettingsError("prune (--prune) needs local folders of videos as its inputs, such as videos/")
+        raise SettingsError(Message("{prune} needs local folders of videos as its inputs, such as videos/"))
 
 
 def check_folders_have_videos(folders: Sequence[Location], videos: Sequence[Video]) -> None:

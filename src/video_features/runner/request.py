@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 
-from .._utils.option_names import preferred_option
 from ..errors import SettingsError
+from ..messages import Hint, Message, Setting, either
 from ..models.lookup import Selection, resolve_settings, select_all
 from ..models.registry import family, names
 from ..outputs.formats import normalize_format
@@ -111,8 +111,13 @@ class Request:
             first = first_names.setdefault((self.get_feature(name), model), name)
             if first != name:
                 raise SettingsError(
-                    f"{first} and {name} are the same model, {model}: remove one of them, or for other settings, "
-                    "extract it in another run with another output_path (-o)"
+                    f"{first} and {name} are the same model, {model}",
+                    hints=[
+                        either(
+                            "remove one of them",
+                            Hint("for other settings, extract it in another run with another {output_path}"),
+                        )
+                    ],
                 )
 
     def check_list_file(self) -> None:
@@ -148,8 +153,8 @@ def _check_model_is_used(selections: Mapping[str, Selection], settings: Mapping[
     has_shared_feature = len({selection.feature for selection in owners.values()}) < len(owners)
     if model is not None and has_shared_feature and all(selection.model for selection in owners.values()):
         raise SettingsError(
-            f"model_name (--model) is ambiguous, because {' and '.join(owners)} each name a model: "
-            f"write {model} in place of one of them"
+            Message("{model_name} is ambiguous, because {} each name a model", " and ".join(owners)),
+            hints=[f"write {model} in place of one of them"],
         )
 
 
@@ -213,7 +218,7 @@ def _split_settings(
         if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
             owners = [feature for feature in owners if not has_clip_total(classes[feature])] or owners
         if 0 < len(owners) < len(classes):
-            log.info("%s (%s) applies only to %s", name, preferred_option(name), " and ".join(owners))
+            log.info(Message("{} applies only to {}", Setting(name), " and ".join(owners)))
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values[feature].setdefault(name, value)
     by_name = {}

@@ -20,6 +20,7 @@ from ..inputs.videos import Task
 from ..media import MediaSource
 from ..media.fingerprint import reads_most_of_file
 from ..media.timeline.segments import Segment
+from ..messages import Message
 from ..models.loading import build_extractors, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
 from ..outputs.sink_factory import create_sink
@@ -176,7 +177,7 @@ class VideoProcessor:
                 video.fail([extractor], error)
         for extractor, reason in without_track:
             if len(without_track) == len(self.decider.extractors):  # the file is of no use to this run
-                video.fail([extractor], MediaError(f"{reason}{reason.HINT}"))
+                video.fail([extractor], MediaError(reason, hints=[reason.HINT]))
             else:
                 video.mark_not_applicable(extractor, reason)
         return readable
@@ -228,7 +229,7 @@ class VideoProcessor:
             assert segmenter is not None
             outcome = video.outcome(segmenter.name)
             if outcome.status not in ("done", "skipped"):
-                error = MediaError(f"{outcome.reason} (for segments={segments})")
+                error = MediaError(Message("{} (for {segments})", outcome.reason, segments=segments))
                 video.fail(passes[feature], error, outcome.fault)
                 continue
             if feature == SHOTS and following and outcome.features is not None:

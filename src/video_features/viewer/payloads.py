@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from .._utils.hints import render
+from .._utils.hints import EXTRACT, render
 from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
@@ -255,7 +255,7 @@ def video_summary(video: VideoItem) -> JsonObject:
         "has_pictures": video.path is not None or is_remote(video.location),
         "is_missing": video.is_missing,
         "titles": sorted({escape_unprintable(item.model_title) for item in video.features}),
-        "failures": video.failures,
+        "failures": {label: render(reason, EXTRACT) for label, reason in video.failures.items()},
         "unfinished": video.unfinished,
     }
 

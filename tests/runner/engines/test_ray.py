@@ -44,6 +44,7 @@ from video_features import (
     plan,
     status,
 )
+from video_features._utils.hints import EXTRACT, render
 from video_features.inputs.videos import iter_tasks
 from video_features.models import registry
 from video_features.results import Outcome
@@ -199,6 +200,7 @@ def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], clu
     assert reasons.keys() == {str(killer), str(same_name)}
     assert reasons[str(killer)].startswith(f"{killer}: the worker reading it died 3 times (")
     assert f"the outputs of this name belong to another video, {videos[0]}" in reasons[str(same_name)]
+    assert "set --overwrite" in render(reasons[str(same_name)], EXTRACT)
     lines = [json.loads(line) for line in (tmp_path / "out" / "outcomes.jsonl").read_text().splitlines()]
     workers = {outcome.worker for outcome in outcomes if outcome.status == "done" or outcome.location == str(killer)}
     assert workers <= {f"{line['host']}:{line['process']}" for line in lines if line["process"] != os.getpid()}
@@ -240,7 +242,7 @@ def test_worker_rejects_an_unshared_output_folder(tmp_path: Path, monkeypatch: p
     monkeypatch.chdir(tmp_path)  # restores the working directory, which the worker changes
     run = RunSettings(engine="ray", output_path=tmp_path / "out")
     with pytest.raises(
-        OutputError, match=r"out: does not exist on \S+; with engine=ray it must be the absolute path of"
+        OutputError, match=r'out: does not exist on \S+; with engine="ray" it must be the absolute path of'
     ):
         RayWorker(WorkerConfig({}, run), 1, str(tmp_path)).ready()
     assert not (tmp_path / "out").exists(), "the worker must not create the folder"
@@ -435,7 +437,7 @@ def test_an_interrupted_command_leaves_nothing_half_written(
 def test_invalid_settings_are_rejected(videos: list[Path], tmp_path: Path, s3: str) -> None:
     out = tmp_path / "out"
     refused: list[tuple[dict[str, Any], str]] = [
-        ({"engine": "ray"}, "engine=ray needs an output_path"),
+        ({"engine": "ray"}, 'engine="ray" needs an output_path'),
         ({"engine": "ray", "output_path": out, "devices": "cpu,cpu"}, "devices applies to this machine only"),
         ({"output_path": out, "workers": 2, "address": "auto"}, "address and workers can only be given with engine"),
         ({"engine": "rey"}, "unknown engine 'rey': did you mean ray"),
@@ -457,7 +459,7 @@ def test_a_dry_run_needs_no_output_path(videos: list[Path], environment: dict[st
 
 def test_arrays_are_rejected(environment: dict[str, str], tmp_path: Path) -> None:
     array = np.zeros((4, 16, 16, 3), np.uint8)
-    with pytest.raises(SettingsError, match="array: engine=ray takes paths and URLs, not arrays"):
+    with pytest.raises(SettingsError, match='array: engine="ray" takes paths and URLs, not arrays'):
         list(extract(array, "trouble", engine="ray", output_path=tmp_path / "out", source_fps=25))
 
 
@@ -470,7 +472,7 @@ def test_ray_needs_its_extra(videos: list[Path], environment: Any, tmp_path: Pat
         return real(name, *args, **kwargs)
 
     monkeypatch.setattr(builtins, "__import__", without_ray)
-    with pytest.raises(SettingsError, match=r'engine=ray needs an extra: pip install "video_features\[ray\]"'):
+    with pytest.raises(SettingsError, match=r'engine="ray" needs an extra: pip install "video_features\[ray\]"'):
         list(extract(videos, "trouble", engine="ray", output_path=tmp_path / "out", device="cpu"))
 
 

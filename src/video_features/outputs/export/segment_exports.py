@@ -14,6 +14,7 @@ from typing import Literal, TypeVar
 
 from ..._utils.logs import log_traceback
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
+from ...messages import Hint, Message
 from ...results import Features, LazyFeatures, Outcome
 from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
 from ...results.vectors import SHOTS, SPEECH
@@ -94,10 +95,13 @@ def export_segments(
     outputs = [output for output in outputs if output.feature in features]
     if not outputs:
         what = format if per is None else f"{format} per {per}"
-        hint = "; for spoken sentences, add --per sentence" if format in TIMELINE_FORMATS and per is None else ""
+        hints = []
+        if format in TIMELINE_FORMATS and per is None:
+            hints.append(Hint("for spoken sentences, add {per}", per="sentence"))
         raise SettingsError(
             f"{what} is a format for {' or '.join(features)}, and the folder has no such outputs: "
-            f"`video-features extract {features[0]}` computes them{hint}"
+            f"`video-features extract {features[0]}` computes them",
+            hints=hints,
         )
     _check_single_transcripts(outputs)
     sources = {path for output in outputs for path in (output.source, *(output.metadata.source.former_paths or ()))}
@@ -132,9 +136,12 @@ def _choose_units(format: str, per: str | None) -> list[_Unit]:
     if per not in UNITS:
         raise SettingsError(unknown_name_message("per", per, list(UNITS)))
     if format not in SEGMENT_FORMATS:
-        raise SettingsError(f"per={per} writes time ranges, which {format} cannot hold; use csv, json or parquet")
+        raise SettingsError(
+            Message("{per} writes time ranges, which {} cannot hold", format, per=per),
+            hints=["use csv, json or parquet"],
+        )
     if format in SUBTITLE_FORMATS and UNITS[per].feature != SPEECH:
-        raise SettingsError(f"{format} needs text, which a {per} does not have; omit --per, or use csv")
+        raise SettingsError(f"{format} needs text, which a {per} does not have", hints=[Hint("omit {per}, or use csv")])
     return [UNITS[per]]
 
 
@@ -219,7 +226,8 @@ def _write_subtitles(storage: Storage, guard: WriteGuard, name: str, content: by
     guard.check(location)
     if not overwrite and storage.size(name) is not None and storage.read(name) != content:
         raise OutputError(
-            f"{display_location(location)} exists with other content, and was kept; overwrite (--overwrite) replaces it"
+            f"{display_location(location)} exists with other content, and was kept",
+            hints=[Hint("{overwrite} replaces it", overwrite=True)],
         )
     guard.write_bytes(location, content)
 

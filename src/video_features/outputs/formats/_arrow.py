@@ -25,7 +25,7 @@ MAX_TABLE_VIDEOS = 1 << 10  # each video's table takes about 40 KB of memory, ho
 
 def check_fixed_shapes(shapes: Sequence[tuple[int, ...] | None]) -> None:
     if None in shapes:
-        raise ValueError("outputs of varying size, such as optical flow; use hdf5 or webdataset (--format webdataset)")
+        raise ValueError("outputs of varying size, such as optical flow; use the format hdf5 or webdataset")
 
 
 def iter_arrow_tables(videos: Iterable[VideoArrays], *, as_tensors: bool = False) -> Iterator[pa.Table]:

@@ -21,6 +21,7 @@ import numpy.typing as npt
 from ..._utils.logs import log_and_ignore
 from ..._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from ...errors import SettingsError, missing_extra_message, one_line_message
+from ...messages import Message, Setting
 from ...settings import unknown_name_message
 
 log = logging.getLogger(__name__)
@@ -184,7 +185,7 @@ def normalize_format(name: str) -> str:
             f"{name} cannot hold features; extract speech in the default format, then run "
             f"`video-features convert FOLDER --format {name}`"
         )
-    raise SettingsError(unknown_name_message("on_extraction (--format)", name, list_short_format_names()))
+    raise SettingsError(unknown_name_message(Setting("on_extraction"), name, list_short_format_names()))
 
 
 def check_format(on_extraction: str | None) -> None:
@@ -235,7 +236,9 @@ def _import_format(module: str, name: str) -> Format | DatasetFormat:
         if isinstance(error, ModuleNotFoundError) and name in FORMAT_EXTRAS:
             message = missing_extra_message(f"the format {name}", FORMAT_EXTRAS[name])
             raise SettingsError(f"{message} ({cause})") from None
-        raise SettingsError(f"on_extraction={SAVE_PREFIX}{name}: cannot be imported ({cause})") from error
+        raise SettingsError(
+            Message("{on_extraction}: cannot be imported ({})", cause, on_extraction=SAVE_PREFIX + name)
+        ) from error
     return format
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from ...errors import OutputError, SettingsError
+from ...messages import Hint
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
 from ...storage.locations import Location, display_location
@@ -61,5 +62,7 @@ def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collectio
     (label, feature_set), *others = feature_sets.items()
     if others:
         root = display_location(feature_set.root)
-        raise SettingsError(f'{root} has {" and ".join(feature_sets)}: choose one, such as --feature "{label}"')
+        raise SettingsError(
+            f"{root} has {' and '.join(feature_sets)}", hints=[Hint("choose one, such as {feature}", feature=label)]
+        )
     return feature_set

@@ -6,6 +6,7 @@ import logging
 from contextlib import AbstractContextManager, nullcontext
 
 from ...errors import SettingsError
+from ...messages import Message
 from ...runtimes.devices import Device, choose_device
 from ...settings import RunSettings
 from ...storage.disk_cache import on_cache_miss
@@ -35,8 +36,11 @@ def get_local_devices(run: RunSettings) -> list[Device]:
 def check_engine_output_path(run: RunSettings, root: Location | None) -> None:
     if root is None and run.engine == "ray":
         raise SettingsError(
-            "engine=ray needs an output_path (-o) that its workers can write to, and any format but print: "
-            "features are not sent back over the network"
+            Message(
+                "{engine} needs an {output_path} that its workers can write to, and any format but print: features "
+                "are not sent back over the network",
+                engine="ray",
+            )
         )
 
 

@@ -20,6 +20,7 @@ from ..._utils.process import available_cpus
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, VideoFeaturesError, escape_unprintable
 from ...inputs.videos import Task
+from ...messages import Hint, Message
 from ..video_processor import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer
 from .channel import Channel, ChannelClosed, LogRelay
@@ -50,8 +51,8 @@ def prepare_worker_processes(*, on_cpu: bool) -> None:
         raise SystemExit(1)  # this is a child importing a script without a __main__ guard; the parent reports it
     if str(getattr(sys.modules["__main__"], "__file__", "")).endswith("<stdin>"):
         raise SettingsError(
-            "Python cannot start processes from a script on standard input: save the script as a file, or do not "
-            "use devices, isolate and time_limit_seconds"
+            "Python cannot start processes from a script on standard input",
+            hints=[Hint("save the script as a file, or do not use {devices}, {isolate} and {time_limit_seconds}")],
         )
     try:
         start_forkserver(on_cpu=on_cpu)
@@ -228,9 +229,14 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 continue
             reading_seconds = now - process.reading_since if process.reading is not None else 0.0
             if time_limit is not None and reading_seconds > time_limit:
-                self._kill_timed_out(process, f"not done within time_limit_seconds={time_limit:g}")
+                self._kill_timed_out(
+                    process, Message("not done within {time_limit_seconds}", time_limit_seconds=time_limit)
+                )
             elif now - process.last_message_at > stall_limit:
-                reason = f"no new frame within stall_limit_seconds={stall_limit:g}: the decoder or the model hangs"
+                reason = Message(
+                    "no new frame within {stall_limit_seconds}: the decoder or the model hangs",
+                    stall_limit_seconds=stall_limit,
+                )
                 self._kill_timed_out(process, reason)
 
     def _kill_timed_out(self, process: _WorkerProcess, reason: str) -> None:

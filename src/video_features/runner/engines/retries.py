@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from ...errors import escape_unprintable
+from ...errors import strip_location
 from ...inputs.videos import Task
 from ...results import Outcome
 
@@ -27,7 +27,7 @@ def may_be_workers_fault(outcome: Outcome) -> bool:
 
 def describe_cause(outcome: Outcome) -> str:
     """Return the reason of a failure without the video's location."""
-    return outcome.reason.removeprefix(f"{escape_unprintable(outcome.location)}: ")
+    return strip_location(outcome.reason, outcome.location)
 
 
 @dataclass(eq=False, kw_only=True)

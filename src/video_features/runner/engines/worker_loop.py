@@ -26,8 +26,9 @@ from multiprocessing.connection import Connection
 from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process
 from ..._utils.signals import unblock_signals
-from ...errors import TRACEBACK_HINT, VideoFeaturesError, escape_unprintable, format_exception
+from ...errors import UnexpectedError, VideoFeaturesError, escape_unprintable, format_exception
 from ...inputs.videos import Task
+from ...messages import Hint, Message
 from ...results import Outcome
 from ...runtimes.devices import Device, available_devices, choose_device, describe_device, limit_gpu_memory
 from ...runtimes.timing import pop_timings
@@ -159,7 +160,7 @@ def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesE
     if isinstance(error, VideoFeaturesError):
         return error
     where = "" if device_name is None else f" on {device_name}"
-    return VideoFeaturesError(f"a worker process{where} cannot start: {format_exception(error)}{TRACEBACK_HINT}")
+    return UnexpectedError(f"a worker process{where} cannot start: {format_exception(error)}")
 
 
 def _probe_models(config: WorkerConfig) -> VideoFeaturesError | None:
@@ -232,11 +233,13 @@ def _send(channel: WorkerChannel, message: WorkerMessage) -> None:
     except Exception as error:
         if not isinstance(message, TaskDone):
             raise
-        reason = f"its features cannot be pickled ({format_exception(error)}); set isolate=False (--no-isolate)"
+        reason = Message(
+            "its features cannot be pickled ({})", format_exception(error), hints=[Hint("set {isolate}", isolate=False)]
+        )
         channel.send(replace(message, outcomes=[_as_failed(outcome, reason) for outcome in message.outcomes]))
 
 
 def _as_failed(outcome: Outcome, reason: str) -> Outcome:
-    reason = f"{escape_unprintable(outcome.location)}: {reason}"
+    reason = Message("{}: {}", escape_unprintable(outcome.location), reason)
     error, name = VideoFeaturesError.__name__, outcome.extractor_name
     return Outcome(outcome.location, outcome.feature, "failed", reason, error=error, extractor_name=name)

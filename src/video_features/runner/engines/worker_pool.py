@@ -11,6 +11,7 @@ from typing import ClassVar, Generic, TypeVar
 
 from ...errors import VideoFeaturesError
 from ...inputs.videos import Task
+from ...messages import Message
 from ...results import Outcome
 from ..video_processor import WorkerConfig
 from .base import MAX_WAIT_SECONDS, Completed, Observer
@@ -121,8 +122,8 @@ class WorkerPool(ABC, Generic[W]):
         usable = list(self._list_usable_workers())
         for worker in [worker for worker in usable if worker.strikes >= MAX_STRIKES]:
             if len(usable) > 1:
-                text = "%s %s failed on %d videos that others extracted (%s); continuing without it"
-                log.warning(text, self.worker_name, worker.name, worker.strikes, worker.last_failure)
+                what = f"{self.worker_name} {worker.name} failed on {worker.strikes} videos that others extracted"
+                log.warning(Message("{} ({}); continuing without it", what, worker.last_failure))
                 usable.remove(worker)
                 self._retire(worker)
 

@@ -7,6 +7,7 @@ from dataclasses import fields
 
 from ...extraction import Extractor
 from ...extraction.stream import count_embeddings
+from ...messages import Message, Setting
 from ...results import Features
 from .video_probe import VideoProbe
 
@@ -44,5 +45,5 @@ def find_unverifiable_setting(extractor: Extractor) -> str | None:
     for field in fields(extractor.settings):
         value = getattr(extractor.settings, field.name)
         if field.metadata["changes_values"] and field.name not in VERIFIABLE_SETTINGS and value != field.default:
-            return f"it is unknown whether they were extracted with {field.name}={value}"
+            return Message("it is unknown whether they were extracted with {}", Setting(field.name, value))
     return None

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from ...errors import escape_unprintable
 from ...inputs.videos import Task
+from ...messages import Hint, Message, to_message
 from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION
 from ...outputs.run_log import RunLog
 from ...results import Outcome
@@ -35,10 +36,14 @@ class LegacyOutputAudit:
         defect = find_legacy_defect(probe, outcome.features)
         if defect is None:
             return outcome
-        text = f"{defect}; set overwrite (--overwrite) to recompute it"
+        text = to_message(defect, hints=[Hint("set {overwrite} to recompute it", overwrite=True)])
         if not self._has_warned:
             self._has_warned = True
-            log.warning("%s: %s; outcomes.jsonl lists all affected files", escape_unprintable(task.location), text)
+            log.warning(
+                Message(
+                    "{}: {}", escape_unprintable(task.location), text, hints=["outcomes.jsonl lists all affected files"]
+                )
+            )
         return replace(outcome, warnings=(text,))
 
     def needs_audit(self, task: Task, outcome: Outcome) -> bool:

@@ -34,6 +34,7 @@ from ...media.timeline.frame_ranges import UNBOUNDED_TICKS, FrameRange, RangePos
 from ...media.timeline.frame_rates import ConstantRate
 from ...media.timeline.segments import Segment, make_segment
 from ...media.timestamps import FrameTimes
+from ...messages import Message
 from ...models import registry
 from ...models.base import ModelFamily
 from ...outputs.provenance import (
@@ -247,10 +248,10 @@ def _had_other_task(probe: VideoProbe, features: Features) -> bool:
 
 CORRECTIONS = (
     Correction(2, "it did not pad clips as TensorFlow does", _had_reference_padding),
-    Correction(2, "it padded frames with black to fill crop_size", _had_padded_crop),
+    Correction(2, Message("it padded frames with black to fill {crop_size}"), _had_padded_crop),
     Correction(2, "it resized or cropped frames to other sizes than requested", _had_wrong_sizes),
     Correction(2, "it did not normalize the pooled embeddings", _pools_unit_vectors, _lacks_unit_length),
-    Correction(2, "min_change skipped frames with small edits", _compares_pixels, _skipped_changed_frames),
+    Correction(2, Message("{min_change} skipped frames with small edits"), _compares_pixels, _skipped_changed_frames),
     Correction(2, "it ignored the language or task of the checkpoint", _takes_task_from_checkpoint, _had_other_task),
     Correction(PWC_WARP_REVISION, "PWC-Net warped without align_corners", _had_unaligned_warp),
 )

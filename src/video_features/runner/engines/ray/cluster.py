@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ....errors import SettingsError, missing_extra_message, one_line_message
+from ....messages import Hint, Message, Setting
 from ....runtimes.memory_budget import DEFAULT_CPUS_PER_WORKER
 from ....settings import RunSettings
 
@@ -23,7 +24,7 @@ def import_ray() -> Any:
     try:
         import ray
     except ImportError:
-        raise SettingsError(missing_extra_message("engine=ray", "ray")) from None
+        raise SettingsError(missing_extra_message(Setting("engine", "ray"), "ray")) from None
     return ray
 
 
@@ -55,18 +56,31 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
             ray.init(address, **QUIET_INIT_OPTIONS, **options)
     except auth_error as error:
         raise SettingsError(
-            f"address={address or 'auto'}: the token in {_token_location()} is missing, or does not match the Ray "
-            "cluster; run `ray get-auth-token --generate` on the head node, and put the token that it prints there. "
-            "RAY_AUTH_MODE must be the same on all machines"
+            Message(
+                "{address}: the token in {} is missing, or does not match the Ray cluster",
+                _token_location(),
+                address=address or "auto",
+            ),
+            hints=[
+                "run `ray get-auth-token --generate` on the head node, and put the token that it prints there. "
+                "RAY_AUTH_MODE must be the same on all machines"
+            ],
         ) from error
     except (ConnectionError, ValueError, RuntimeError) as error:
         cause = one_line_message(error)
         if address == "local":
-            raise SettingsError(f"address=local: Ray cannot start a cluster here ({cause})") from error
+            raise SettingsError(
+                Message("{address}: Ray cannot start a cluster here ({})", cause, address="local")
+            ) from error
         raise SettingsError(
-            f"address={address}: no Ray cluster can be reached ({cause}); start one with "
-            "`ray start --head`, or use address=local to start one for this run only. If there is a cluster, its token "
-            "and RAY_AUTH_MODE must be the same here"  # Ray before 2.61 does not report a mismatch
+            Message("{address}: no Ray cluster can be reached ({})", cause, address=address),
+            hints=[
+                Hint(
+                    "start one with `ray start --head`, or use {address} to start one for this run only. If there is "
+                    "a cluster, its token and RAY_AUTH_MODE must be the same here",
+                    address="local",
+                )
+            ],  # Ray before 2.61 does not report a mismatch
         ) from error
     finally:
         if threading.current_thread() is threading.main_thread():

@@ -22,6 +22,7 @@ from ...._utils.logs import is_verbose, log_traceback
 from ...._utils.message_queue import MessageQueue
 from ....errors import VideoFeaturesError, escape_unprintable
 from ....inputs.videos import Task
+from ....messages import Message, to_message
 from ...video_processor import WorkerConfig
 from ..base import SHUTDOWN_SECONDS, Observer
 from ..retries import Worker
@@ -167,10 +168,12 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         if not slots and time.monotonic() - self._warned_at > WARN_INTERVAL_SECONDS:
             self._warned_at = time.monotonic()
             log.warning(
-                "no node of the cluster has room for a worker with %g CPUs and %g GPUs (cpus_per_worker, "
-                "gpus_per_worker); waiting for room",
-                self._cpus,
-                self._gpus,
+                Message(
+                    "no node of the cluster has room for a worker with {:g} CPUs and {:g} GPUs "
+                    "({cpus_per_worker}, {gpus_per_worker}); waiting for room",
+                    self._cpus,
+                    self._gpus,
+                )
             )
         wanted = max(1, (self._config.run.workers or slots) - self._num_given_up)
         for _ in range(wanted - len(self._workers)):
@@ -233,11 +236,12 @@ class RayExecutor(WorkerPool[WorkerHandle]):
                 self._handle_bundle(worker, done)
             case self._ray.exceptions.RayTaskError():  # the worker is alive, but its code raised
                 host = worker.name or getattr(reply, "ip", None)  # missing if Ray has wrapped one of our exceptions
-                self._remove(worker, _last_error_line(error) + (f" (on {host})" if host else ""))
+                where = f" (on {host})" if host else ""
+                self._remove(worker, Message("{}{}", _describe_error(error), where))
             case _ if result.is_bundle:
-                self._handle_exit(worker, _last_error_line(error))
+                self._handle_exit(worker, _describe_error(error))
             case _:
-                reason = f"it died while starting ({_last_error_line(error)})"
+                reason = f"it died while starting ({_describe_error(error)})"
                 self._remove(worker, reason, is_permanent=not self._has_any_started)
 
     def _handle_bundle(self, worker: WorkerHandle, done: BundleDone) -> None:
@@ -274,12 +278,15 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         if is_permanent:
             self._num_given_up += 1
         if is_permanent and not self._workers:
-            raise VideoFeaturesError(f"no worker can start on the Ray cluster: {reason}")
+            raise VideoFeaturesError(Message("no worker can start on the Ray cluster: {}", reason))
         next_step = "continuing with the other workers" if is_permanent else "requesting another worker"
-        log.warning("a worker cannot start: %s; %s", reason, next_step)
+        log.warning(Message("a worker cannot start: {}", reason, hints=[next_step]))
 
 
-def _last_error_line(error: BaseException | None) -> str:
-    """Return the last line of a Ray error, which follows its tables and tracebacks."""
-    lines = [line.strip() for line in str(getattr(error, "cause", error)).splitlines() if line.strip()]
+def _describe_error(error: BaseException | None) -> str:
+    """Return our own message in a Ray error, or else its last line, which follows its tables and tracebacks."""
+    cause = getattr(error, "cause", error)
+    if isinstance(cause, VideoFeaturesError):
+        return to_message(cause)
+    lines = [line.strip() for line in str(cause).splitlines() if line.strip()]
     return lines[-1] if lines else type(error).__name__

@@ -13,6 +13,7 @@ from pathlib import Path
 from ...._utils.logs import PACKAGE, route_hub_logs
 from ....errors import OutputError
 from ....inputs.videos import Task
+from ....messages import Hint, Message
 from ....results import Outcome
 from ....runtimes.devices import choose_device
 from ...video_processor import VideoProcessor, WorkerConfig
@@ -79,8 +80,14 @@ class RayWorker:
         root = self._config.run.output_path
         if isinstance(root, Path) and not (root / ".video_features").is_dir():  # which the driver has created
             raise OutputError(
-                f"output_path={root}: does not exist on {socket.gethostname()}; with engine=ray it must be the "
-                "absolute path of a folder that all machines share, or a URL such as s3://bucket/features"
+                Message("{output_path}: does not exist on {}", socket.gethostname(), output_path=root),
+                hints=[
+                    Hint(
+                        "with {engine} it must be the absolute path of a folder that all machines share, or a URL "
+                        "such as s3://bucket/features",
+                        engine="ray",
+                    )
+                ],
             )
         threads = max(1, int(self._cpus))
         self._observer = Observer()
