@@ -109,7 +109,7 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
     [
         (["extract", "resnett", "a.mp4"], "unknown feature 'resnett': did you mean resnet"),
         (["extract", "resnet"], "no videos: give one or more paths"),
-        (["extract", "resnet", "a.mp4", "--model-name", "resnet181"], "unknown resnet model_name 'resnet181': did you"),
+        (["extract", "resnet", "a.mp4", "--model-name", "resnet181"], "unknown resnet --model 'resnet181': did you"),
         (["extract", "clip", "a.mp4", "--model-name", "vit-b/32"], "did you mean ViT-B/32"),
         (["extract", "timm", "a.mp4"], "timm needs a --model"),
         (["extract", "resnet", "a.mp4", "--batch-size", "two"], "--batch-size must be a whole number, got 'two'"),

@@ -216,6 +216,7 @@ def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.Log
     for index in range(2):
         Image.new("RGB", (32, 32)).save(Path(AWKWARD_NAME, f"{index}.png"))
     done, failed = video_features.extract(["clear.png", AWKWARD_NAME], "colour", output="out", isolate=isolate)
+    assert done.status == "done", done.reason
 
     (record,) = (record for record in caplog.records if "transparency" in record.getMessage())
     for warning in (done.warnings[0], get_record_message(record)):

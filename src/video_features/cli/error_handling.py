@@ -32,7 +32,6 @@ from ..messages import to_message
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
-from .option_groups import POSITIONS
 
 log = logging.getLogger(__name__)
 
@@ -168,7 +167,7 @@ def get_command_options(command: click.Command) -> CommandOptions:
     for subcommand in commands:
         for param in subcommand.params:
             options.update(param.opts, param.secondary_opts)
-    return CommandOptions(frozenset(options), frozenset({*POSITIONS, *ALIASES}))
+    return CommandOptions(frozenset(options))
 
 
 def check_not_a_path(word: str) -> None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from .._utils.hints import EXTRACT, render
+from .._utils.hints import EXTRACT, render, running_command
 from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
 from ..results import NOT_APPLICABLE
@@ -33,7 +33,8 @@ def status(folder: str, as_json: bool, verify: bool) -> None:
 
     states = read_status(folder, verify=verify)
     if as_json:
-        click.echo(dump_json([state.as_json() for state in states], indent=2))
+        with running_command(EXTRACT):  # whose failures these are
+            click.echo(dump_json([state.as_json() for state in states], indent=2))
     else:
         latest: dict[tuple[str, str], Status] = {}
         for state in states:  # newest first
@@ -73,7 +74,7 @@ def _print_status(state: Status, latest: Status, *, is_verified: bool) -> None:
     if state.not_applicable:
         click.echo(f"{state.not_applicable:8} {NOT_APPLICABLE}")
     for note in (*state.notes, *(f"damaged: {problem}" for problem in state.damaged)):
-        click.secho(f"  {escape_unprintable(note)}", fg="red")
+        click.secho(f"  {escape_unprintable(render(note))}", fg="red")
     if state.damaged and not is_verified:
         click.echo("  To recompute damaged outputs, rerun the command that wrote them.")
     elif state.damaged:

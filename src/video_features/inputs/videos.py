@@ -29,6 +29,7 @@ from ..media.fingerprint import Fingerprint
 from ..media.identity import Frames, get_stem, read_version
 from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ..media.video_spec import EXPECTED_SOURCE, Video
+from ..messages import Hint, Message, either, to_message
 from ..outputs.file_names import get_colliding_names, is_too_long, shorten_stem
 from ..outputs.formats import find_format
 from ..outputs.provenance import SourceMetadata
@@ -137,7 +138,8 @@ class Task:
     def failed_outcome(self, feature: str, error: BaseException, extractor_name: str = "") -> Outcome:
         reason = failure_reason(error, self.video.shown)
         if self.video.is_part:  # name the segment, not only the file
-            reason = escape_unprintable(self.location) + reason.removeprefix(escape_unprintable(self.video.shown))
+            rest = to_message(reason).without_prefix(escape_unprintable(self.video.shown))
+            reason = Message("{}{}", escape_unprintable(self.location), rest)
         log_traceback(log, f"{self.location}: {extractor_name or feature} failed", error)
         return Outcome(
             self.location,
@@ -342,7 +344,9 @@ def get_output_name(video: Video, identity: Identity, input_root: Location | Non
     folder = None if isinstance(video.source, np.ndarray) else relative_parent(input_root, video.path)
     if folder is None:
         root = display_location(input_root)
-        raise MediaError(f"{video.shown}: not below input_root={root}, as layout=mirror requires")
+        raise MediaError(
+            Message("{}: not below {input_root}, as {layout} requires", video.shown, input_root=root, layout="mirror")
+        )
     return PurePosixPath(folder, name).as_posix()
 
 
@@ -365,7 +369,12 @@ def _is_duplicate(task: Task, other: Video) -> bool:
 def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
     note = " (the URLs differ in their query or credentials)" if first.location == task.location else ""
     error = OutputError(
-        f"{clash} of {first.location}, which comes first{note}; give each video an id (a CSV with the columns path "
-        "and id), or give their folder with recursive (--recursive)"
+        f"{clash} of {first.location}, which comes first{note}",
+        hints=[
+            either(
+                "give each video an id (a CSV with the columns path and id)",
+                Hint("give their folder with {recursive}", recursive=True),
+            )
+        ],
     )
     return Task(task.video, task.index, "", error=error)

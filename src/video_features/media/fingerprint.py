@@ -126,7 +126,7 @@ class Fingerprint:
             cause = describe_stat_error(path, error)
             raise MediaError(f"{location}: became inaccessible while it was being read ({cause})") from error
         if not is_same:
-            raise MediaError(f"{location}: changed while it was being read; run the command again")
+            raise MediaError(f"{location}: changed while it was being read", hints=["run the command again"])
 
     def is_same_file(self, path: Path, version: FileVersion) -> bool:
         """Also notice a swap with a file of the same size and time. A new inode number alone does not prove one."""

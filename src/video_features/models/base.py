@@ -27,6 +27,7 @@ from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.fast_mode import FastChoices, select_replaceable
 from ..media.timeline.frame_rates import as_fraction
+from ..messages import Message, Setting
 from ..runtimes.base import Array
 from ..settings import (
     AudioSettings,
@@ -158,7 +159,7 @@ class ModelFamily(ABC):
     def check_model_name(cls, model_name: str) -> None:
         """Raise `SettingsError`, with the closest names, unless the family has this model."""
         if not cls.accepts_unlisted_models and model_name not in cls.list_models():
-            kind = f"{cls.name} {get_model_setting(cls.Settings) or 'model'}"
+            kind = Message("{} {}", cls.name, Setting(get_model_setting(cls.Settings) or "model"))
             see = f"video-features models {cls.name}"
             raise SettingsError(unknown_name_message(kind, model_name, cls.list_models(), see=see))
 

@@ -59,7 +59,7 @@ class OutputPaths:
                 other = display_location(storage.location(sidecar))
                 raise OutputError(
                     f"one of its outputs would have the same name as one of the outputs of {other}: give the video an "
-                    "id (a CSV with the columns path and id), or use a separate output_path"
+                    "id (a CSV with the columns path and id), or use a separate output folder"
                 )
 
     def check_length(self, format: Format | DatasetFormat, extras: ExtraFiles, limits: NameLimits) -> None:
@@ -70,8 +70,8 @@ class OutputPaths:
         for noun, length, limit in (("names", name_length, limits.name), ("paths", path_length, limits.path)):
             if length > limit:
                 raise LongNameError(
-                    f"the {noun} of the outputs would be up to {length} bytes long, and the file system allows "
-                    f"{limit}; give the video a short id (a CSV with the columns path and id)"
+                    f"the {noun} of the outputs would be up to {length} bytes long, and the file system allows {limit}",
+                    hints=["give the video a short id (a CSV with the columns path and id)"],
                 )
 
     def array(self, key: str, format: Format | DatasetFormat) -> str:

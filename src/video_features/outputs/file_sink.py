@@ -17,6 +17,7 @@ import numpy as np
 from ..errors import DamagedError, OutputError, format_exception, is_access_error
 from ..media import Frame
 from ..media.fingerprint import may_be_same_content
+from ..messages import Hint, either
 from ..results import Features, LazyArrays, LazyFeatures
 from ..results.predictions import dump_predictions
 from ..storage import Storage, open_storage
@@ -238,7 +239,8 @@ class FileSink:
             if _is_foreign_json(content) and not self._overwrite:
                 raise OutputError(
                     f"{display_location(self.storage.location(paths.sidecar))} has the name of a sidecar file, but "
-                    "other content; move it, or set overwrite (--overwrite) to replace it"
+                    "other content",
+                    hints=[either("move it", Hint("set {overwrite} to replace it", overwrite=True))],
                 )
             metadata = OutputMetadata.from_json(content)
             return metadata if metadata.shapes else None

@@ -176,7 +176,7 @@ class RunLog:
         if not stats:
             raise OutputError(
                 f"{display_location(self._storage.root)}: no run of video-features has written here; give the "
-                "output folder of `extract` (-o, by default `output`)"
+                "output folder of `extract -o`, by default `output`"
             )
         create_video = cache(Video)  # each rerun on a growing folder lists the same videos again
 

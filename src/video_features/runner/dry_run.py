@@ -304,7 +304,7 @@ def _plan_source(
         except MediaError as error:
             plan.reasons[name] = failure_reason(error, location)
     if len(plan.not_applicable) == len(extractors):  # the file is of no use to this run
-        reasons = {
+        reasons: dict[str, str] = {
             feature: to_message(reason, hints=[NotApplicableError.HINT])
             for feature, reason in plan.not_applicable.items()
         }

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
-from .._utils.hints import fit_hints
+from .._utils.hints import can_follow
 from .._utils.signals import raise_on_interrupt
 from ..errors import (
     MediaError,
@@ -38,6 +38,7 @@ from ..inputs.videos import (
 from ..media import identify
 from ..media.image_folders import VIDEO_SUFFIXES
 from ..media.video_spec import Video
+from ..messages import Hint, Message, Setting, to_message
 from ..models.loading import (
     check_segment_tables,
     get_label_files,
@@ -119,7 +120,7 @@ class Job:
         self._recipe = get_recipe_to_write(request, extractors) if self._run.writes_files else None
         self._new_folders = _list_missing_folders(self._run.output_path)
         if self._run.writes_files and self._run.output_path is not None:
-            warn_if_named_like_a_file(self._run.output_path, "; --format sets their file type")
+            warn_if_named_like_a_file(self._run.output_path, hints=[Hint("{on_extraction} sets their file type")])
         try:
             self._prepare(extractors, devices)
         except BaseException:
@@ -263,12 +264,12 @@ class Job:
 
     def suggest_fast(self) -> None:
         """Log a hint if `fast` would speed up this run, and the running command has that option."""
-        hint = "%s runs faster here with fast (--fast), with practically the same results"
-        if fit_hints(hint) != hint:
+        hint = Hint("runs faster here with {fast}, with practically the same results", fast=True)
+        if not can_follow(hint):
             return
         for extractor in self._decider.extractors:
             if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self._devices)):
-                log.info(hint, extractor.name)
+                log.info(Message("{} {}", extractor.name, hint))
                 return
 
     def convert_in_background(self, extracted: Mapping[str, Outcome]) -> None:
@@ -349,17 +350,23 @@ class Job:
     def _check_can_retry(self) -> None:
         path = self._run.output_path
         if self._run.retry_failed and path is not None and not RunLog(path).exists():
-            raise SettingsError(f"retry_failed: no outcomes are recorded in {path}; check the output_path")
+            raise SettingsError(
+                Message("{retry_failed}: no outcomes are recorded in {}", path), hints=[Hint("check the {output_path}")]
+            )
 
     def _check_needs_no_files(self) -> None:
         if any(extractor.extras.preview for extractor in self._decider.extractors):
             raise SettingsError(
-                "preview writes a video next to the features, so it needs an output_path (-o) and a format with files "
-                "per video, such as numpy"
+                Message(
+                    "{preview} writes a video next to the features, so it needs an {output_path} and a format with "
+                    "files per video, such as numpy"
+                )
             )
         for name in ("retry_failed", "prune"):
             if getattr(self._run, name):
-                raise SettingsError(f"{name} needs the output_path (-o) of the previous run, and any format but print")
+                raise SettingsError(
+                    Message("{} needs the {output_path} of the previous run, and any format but print", Setting(name))
+                )
 
 
 def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
@@ -406,8 +413,8 @@ def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) ->
         first = first_names.setdefault(folder.casefold(), extractor.name)
         if first != extractor.name:
             raise SettingsError(
-                f"{first} and {extractor.name} would both be saved in {folder}: extract one of them in another run, "
-                "with another output_path (-o)"
+                f"{first} and {extractor.name} would both be saved in {folder}",
+                hints=[Hint("extract one of them in another run, with another {output_path}")],
             )
 
 
@@ -438,7 +445,7 @@ def check_inputs_before_download(paths: VideoInputs, extractors: Sequence[Extrac
         try:
             identify(items[0])
         except MediaError as error:
-            raise MediaError(FileSuggester().annotate(str(error), str(items[0]))) from error
+            raise MediaError(FileSuggester().annotate(to_message(error), str(items[0]))) from error
 
 
 def _is_missing_file(item: object) -> bool:
@@ -487,5 +494,5 @@ def _reject_arrays(videos: Iterable[Video]) -> Iterator[Video]:
     """Pass the videos through, raising SettingsError for an in-memory array, which other machines cannot read."""
     for video in videos:
         if isinstance(video.source, np.ndarray):
-            raise SettingsError(f"{video.path}: engine=ray takes paths and URLs, not arrays")
+            raise SettingsError(Message("{}: {engine} takes paths and URLs, not arrays", video.path, engine="ray"))
         yield video

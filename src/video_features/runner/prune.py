@@ -103,7 +103,7 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
             if storage.has_fast_size:
                 kept = [path for path in paths if storage.size(path) is not None]
                 if kept:
-                    raise WriteError(f"{storage.location(kept[0])}: cannot be removed; check its permissions")
+                    raise WriteError(f"{storage.location(kept[0])}: cannot be removed", hints=["check its permissions"])
 
 
 def _remove_from_dataset(

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .._compat.decorators import legacy_fields, legacy_keywords
+from .._utils.hints import render
 from ..errors import (
     LongNameError,
     MediaError,
@@ -25,6 +26,7 @@ from ..errors import (
     pluralize,
 )
 from ..inputs.videos import Task
+from ..messages import Message
 from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
@@ -95,7 +97,9 @@ class Status:
     def as_json(self) -> dict[str, Any]:
         """Return the status as a JSON-serializable dict, with `conflicting` also under its legacy key."""
         began = None if self.began is None else self.began.isoformat()
-        return {**vars(self), "began": began, "otherwise": self.conflicting}
+        failed = Counter({render(reason): count for reason, count in self.failed.items()})
+        conflicting = Counter({render(reason): count for reason, count in self.conflicting.items()})
+        return {**vars(self), "began": began, "failed": failed, "conflicting": conflicting, "otherwise": conflicting}
 
 
 @legacy_keywords({"output_path": "folder"})
@@ -148,11 +152,15 @@ def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
         try:
             sha256 = verify_weights(path, Weights(path=path))
         except OSError:
-            notes.append(f"weights of {key}: {path} cannot be read, so it may have changed")
+            notes.append(Message("weights of {}: {} cannot be read, so it may have changed", key, path))
         except VideoFeaturesError as error:
-            notes.append(f"weights of {key}: {error}")
+            notes.append(Message("weights of {}: {}", key, error))
         if sha256 != old.sha256:
-            notes.append(f"weights of {key}: {path} has changed: its SHA-256 was {old.sha256} and is now {sha256}")
+            notes.append(
+                Message(
+                    "weights of {}: {} has changed: its SHA-256 was {} and is now {}", key, path, old.sha256, sha256
+                )
+            )
         weights[key] = replace(old, sha256=sha256)
     return replace(logged, weights=weights), notes
 

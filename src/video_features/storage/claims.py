@@ -27,6 +27,7 @@ from pathlib import Path
 
 from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, WriteError
+from ..messages import Message
 from .atomic_write import remove_file, remove_stale_temporaries, short_hash, translate_write_errors
 from .leases import Lease, LeaseHolder, Wait, is_removed, read_lease
 
@@ -172,8 +173,8 @@ class ClaimManager:
 
     def _explain_failed_takeover(self, path: Path, cause: str | None) -> WriteError:
         return WriteError(
-            f"{path}: the claim of a process that has ended cannot be taken over ({cause}); remove {self._folder} "
-            "while no job is running, and run the command again"
+            f"{path}: the claim of a process that has ended cannot be taken over ({cause})",
+            hints=[f"remove {self._folder} while no job is running, and run the command again"],
         )
 
     def _create(self, path: Path, lease: Lease) -> bool:
@@ -207,8 +208,14 @@ class ClaimManager:
             return True
         if holder.lease_seconds != self._lease_seconds:
             raise SettingsError(
-                f"claim_seconds={self._lease_seconds:g} differs from that of another process that shares {self._root} "
-                f"({holder.lease_seconds:g} on {holder}); give all processes the same value"
+                Message(
+                    "{claim_seconds} differs from that of another process that shares {} ({:g} on {})",
+                    self._root,
+                    holder.lease_seconds,
+                    holder,
+                    claim_seconds=self._lease_seconds,
+                ),
+                hints=["give all processes the same value"],
             )
         # A heartbeat with a date in the future expires too, once we have seen it stand still.
         heartbeat_ns, seen_at = self._heartbeats.get(name, (None, 0.0))

@@ -162,11 +162,11 @@ def is_system_file(path: str | PurePath) -> bool:
     return in_system_folder or name.startswith("._") or name.lower() in SYSTEM_FILES
 
 
-def describe_stat_error(path: Path, error: Exception) -> str:
+def describe_stat_error(path: Path, error: Exception, noun: str = "file") -> str:
     if isinstance(error, FileNotFoundError):
         if NOT_UTF8.search(str(path)):
-            return f"no such file: {WRONG_ENCODING_MESSAGE}"
-        return "a broken symlink" if path.is_symlink() else "no such file"
+            return f"no such {noun}: {WRONG_ENCODING_MESSAGE}"
+        return "a broken symlink" if path.is_symlink() else f"no such {noun}"
     return getattr(error, "strerror", None) or one_line_message(error)
 
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Generic, TypeVar
 
 from ..errors import OutputError, SettingsError, WriteError
+from ..messages import Hint, Message
 from . import Storage, open_storage
 from .atomic_write import fsync_path, hash_files, remove_file, translate_write_errors
 from .locations import (
@@ -293,11 +294,11 @@ class GuardedFolder:
             return False
 
 
-def warn_if_named_like_a_file(folder: Location, hint: str = "") -> None:
+def warn_if_named_like_a_file(folder: Location, *, hints: Iterable[Hint] = ()) -> None:
     """Warn about an output folder such as `pairs.csv`, unless it exists already."""
     name = display_location(folder)
     if name.lower().endswith(FILE_SUFFIXES) and not os.path.lexists(folder):
-        log.warning("the output (-o) is a folder, not a file: the outputs go into %s/%s", name, hint)
+        log.warning(Message("{output} is a folder, not a file: the outputs go into {}/", name, hints=hints))
 
 
 def to_absolute_location(path: PathLike) -> Location:
@@ -315,9 +316,9 @@ def _check_folder_is_writable(folder: Path) -> None:
     """Raise WriteError unless a folder is writable, or can be created. Creates nothing."""
     existing = next((path for path in (folder, *folder.parents) if os.path.lexists(path)), folder)
     if not existing.is_dir():
-        raise WriteError(f"{folder}: cannot be written ({existing} is not a folder); choose another path")
+        raise WriteError(f"{folder}: cannot be written ({existing} is not a folder)", hints=["choose another path"])
     if not os.access(existing, os.W_OK | os.X_OK):
-        raise WriteError(f"{folder}: cannot be written (Permission denied); choose another path")
+        raise WriteError(f"{folder}: cannot be written (Permission denied)", hints=["choose another path"])
 
 
 def _exists(location: Location) -> bool:

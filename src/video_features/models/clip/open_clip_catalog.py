@@ -9,6 +9,7 @@ from functools import cache
 from typing import Any, TypedDict
 
 from ...errors import SettingsError, missing_extra_message
+from ...messages import Message
 from ...runtimes.fallbacks import Conversion
 from ...settings import unknown_name_message
 from ...weights import disk_cached
@@ -126,7 +127,9 @@ def _get_pretrained_config(name: str) -> dict[str, Any]:
 
     names = list_open_clip_models()
     if name not in names:
-        raise SettingsError(unknown_name_message("clip model_name", name, names, see="video-features models clip"))
+        raise SettingsError(
+            unknown_name_message(Message("clip {model_name}"), name, names, see="video-features models clip")
+        )
     return open_clip.get_pretrained_cfg(*split_model_name(name))
 
 

@@ -167,7 +167,9 @@ def _inspect_weights(name: str) -> dict[str, Any]:
 
     names = _list_names()
     if name not in names:
-        raise SettingsError(unknown_name_message("timm model_name", name, names, see="video-features models timm"))
+        raise SettingsError(
+            unknown_name_message(Message("timm {model_name}"), name, names, see="video-features models timm")
+        )
     config = timm.get_pretrained_cfg(name, allow_unregistered=False)
     papers = config.paper_ids or ""
     return {

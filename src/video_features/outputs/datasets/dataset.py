@@ -20,6 +20,7 @@ from tokenize import TokenError
 from typing import Any, ClassVar
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception, is_access_error
+from ...messages import Message, to_message
 from ...results import Features
 from ...storage import FileStat, Storage
 from ...storage.locations import Location, display_location
@@ -202,13 +203,13 @@ class ShardedDataset:
             return
         with self.shards.verify_lock:
             if video.file not in self._problems:
-                problems = {}
+                problems: dict[str, str] = {}
                 in_shard = [other for other in self.shards.iter_videos() if other.file == video.file]
                 for other in in_shard or [video]:
                     try:
                         self._verify(other)
                     except DamagedError as error:
-                        problems[other.entry.name] = str(error)
+                        problems[other.entry.name] = to_message(error)
                 self._problems[video.file] = problems
         if problem := self._problems[video.file].get(video.entry.name):
             raise DamagedError(problem)
@@ -428,7 +429,7 @@ def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> Shar
     except (FileNotFoundError, VideoFeaturesError):
         raise
     except NewerIndexError as error:
-        raise OutputError(f"{location}: {error}") from None
+        raise OutputError(Message("{}: {}", location, error)) from None
     except Exception as error:  # each library raises its own types
         if _is_corruption(error):
             raise DamagedError.at(location, f"damaged ({format_exception(error)})") from error

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from ...errors import OutputError, SettingsError
+from ...messages import Hint, Message
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.predictions import dump_predictions
 from ...storage import open_storage
@@ -67,7 +68,10 @@ class DatasetSink:
         except ValueError as error:
             raise SettingsError(f"{self.format.name} cannot hold {provenance.feature}: {error}") from error
         if extras.preview:
-            raise SettingsError("preview needs a format with files per video: use on_extraction=numpy (--format numpy)")
+            raise SettingsError(
+                Message("{preview} needs a format with files per video"),
+                hints=[Hint("use {on_extraction}", on_extraction="numpy")],
+            )
         shards = self.get_dataset(provenance).shards
         shards.refresh()
         first = next(shards.iter_videos(), None)
@@ -77,8 +81,13 @@ class DatasetSink:
         dtype = provenance.settings.get("dtype") or "float32"
         if dtype != first.entry.dtype:
             raise SettingsError(
-                f"dtype={dtype}: the features in {folder} are {first.entry.dtype}, and other tools read its files as "
-                "one table; give another output_path"
+                Message(
+                    "{dtype}: the features in {} are {}, and other tools read its files as one table",
+                    folder,
+                    first.entry.dtype,
+                    dtype=dtype,
+                ),
+                hints=["choose another output folder"],
             )
         if self.format.commit is None:  # without a manifest, shards need not share a schema
             return
@@ -86,12 +95,12 @@ class DatasetSink:
         if saved_shapes != list(shapes):
             raise SettingsError(
                 f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, those in {folder} have "
-                f"{saved_shapes}, and {self.format.name} needs one shape; give another output_path (-o)"
+                f"{saved_shapes}, and {self.format.name} needs one shape; choose another output folder"
             )
         if has_texts not in (None, first.entry.has_texts):
             raise SettingsError(
                 f"the features in {folder} have {'no' if has_texts else 'a'} text column, unlike the new ones, and "
-                f"{self.format.name} needs the same columns; give another output_path (-o)"
+                f"{self.format.name} needs the same columns; choose another output folder"
             )
 
     def get_folder(self, provenance: Provenance) -> str:

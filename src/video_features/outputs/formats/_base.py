@@ -192,7 +192,7 @@ def check_format(on_extraction: str | None) -> None:
     """Raise SettingsError unless `on_extraction` is None, `print` or the name of a format."""
     names = list_format_names()
     if on_extraction is not None and on_extraction not in names:
-        raise SettingsError(unknown_name_message("on_extraction", on_extraction, names))
+        raise SettingsError(unknown_name_message(Setting("on_extraction"), on_extraction, names))
 
 
 def find_format(on_extraction: str) -> Format | DatasetFormat:

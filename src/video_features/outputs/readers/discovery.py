@@ -316,7 +316,7 @@ def is_folder(location: Location) -> bool:
         try:
             location.stat()
         except (OSError, ValueError) as error:
-            cause = describe_stat_error(location, error).replace("file", "file or folder")
+            cause = describe_stat_error(location, error, "file or folder")
             raise OutputError(f"{location}: {cause}") from None
         return location.is_dir()
     parent, name = split_location(location)

@@ -256,7 +256,7 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
         if first is not None and differing:
             first_outputs[model] = None
             paths = " and ".join(display_location(item.files[0]) for item in (first, output))
-            message = "%s have %s features with different settings (%s); use a separate output_path for each run"
+            message = "%s have %s features with different settings (%s); use a separate output folder for each run"
             log.warning(message, paths, output.feature, ", ".join(differing))
         yield LazyFeatures(partial(_load_as, output, to), metadata, reads_predictions=True).with_name(output.name)
 

@@ -8,16 +8,19 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Any
 
-from ..._utils.option_names import preferred_option
 from ...errors import redact_location
 from ...media.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
+from ...messages import Hint, Message, Setting, either, join_messages
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.saved_videos import FileState, get_file_state, get_fingerprint
 from ...storage.file_versions import is_unchanged
 from ...storage.spellings import StoredSpellings, fold_name
 
 MAX_NAMED_SETTINGS = 3
+OVERWRITE_HINT = Hint("set {overwrite} to replace the outputs", overwrite=True)
+# The folder is not named as a setting: it is `output_path` in a config file, but `output` in `convert`.
+CONFLICT_HINTS = either("choose another output folder", OVERWRITE_HINT)
 
 
 class SourceMatch(Enum):
@@ -75,21 +78,26 @@ def describe_source_conflict(
 ) -> str | None:
     """Return an error message, unless the stored output belongs to this video."""
     if match is SourceMatch.OTHER_VIDEO:
-        return (
-            f"the outputs of this name belong to another video, {redact_location(stored.path)}; give its folder with "
-            "recursive (--recursive), choose another output_path (-o), or set overwrite (--overwrite) to replace them"
+        return Message(
+            "the outputs of this name belong to another video, {}",
+            redact_location(stored.path),
+            hints=[either(Hint("give its folder with {recursive}", recursive=True), *CONFLICT_HINTS)],
         )
     if match is SourceMatch.OTHER_SEGMENT:
-        return (
-            f"the outputs of this name belong to another segment: expected {_describe_segment(current.segment)}, found "
-            f"{_describe_segment(stored.segment)}; give each segment an id, or set overwrite (--overwrite) to replace "
-            "the outputs"
+        return Message(
+            "the outputs of this name belong to another segment: expected {}, found {}",
+            _describe_segment(current.segment),
+            _describe_segment(stored.segment),
+            hints=[either("give each segment an id", OVERWRITE_HINT)],
         )
     if match is SourceMatch.CHANGED:
         verb = "may have" if stored.sha256 is None and may_be_same_content(stored, content) else "has"
-        return (
-            f"{verb} changed since it was extracted (then {_describe_file(stored)}, now {_describe_file(current)}); "
-            "set overwrite (--overwrite) to extract the features again"
+        return Message(
+            "{} changed since it was extracted (then {}, now {})",
+            verb,
+            _describe_file(stored),
+            _describe_file(current),
+            hints=[Hint("set {overwrite} to extract the features again", overwrite=True)],
         )
     return None
 
@@ -100,9 +108,14 @@ def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, s
     if source.fps is not None:  # set only for stills: a video file has its own frame rate
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
     if old == new and stored.provenance.is_approximation_of(provenance):
-        return (
-            "was extracted with fast; set fast (--fast) to keep the features, or overwrite (--overwrite) to compute "
-            "them exactly"
+        return Message(
+            "was extracted with {fast}",
+            hints=[
+                either(
+                    Hint("set {fast} to keep the features", fast=True),
+                    Hint("set {overwrite} to compute them exactly", overwrite=True),
+                )
+            ],
         )
     if old == new:
         return None
@@ -111,29 +124,22 @@ def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, s
     if "segments" in changed:
         changed = [key for key in changed if "." not in key]
     changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in changed))
-    text = ", ".join(changes[:MAX_NAMED_SETTINGS])
     if len(changes) > MAX_NAMED_SETTINGS:
-        text += ", …"
-    return (
-        f"was extracted with other settings ({text}); choose another output_path (-o), or set overwrite (--overwrite) "
-        "to replace the features"
-    )
+        changes = [*changes[:MAX_NAMED_SETTINGS], "…"]
+    return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=[CONFLICT_HINTS])
 
 
 def _describe_change(key: str, old: Any, new: Any) -> str:
-    """Name a setting by its option. Values that are saved as digests are left out."""
-    feature, _, setting = key.rpartition(".")
+    """Describe a changed setting. Values that are saved as digests are left out."""
+    setting = key.rpartition(".")[2]
     if setting == "weights" or "weights of " in key:
         return "other weights"
     if setting == "configuration":
         return "another configuration of the model"
-    option = preferred_option(setting)
-    if feature:
-        option = option.replace("--", f"--{feature}.")
     old_text, new_text = _describe_value(old), _describe_value(new)
     if old_text == new_text:
-        return f"{option} had another table"
-    return f"{option} was {old_text} and is {new_text}"
+        return Message("{} had another table", Setting(key))
+    return Message("{} was {} and is {}", Setting(key), old_text, new_text)
 
 
 def _describe_value(value: Any) -> str:

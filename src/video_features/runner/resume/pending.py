@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from ...errors import strip_location
 from ...inputs.videos import Task, iter_tasks
 from ...media.video_spec import Video
 from ...outputs.base import Sink
@@ -40,7 +41,7 @@ def iter_unfinished(index: OutputIndex, groups: Sequence[RunGroup]) -> Iterator[
             if logged is not None and logged.status == "failed":
                 if expected.saved_video is not None and expected.outputs and not expected.saved_video.is_changed:
                     continue  # the run had other settings, and was refused
-                reason = logged.reason.removeprefix(f"{logged.location}: ")
+                reason = strip_location(logged.reason, logged.location)
                 yield UnfinishedOutput(expected.video, group.provenance, failure=reason)
             elif not expected.outputs and (logged is None or logged.status != NOT_APPLICABLE):
                 pending.append(expected)

@@ -39,6 +39,7 @@ from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError,
 from ...extraction import Extractor
 from ...inputs.videos import Task
 from ...media.fingerprint import Content, Fingerprint, may_be_same_content
+from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, Sink, SinkResult
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
@@ -52,7 +53,13 @@ from ...settings import RunSettings
 from ...storage.atomic_write import remove_stale_temporaries
 from ...storage.locations import display_location
 from .bare_arrays import find_array_mismatch, find_unverifiable_setting
-from .conflicts import SourceMatch, compare_sources, describe_settings_conflict, describe_source_conflict
+from .conflicts import (
+    CONFLICT_HINTS,
+    SourceMatch,
+    compare_sources,
+    describe_settings_conflict,
+    describe_source_conflict,
+)
 from .known_videos import KnownVideos
 from .legacy_defects import find_legacy_defect
 from .prune_scope import PruneScope
@@ -61,8 +68,9 @@ from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
 
-SKIPPED_WITHOUT_METADATA = "outputs exist, without metadata; overwrite (--overwrite) extracts them again"
-KEPT_HINT = "they are kept: choose another output_path (-o), or set overwrite (--overwrite) to replace them"
+SKIPPED_WITHOUT_METADATA = Message(
+    "outputs exist, without metadata", hints=[Hint("{overwrite} extracts them again", overwrite=True)]
+)
 NO_EXTRAS = ExtraFiles()
 
 
@@ -97,7 +105,7 @@ class Action:
 
     @classmethod
     def conflict(cls, error: Exception, **details: Any) -> Action:
-        return cls(Verb.CONFLICT, str(error), error=error, **details)
+        return cls(Verb.CONFLICT, to_message(error), error=error, **details)
 
     @property
     def writes(self) -> bool:
@@ -328,7 +336,7 @@ def decide_by_name(
                 if conflict and not overwrite:
                     return Action.conflict(OutputError(conflict), match=match)
                 if conflict:
-                    extract = replace(extract, reason=f"overwriting: {conflict.partition('; ')[0]}")
+                    extract = replace(extract, reason=Message("overwriting: {}", to_message(conflict).cause))
                 elif finished := stored.open():
                     return _decide_on_finished(finished, match, saved, defect_probe)
         except DamagedError as error:
@@ -365,10 +373,9 @@ def _decide_on_finished(
 def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Action:
     """Decide on arrays without metadata, which an interrupted run or the reference tool has written."""
     files = tuple(arrays.output.files)
-    message = (
-        f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}; {KEPT_HINT}"
-    )
-    error: VideoFeaturesError = OutputError(message)
+    cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
+    hints: list[AnyHint] = ["they are kept", CONFLICT_HINTS]
+    error: VideoFeaturesError = OutputError(cause, hints=hints)
     mismatch = None
     if probe is not None:
         try:
@@ -377,13 +384,13 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Acti
         except VideoFeaturesError as read_error:  # of the arrays or of the video
             if is_access_error(read_error):
                 return Action.conflict(read_error, lacks_metadata=True)
-            error = OutputError(f"{read_error}; {KEPT_HINT}") if isinstance(read_error, OutputError) else read_error
+            error = OutputError(read_error, hints=hints) if isinstance(read_error, OutputError) else read_error
         else:
             if not arrays.is_native:  # the reference tool's
                 mismatch = mismatch or find_unverifiable_setting(probe.extractor)
                 if not mismatch:
                     return Action(Verb.SKIP, SKIPPED_WITHOUT_METADATA, SinkResult(features, files), lacks_metadata=True)
-            error = OutputError(f"{message} ({mismatch})")
+            error = OutputError(Message("{} ({})", cause, mismatch), hints=hints)
     if arrays.is_native and mismatch is None:
         return Action(Verb.EXTRACT, "its outputs were not finished")
     return Action.conflict(error, lacks_metadata=True)
