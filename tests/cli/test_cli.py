@@ -117,7 +117,7 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnet", "a.mp4", "--extraction-fps", "1", "--extraction-total", "2"], "mutually exclusive"),
         (
             ["extract", "resnet", "a.mp4", "--on-extraction", "save"],
-            "unknown on_extraction (--format) 'save': available: print, hdf5, ",
+            "unknown --format 'save': available: print, hdf5, ",
         ),
         (["extract", "resnet", "a.mp4", "--device", "cuda:99"], "device 'cuda:99' is not available on this machine"),
         (["extract", "resnet", "a.mp4", "--device", "cpu,cpu"], "device takes one device; for several, use --devices"),

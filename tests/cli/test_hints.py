@@ -211,7 +211,7 @@ def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:
 @pytest.mark.usefixtures("workspace")
 @pytest.mark.parametrize("isolate", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.LogCaptureFixture) -> None:
-    Image.new("RGBA", (32, 32)).save("clear.png")
+    Image.new("RGBA", (32, 32), (255, 0, 0, 128)).save("clear.png")
     Path(AWKWARD_NAME).mkdir()
     for index in range(2):
         Image.new("RGB", (32, 32)).save(Path(AWKWARD_NAME, f"{index}.png"))

@@ -72,7 +72,7 @@ def test_audio_segments_and_their_metadata(format: str, tmp_path: Path) -> None:
     assert saved.values["loudness"].ravel().tolist() == [0, 0, 0.25, 0.5, 0.5]
     assert saved.start_seconds.tolist() == [0, 0.1, 0.25, 0.4, 0.5] and saved.record["source"]["segments"] == parts
     (again,) = extract(audio, "loudness", segments=table(tmp_path, parts[:2], "a"), **run)
-    assert "--segments had another table" in again.reason
+    assert "segments had another table" in again.reason
 
 
 def test_missing_segments_are_reported(tmp_path: Path) -> None:

@@ -278,7 +278,7 @@ def test_mirror_keeps_the_folders_below_input_root(videos: list[Path], tmp_path:
     mirrored = run(tmp_path, layout="mirror", input_root=root)
     assert names(list(iter_tasks(collect_videos(videos), mirrored))) == ["one/a", "two/a", "two/b"]
     (elsewhere,) = iter_tasks(collect_videos(videos[0]), run(tmp_path, layout="mirror", input_root=root / "two"))
-    assert re.search(r"a\.mp4: not below input_root=.*two, as layout=mirror requires", str(elsewhere.error))
+    assert re.search(r'a\.mp4: not below input_root=.*two", as layout="mirror" requires', str(elsewhere.error))
 
 
 @pytest.mark.parametrize(

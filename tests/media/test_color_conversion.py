@@ -108,7 +108,7 @@ def test_colours_setting_is_saved_only_when_not_default(tmp_path: Path, installe
     assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
     assert [done.status for done in extract(path, "colour", colours="bt601", **settings)] == ["skipped"]
     (other,) = extract(path, "colour", colours="tagged", **settings)
-    assert other.status == "failed" and "--colors was not set and is tagged" in other.reason
+    assert other.status == "failed" and "colours was not set and is tagged" in other.reason
     with pytest.raises(SettingsError, match="colours"):
         load("colour", colours="bt709")
 

@@ -221,7 +221,7 @@ def test_outputs_with_other_filters_conflict(tmp_path: Path, installed_families:
     assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
     assert [done.status for done in extract(path, "colour", square_pixels=False, **settings)] == ["skipped"]
     (other,) = extract(path, "colour", square_pixels=True, **settings)
-    assert other.status == "failed" and "--square-pixels was not set and is True" in other.reason
+    assert other.status == "failed" and "square_pixels was not set and is True" in other.reason
 
 
 def test_array_cannot_be_deinterlaced() -> None:

@@ -231,7 +231,7 @@ def test_outputs_of_another_stream_conflict(tmp_path: Path, installed_families: 
     settings: dict[str, Any] = {"output_path": tmp_path / "out", "device": "cpu"}
     assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
     (other,) = extract(path, "colour", video_stream="1", **settings)
-    assert other.status == "failed" and "--video-stream was not set and is 1" in other.reason
+    assert other.status == "failed" and "video_stream was not set and is 1" in other.reason
 
 
 def test_array_has_no_streams(tmp_path: Path) -> None:

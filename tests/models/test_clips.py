@@ -92,7 +92,7 @@ def test_padded_frame_counts_are_saved_and_reloaded(tmp_path: Path, small_r21d: 
     (again,) = extract(video, "r21d", tail="pad", **settings)
     assert again.status == "done" and saved.exists()
     (refused,) = extract(video, "r21d", **settings)
-    assert "--tail was pad and is drop" in refused.reason
+    assert "tail was pad and is drop" in refused.reason
     (replaced,) = extract(video, "r21d", overwrite=True, **settings)
     assert replaced.status == "done" and not saved.exists()
 

@@ -142,9 +142,9 @@ def test_per_shot_gives_one_embedding_per_shot(format: str, film: Path, tmp_path
         assert np.ravel(LaneBuilder(features).build(9)[-1].layers) * saved.fps == pytest.approx([0, 20, 20, 49])
     assert {outcome.status for outcome in extract(film, "colour", **run)} == {"skipped"}
     _, other = extract(film, "shots,colour", threshold=0.4, **run)
-    assert "--shots.threshold was 0.5 and is 0.4" in other.reason
+    assert "shots.threshold was 0.5 and is 0.4" in other.reason
     shots, _ = extract(film, "colour", video_stream="0", **run)
-    assert "--video-stream was not set and is 0" in shots.reason
+    assert "video_stream was not set and is 0" in shots.reason
     (planned,) = plan(film, "colour", per="shot")
     assert planned.is_estimate and planned.shapes == {"shots": {"shots": (1, 2)}, "colour": {"colour": (1, 5)}}
     assert next(plan(film, "colour", **run)).shapes == {"shots": {"shots": (2, 2)}, "colour": {"colour": (2, 5)}}

@@ -40,7 +40,7 @@ def test_matching_arrays_count_as_done(video: Path, tmp_path: Path) -> None:
     )
     for _ in range(2):
         outcome = run(video, tmp_path / "out")
-        assert outcome.status == "skipped" and "--overwrite" in outcome.reason
+        assert outcome.status == "skipped" and "overwrite=True" in outcome.reason
         assert outcome.features is not None and np.array_equal(outcome.features.values["colour"], embeddings)
         assert {path: path.read_bytes() for path in files} == files
         (state,) = status(tmp_path / "out")
@@ -61,7 +61,7 @@ def test_another_rate_is_replaced_only_with_overwrite(
     files = save_reference_arrays(tmp_path / "out" / "colour", **arrays)
     refused = run(video, tmp_path / "out", extraction_fps=1)
     assert refused.status == "failed" and refused.error == "OutputError"
-    assert difference in refused.reason and "--overwrite" in refused.reason and "v_colour.npy" in refused.reason
+    assert difference in refused.reason and "overwrite=True" in refused.reason and "v_colour.npy" in refused.reason
     assert {path: path.read_bytes() for path in (tmp_path / "out" / "colour").iterdir()} == files
     assert run(video, tmp_path / "out", extraction_fps=1, overwrite=True).status == "done"
     assert len(np.load(tmp_path / "out" / "colour" / "v_colour.npy")) == 1
@@ -71,7 +71,7 @@ def test_unverifiable_settings_conflict(video: Path, tmp_path: Path) -> None:
     save_reference_arrays(tmp_path / "out" / "colour", v_colour=np.zeros((25, 5)), v_fps=25.0)
     refused = run(video, tmp_path / "out", dtype="float16")
     assert refused.status == "failed"
-    assert "it is unknown whether they were extracted with dtype=float16" in refused.reason
+    assert 'it is unknown whether they were extracted with dtype="float16"' in refused.reason
 
 
 def test_leftovers_of_an_interruption_are_recomputed(video: Path, tmp_path: Path) -> None:

@@ -265,7 +265,7 @@ def test_video_is_loaded_from_a_shard_by_name(tmp_path: Path) -> None:
 
 
 def test_unsupported_feature_is_refused_before_extraction(tmp_path: Path) -> None:
-    with pytest.raises(SettingsError, match=r"parquet cannot hold raft: outputs of varying size.*--format webdataset"):
+    with pytest.raises(SettingsError, match=r"parquet cannot hold raft: outputs of varying size.*hdf5 or webdataset"):
         extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_parquet", device="cpu")
     with pytest.raises(SettingsError, match="preview needs a format with files per video"):
         extract("a.mp4", "raft", output_path=tmp_path, on_extraction="save_hdf5", preview=True, device="cpu")

@@ -323,7 +323,7 @@ def test_damaged_outputs_of_the_reference_tool_are_recomputed(format: str, tmp_p
 def test_intact_pickle_of_something_else_is_kept(tmp_path: Path) -> None:
     (tmp_path / "colour").mkdir()
     (path := tmp_path / "colour" / "v0_colour.pkl").write_bytes(content := pickle.dumps({"features": [1.0]}))
-    assert "--overwrite" in extracted(videos(1), tmp_path, "pickle", verify=True)["v0"]
+    assert "overwrite=True" in extracted(videos(1), tmp_path, "pickle", verify=True)["v0"]
     assert path.read_bytes() == content
     assert extracted(videos(1), tmp_path, "pickle", overwrite=True) == {"v0": "done"}
 

@@ -126,7 +126,7 @@ def test_one_folder_has_one_dtype(tmp_path: Path) -> None:
     extracted(videos(2), tmp_path, "parquet")
     for overwrite in (False, True):
         with pytest.raises(
-            SettingsError, match=r"dtype=int8: the features in .*colour are float32.*another output_path"
+            SettingsError, match=r'dtype="int8": the features in .*colour are float32.*another output folder'
         ):
             extracted(videos(2), tmp_path, "parquet", dtype="int8", overwrite=overwrite)
 

@@ -98,7 +98,7 @@ def test_extract_rejects_invalid_settings_eagerly() -> None:
         extract("a.mp4", "clip", modle_name="RN50")
     with pytest.raises(SettingsError, match="unknown feature 'clp': did you mean clip"):
         extract("a.mp4", "clp")
-    with pytest.raises(SettingsError, match=r"on_extraction=save_numpy needs an output_path"):
+    with pytest.raises(SettingsError, match=r'on_extraction="save_numpy" needs an output_path'):
         extract("a.mp4", "timm", on_extraction="save_numpy", **LITE0)
 
 

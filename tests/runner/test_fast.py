@@ -97,7 +97,7 @@ def test_exact_run_does_not_take_approximate_outputs(vit, videos, tmp_path):
     run(videos[:1], vit, folder, has_bf16=True, fast=True)
     run(videos[:2], vit, folder, has_bf16=False, fast=True)
     refused, kept = run(videos[:2], vit, folder, has_bf16=True)
-    assert refused.status == "failed" and "set fast (--fast) to keep" in refused.reason and kept.status == "skipped"
+    assert refused.status == "failed" and "set fast=True to keep" in refused.reason and kept.status == "skipped"
     assert status(folder)[0].done == 1
     replaced = run(videos[:2], vit, folder, has_bf16=True, overwrite=True)
     assert [outcome.status for outcome in replaced] == ["done", "skipped"]
@@ -114,4 +114,4 @@ def test_long_run_suggests_fast_once(has_bf16, options, seconds, hints, vit, vid
     with simulated_bf16_cpu() if has_bf16 else nullcontext():
         result = CliRunner().invoke(cli, list(map(str, arguments)))
     assert result.exit_code == 0, result.output
-    assert caplog.text.count("runs faster here with fast (--fast)") == hints
+    assert caplog.text.count("runs faster here with fast=True") == hints

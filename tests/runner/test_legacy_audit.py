@@ -66,7 +66,7 @@ def test_defective_legacy_outputs_are_kept_and_reported_once(folder: Path, caplo
     logged = {Path(line["location"]).name: line for line in map(json.loads, (root / "outcomes.jsonl").open())}
     for name, reason in DEFECTS.items():
         (text,) = first[name][1]
-        assert f"read this file incorrectly ({reason}" in text and "--overwrite" in text
+        assert f"read this file incorrectly ({reason}" in text and "overwrite=True" in text
         assert logged[name]["warnings"] == [text]
         assert caplog.text.count(f"{name}: {text}") == 1
 

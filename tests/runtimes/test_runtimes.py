@@ -475,7 +475,7 @@ def test_precision_changes_the_numbers_a_little_and_is_recorded(runtime: str, pr
     for then, now in (("fp32", precision), (precision, "fp32")):
         settings = {**LITE0, "precision": now, "output_path": tmp_path / then, "device": "cpu"}
         (outcome,) = extract(video, "timm", **settings)
-        assert outcome.status == "failed" and f"(--precision was {then} and is {now}" in outcome.reason
+        assert outcome.status == "failed" and f"(precision was {then} and is {now}" in outcome.reason
         (outcome,) = extract(video, "timm", **{**settings, "precision": then})
         assert outcome.status == "skipped"
 

@@ -152,15 +152,11 @@ def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
         try:
             sha256 = verify_weights(path, Weights(path=path))
         except OSError:
-            notes.append(Message("weights of {}: {} cannot be read, so it may have changed", key, path))
+            notes.append(f"weights of {key}: {path} cannot be read, so it may have changed")
         except VideoFeaturesError as error:
             notes.append(Message("weights of {}: {}", key, error))
         if sha256 != old.sha256:
-            notes.append(
-                Message(
-                    "weights of {}: {} has changed: its SHA-256 was {} and is now {}", key, path, old.sha256, sha256
-                )
-            )
+            notes.append(f"weights of {key}: {path} has changed: its SHA-256 was {old.sha256} and is now {sha256}")
         weights[key] = replace(old, sha256=sha256)
     return replace(logged, weights=weights), notes
 

@@ -68,7 +68,7 @@ def test_other_subtitles_are_kept_unless_overwritten(tmp_path: Path) -> None:
     file = transcribe(tmp_path, SPOKEN).with_suffix(".srt")
     file.write_text("corrected by hand")
     (outcome,) = convert(tmp_path / "index", "srt", tmp_path)
-    assert outcome.status == "failed" and "--overwrite" in outcome.reason and file.read_text() == "corrected by hand"
+    assert outcome.status == "failed" and "overwrite=True" in outcome.reason and file.read_text() == "corrected by hand"
     for overwrite in (True, False):
         assert [item.status for item in convert(tmp_path / "index", "srt", tmp_path, overwrite=overwrite)] == ["done"]
     assert file.read_bytes() == SRT.encode()
@@ -103,7 +103,7 @@ def test_damaged_transcript_fails_alone(tmp_path: Path) -> None:
 
 def test_impossible_exports_are_refused(tmp_path: Path) -> None:
     video = transcribe(tmp_path, SPOKEN, into="runs/first")
-    with pytest.raises(SettingsError, match="--per sentence"):
+    with pytest.raises(SettingsError, match=r"per=.sentence"):
         convert(tmp_path / "runs", "edl", tmp_path)
     with pytest.raises(SettingsError, match="hdf5 cannot hold"):
         convert(tmp_path / "runs", "hdf5", tmp_path, per="word")

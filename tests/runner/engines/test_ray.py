@@ -242,7 +242,7 @@ def test_worker_rejects_an_unshared_output_folder(tmp_path: Path, monkeypatch: p
     monkeypatch.chdir(tmp_path)  # restores the working directory, which the worker changes
     run = RunSettings(engine="ray", output_path=tmp_path / "out")
     with pytest.raises(
-        OutputError, match=r'out: does not exist on \S+; with engine="ray" it must be the absolute path of'
+        OutputError, match=r'out": does not exist on \S+; with engine="ray" it must be the absolute path of'
     ):
         RayWorker(WorkerConfig({}, run), 1, str(tmp_path)).ready()
     assert not (tmp_path / "out").exists(), "the worker must not create the folder"
@@ -364,7 +364,9 @@ def test_documented_cluster_requires_its_token(videos: list[Path], documented: d
     assert status == 0, line
     status, line = run_command(videos[1], RAY_AUTH_TOKEN="no")
     assert status == 2, "the run must not start another cluster"
-    assert "address=auto: the token in RAY_AUTH_TOKEN is missing, or does not match the Ray cluster; run `ray " in line
+    assert (
+        "--address auto: the token in RAY_AUTH_TOKEN is missing, or does not match the Ray cluster; run `ray " in line
+    )
 
 
 def test_a_cluster_that_does_not_answer_is_not_replaced_silently(caplog: pytest.LogCaptureFixture) -> None:
