@@ -67,7 +67,6 @@ def classify() -> None:
     run("head -5 labels.csv")
     run("video-features extract resnet18.a1_in1k *.mp4 --fps 4 -o features --quiet")
     run("video-features classify features --labels labels.csv -o predicted.csv --figure confusion.png")
-    run("cat predicted.csv")
     run("video-features extract clip *.mp4 --fps 4 -o features --quiet")
     run("video-features classify features --labels labels.csv")
     shutil.copy("confusion.png", IMAGES)
@@ -99,7 +98,9 @@ def duplicates() -> None:
     run("video-features extract clip generated/ --fps 2 -o candidates --quiet")
     run("video-features duplicates candidates --against copies --threshold 0.95")
     with serving(Path("copies")) as address:
-        save_screenshot("duplicates.png", f"{address}#/duplicates", seconds=1, height=620)
+        save_screenshot(
+            "duplicates.png", f"{address}#/duplicates", seconds=0.7, height=1400, element="section:has(video)"
+        )
 
 
 def speech() -> None:

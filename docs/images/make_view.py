@@ -43,8 +43,10 @@ def main() -> None:
             thread.join()
 
 
-def save_screenshot(name: str, address: str, *, seconds: float = SECONDS, height: int = HEIGHT) -> None:
-    """Save a screenshot of a page of the viewer."""
+def save_screenshot(
+    name: str, address: str, *, seconds: float = SECONDS, height: int = HEIGHT, element: str | None = None
+) -> None:
+    """Save a screenshot of a page of the viewer, or of the first element that matches a CSS selector."""
     path = Path(__file__).with_name(name)
     is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
     with sync_playwright() as playwright:
@@ -59,7 +61,10 @@ def save_screenshot(name: str, address: str, *, seconds: float = SECONDS, height
             "(all, at) => all.map(video => { video.pause(); video.currentTime = at })", seconds
         )
         page.wait_for_timeout(1000)
-        page.screenshot(path=path, clip={"x": 0, "y": HEADER, "width": WIDTH, "height": height - HEADER})
+        if element is not None:
+            page.locator(element).first.screenshot(path=path)
+        else:
+            page.screenshot(path=path, clip={"x": 0, "y": HEADER, "width": WIDTH, "height": height - HEADER})
         browser.close()
     with Image.open(path) as image:
         image = in_256_colors(image.convert("RGB"))
