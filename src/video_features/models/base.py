@@ -28,6 +28,7 @@ from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stre
 from ..extraction.fast_mode import FastChoices, select_replaceable
 from ..extraction.layers.selection import ModelStructure
 from ..media.timeline.frame_rates import as_fraction
+from ..messages import Message, Setting
 from ..runtimes.base import Array
 from ..settings import (
     AudioSettings,
@@ -161,7 +162,7 @@ class ModelFamily(ABC):
     def check_model_name(cls, model_name: str) -> None:
         """Raise `SettingsError`, with the closest names, unless the family has this model."""
         if not cls.accepts_unlisted_models and model_name not in cls.list_models():
-            kind = f"{cls.name} {get_model_setting(cls.Settings) or 'model'}"
+            kind = Message("{} {}", cls.name, Setting(get_model_setting(cls.Settings) or "model"))
             see = f"video-features models {cls.name}"
             raise SettingsError(unknown_name_message(kind, model_name, cls.list_models(), see=see))
 
