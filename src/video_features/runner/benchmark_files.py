@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import filecmp
+import importlib.util
 import json
 import logging
 import zipfile
@@ -17,7 +18,7 @@ from typing import IO, Any
 import numpy as np
 import numpy.typing as npt
 
-from ..errors import DamagedError, OutputError, SettingsError, WriteError
+from ..errors import DamagedError, OutputError, SettingsError, WriteError, missing_extra_message
 from ..extraction import Extractor
 from ..messages import Hint, Message
 from ..models.registry import names
@@ -42,6 +43,7 @@ log = logging.getLogger(__name__)
 Array = npt.NDArray[Any]
 # {relative path of the first crop's file: [digest of its inputs, size of each crop's file, ...]}
 BenchmarkIndex = dict[str, list[str | int | None]]
+STEP_TOLERANCE_SECONDS = 0.002  # some containers round timestamps to milliseconds
 
 
 def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Recipe | None:
@@ -58,6 +60,8 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
                 f"recipe {run.recipe}: its files need {request.get_feature(name)} under that name, with one model; "
                 "extract other models in another run"
             )
+    if any(file.is_shared for file in recipe.files) and importlib.util.find_spec("h5py") is None:
+        raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets"))
     crops = {}  # by feature and stream
     for extractor in extractors:
         crops[extractor.feature] = {stream.key: stream.crops for stream in extractor.list_outputs()}
@@ -83,16 +87,8 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
     Args:
         provenances: The run's features. Outputs with other settings are ignored.
     """
-    videos: defaultdict[str, dict[str, SavedOutput]] = defaultdict(dict)
-    for provenance in provenances:
-        for output in _find_outputs(root, provenance):
-            videos[output.name][output.feature] = output
-    files = []
-    for video, outputs in videos.items():
-        for file in recipe.files:
-            if file.features <= outputs.keys():
-                inputs = {name: outputs[name] for name in sorted(file.features)}
-                files.append(_VideoFile(file, root / recipe.name, video, inputs))
+    provenances = list(provenances)
+    files = _list_files(recipe, root, provenances)
     index = _get_index_path(recipe, root)
     written = _read_index(recipe, root)
     outdated = [file for file in files if run.verify or not file.is_complete(written)]
@@ -100,6 +96,8 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
         return 0
     with hold_claim(root, index, run.claim_seconds):
         written = _read_index(recipe, root)  # another process may have written the same files
+        if any(file.is_shared for file in recipe.files):  # and added videos to them, which must stay
+            outdated = _list_files(recipe, root, provenances)
         try:
             pending = (file for file in outdated if run.verify or not file.is_complete(written))
             return sum(file.update(written, overwrite=run.overwrite) for file in pending)
@@ -112,9 +110,33 @@ def remove_benchmark_files(recipe: Recipe, root: Path, videos: Iterable[str], ru
     index = _get_index_path(recipe, root)
     with hold_claim(root, index, run.claim_seconds):
         written = _read_index(recipe, root)
-        for video, file in product(videos, recipe.files):
-            _VideoFile(file, root / recipe.name, video, {}).remove(written)
+        videos = list(videos)
+        for file in recipe.files:
+            if file.is_shared:
+                _SharedFile(file, root / recipe.name, {}).remove_videos(videos, written)
+            else:
+                for video in videos:
+                    _VideoFile(file, root / recipe.name, video, {}).remove(written)
         write_cache_entry(index, recipe.name, json.dumps(written))
+
+
+def _list_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance]) -> list[_VideoFile | _SharedFile]:
+    videos: defaultdict[str, dict[str, SavedOutput]] = defaultdict(dict)
+    for provenance in provenances:
+        for output in _find_outputs(root, provenance):
+            videos[output.name][output.feature] = output
+    files: list[_VideoFile | _SharedFile] = []
+    for file in recipe.files:
+        parts = {}
+        for video, outputs in sorted(videos.items()):
+            if file.features <= outputs.keys():
+                inputs = {name: outputs[name] for name in sorted(file.features)}
+                parts[video] = _VideoFile(file, root / recipe.name, video, inputs)
+        if file.is_shared and parts:
+            files.append(_SharedFile(file, root / recipe.name, parts))
+        else:
+            files += parts.values()
+    return files
 
 
 def _get_index_path(recipe: Recipe, root: Path) -> Path:
@@ -163,7 +185,8 @@ class _VideoFile:
             shape, *_ = [array.shape(shapes) for array in self.file.arrays.values()]
         except ValueError as error:
             where = self.folder / self.file.path.format(video=self.video, crop="N")
-            log.warning("%s: %s; no file is written", where, error)
+            result = f"{self.video} is left out" if self.file.is_shared else "no file is written"
+            log.warning("%s: %s; %s", where, error, result)
             return []
         num_crops = shape[1] if self.file.has_crops else 1
         return self._crop_paths(num_crops)
@@ -178,7 +201,17 @@ class _VideoFile:
     @cached_property
     def input_digest(self) -> str:
         # Stored in the index: a change to the repr of `BenchmarkFile` makes every file count as outdated.
-        return short_hash(f"{self.file} {[output.metadata_json for output in self.outputs.values()]}")
+        inputs = f"{self.file} {[output.metadata_json for output in self.outputs.values()]}"
+        for name, array in self.file.arrays.items():
+            if array.full_steps or array.transposed:
+                inputs += f" {name} {array.full_steps} {array.transposed}"
+        if self.file.path.endswith(".pkl"):
+            inputs += " portable"  # replaces legacy pickles, which older versions of NumPy cannot read
+        return short_hash(inputs)
+
+    def build_arrays(self) -> dict[str, Array]:
+        features = {name: output.load() for name, output in self.outputs.items()}
+        return {name: _build_array(array, features) for name, array in self.file.arrays.items()}
 
     def is_complete(self, written: BenchmarkIndex) -> bool:
         """Return True if there is nothing to write and nothing to remove."""
@@ -204,8 +237,7 @@ class _VideoFile:
         self.remove(written, keep=len(self.paths))
         if not self.paths:
             return 0
-        features = {name: _dequantized_values(output.load()) for name, output in self.outputs.items()}
-        arrays = {name: _build_array(array, features) for name, array in self.file.arrays.items()}
+        arrays = self.build_arrays()
         for crop, path in enumerate(self.paths):
             contents = {name: array[:, crop] for name, array in arrays.items()} if self.file.has_crops else arrays
             with WriteGuard().write(path) as temporary:
@@ -217,6 +249,62 @@ class _VideoFile:
                     WriteGuard().check_replaceable(path, "extract", is_same)
         written[self.name] = [self.input_digest, *map(_file_size, self.paths)]
         return len(self.paths)
+
+
+@dataclass(frozen=True)
+class _SharedFile:
+    """An HDF5 file with all videos. Any change replaces it, because an interrupted update in place would corrupt it."""
+
+    file: BenchmarkFile
+    folder: Path
+    videos: Mapping[str, _VideoFile]
+
+    @property
+    def path(self) -> Path:
+        return self.folder / self.file.path
+
+    @cached_property
+    def input_digest(self) -> str:
+        return short_hash(json.dumps({video: part.input_digest for video, part in self.videos.items()}))
+
+    def is_complete(self, written: BenchmarkIndex) -> bool:
+        import h5py
+
+        return written.get(self.file.path) == [self.input_digest, _file_size(self.path)] and h5py.is_hdf5(self.path)
+
+    def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
+        """See `_VideoFile.update`."""
+        import h5py
+
+        fitting = [part for part in self.videos.values() if part.paths]
+        with WriteGuard().write(self.path) as temporary:
+            with h5py.File(temporary, "w-", locking=False) as file:
+                for part in fitting:
+                    for name, array in part.build_arrays().items():
+                        file[name.format(video=part.video)] = array
+            if not overwrite and self.file.path not in written:
+                is_same = partial(filecmp.cmp, temporary, self.path, shallow=False)
+                WriteGuard().check_replaceable(self.path, "extract", is_same)
+        written[self.file.path] = [self.input_digest, _file_size(self.path)]
+        return 1
+
+    def remove_videos(self, videos: Iterable[str], written: BenchmarkIndex) -> None:
+        import h5py
+
+        removed = {name.format(video=video) for video, name in product(videos, self.file.arrays)}
+        if not removed or self.file.path not in written or not h5py.is_hdf5(self.path):
+            return
+        with (
+            WriteGuard().write(self.path) as temporary,
+            h5py.File(self.path, "r", locking=False) as old,
+            h5py.File(temporary, "w-", locking=False) as new,
+        ):
+            paths: list[str] = []
+            old.visit(paths.append)
+            for name in paths:
+                if name not in removed and isinstance(old[name], h5py.Dataset):
+                    new[name] = old[name][()]
+        written[self.file.path] = ["", _file_size(self.path)]
 
 
 def _file_size(path: Path) -> int | None:
@@ -250,16 +338,25 @@ def _dequantized_values(features: Features) -> dict[str, Array]:
     return values
 
 
-def _build_array(spec: BenchmarkArray, features: Mapping[str, Mapping[str, Array]]) -> Array:
-    """Assemble one array of a file from `features`, which is {feature: {key: (N, …, D)}}."""
-    parts = [features[feature][key] for feature, key in spec.outputs]
+def _ends_with_partial_step(features: Features) -> bool:
+    lengths = features.end_seconds - features.start_seconds
+    return len(lengths) > 1 and bool(lengths[-1] < lengths[-2] - STEP_TOLERANCE_SECONDS)
+
+
+def _build_array(spec: BenchmarkArray, features: Mapping[str, Features]) -> Array:
+    """Assemble one array of a file from a video's outputs, by feature."""
+    parts = [_dequantized_values(features[feature])[key] for feature, key in spec.outputs]
     array = np.concatenate(parts, axis=-1).astype(spec.dtype)
+    if spec.full_steps and any(_ends_with_partial_step(features[feature]) for feature, _ in spec.outputs):
+        array = array[:-1]
     if spec.crops:
         array = array[:, list(spec.crops)]
     if spec.vectors:
         array = array.reshape(-1, array.shape[-1])
     if spec.rows is not None:  # cut or repeat to a fixed length
         array = array[np.arange(spec.rows) % len(array)]
+    if spec.transposed:
+        array = np.ascontiguousarray(np.moveaxis(array, 0, -1))
     return array
 
 

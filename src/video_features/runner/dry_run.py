@@ -250,6 +250,8 @@ def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, 
             except ValueError as error:
                 log.warning("%s: %s; no file would be written", path, error)
                 continue
+            if file.is_shared:
+                shapes = {name.format(video=output_name): shape for name, shape in shapes.items()}
             if file.has_crops:
                 shapes = {name: (shape[0], *shape[2:]) for name, shape in shapes.items()}
             files[path] = shapes

@@ -157,8 +157,9 @@ def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoin
     weights = synthetic_checkpoint("caffe2", "i3d_baseline")
     folder = run_recipe("ucfcrime-i3d-tencrop", name, CASES["ucfcrime-i3d-tencrop"][name], weights=weights)
     features = np.load(folder / f"{name}.npy")  # RTFM's dataset.py; the crops are its first axis after `transpose`
-    assert features.shape == (1, 10, 2048) and features.dtype == np.float32
-    found = features.transpose(1, 0, 2)
+    assert features.shape == (2, 10, 2048) and features.dtype == np.float32  # 24 frames
+    assert np.array_equal(np.load(folder / f"{name}_i3d.npy"), features)
+    found = features[:1].transpose(1, 0, 2)
     recorded = GOLDEN[f"ucfcrime-i3d-tencrop/{name}/i3d"].transpose(1, 0, 2)
     apart = np.abs(found[:, None] - recorded[None]).max(axis=(2, 3)) / np.abs(recorded).max()
     assert apart.diagonal().max() < 1e-4 < apart[~np.eye(10, dtype=bool)].min()

@@ -17,7 +17,7 @@ from click.testing import CliRunner
 
 from support.media_files import gray_frames, write_video
 from support.platforms import portable
-from video_features import SettingsError, extract, load_features, plan
+from video_features import OutputError, SettingsError, extract, load_features, plan
 from video_features.cli.main import cli
 from video_features.runner.request import Request
 from video_features.settings.recipes import find_recipe, list_recipes
@@ -327,3 +327,62 @@ def test_recipes_on_the_command_line(recipe: Path, video: Path) -> None:
     assert "i3d.stack_size: 16" in explained and "{video}.npy  i3d.rgb ‖ i3d.flow" in explained
     planned = CliRunner().invoke(cli, ["extract", "--recipe", str(recipe), str(video), "--dry-run"]).output
     assert "→ output/mine/more/a.npz: features (2, 5, 2560), vectors (15, 1280)" in portable(planned)
+
+
+SMALL_MODEL = "feature: timm\ntimm: {model_name: tf_efficientnet_lite0, resize: 32, crop_size: 32, runtime: torch}\n"
+
+
+@pytest.mark.parametrize("frames", [8, 11])
+def test_full_steps_transposed_in_a_portable_pickle(frames: int, recipe: Path, tmp_path: Path) -> None:
+    recipe.write_text(
+        SMALL_MODEL + 'files: [{path: "{video}.pkl", array: {of: timm, full_steps: true, transposed: true}}]'
+    )
+    list(
+        extract(
+            write_video(tmp_path / "a.mp4", gray_frames(frames)), recipe=recipe, every="4f", output=tmp_path / "out"
+        )
+    )
+    data = (tmp_path / "out/mine/a.pkl").read_bytes()
+    assert b"numpy._core" not in data and b"numpy.core" not in data
+    array = pickle.loads(data)
+    assert type(array) is np.ndarray and array.flags.writeable
+    np.testing.assert_array_equal(array, load_features(tmp_path / "out/timm").embeddings[:2].T)
+
+
+@pytest.mark.slow
+def test_hdf5_file_follows_the_folder(recipe: Path, tmp_path: Path) -> None:
+    h5py = pytest.importorskip("h5py")
+    recipe.write_text(SMALL_MODEL + 'files: [{path: all.hdf5, arrays: {"{video}/rgb": timm}}]')
+    videos, out = tmp_path / "videos", tmp_path / "out"
+    path = out / "mine/all.hdf5"
+    videos.mkdir()
+
+    def run(source: Path, **settings: Any) -> dict[str, int]:
+        list(extract(source, recipe=recipe, output=out, **settings))
+        with h5py.File(path) as file:
+            return {name: len(file[name]["rgb"]) for name in file}
+
+    path.parent.mkdir(parents=True)
+    path.write_text("the published features")
+    with pytest.raises(OutputError, match="was not written by"):
+        run(write_video(videos / "a.mp4", gray_frames(2)))
+    path.unlink()
+    assert run(write_video(videos / "b.mp4", gray_frames(3))) == {"a": 2, "b": 3}
+    modified = path.stat().st_mtime_ns
+    assert run(videos) == {"a": 2, "b": 3} and path.stat().st_mtime_ns == modified
+    (videos / "a.mp4").unlink()
+    assert run(videos, prune=True) == {"b": 3}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "file", "shapes"),
+    [
+        ("ucfcrime-i3d-tencrop", "a_i3d.npy", [(2, 10, 2048)]),
+        ("mstcn-i3d", "features/a.npy", [(2048, 25)]),
+        ("activitynet-mdvc", "sub_activitynet_v1-3.i3d_25fps_stack24step24_2stream.hdf5", [(1, 1024), (1, 1024)]),
+    ],
+)
+def test_planned_shapes(name: str, file: str, shapes: list[tuple[int, ...]], tmp_path: Path) -> None:
+    (planned,) = plan(write_video(tmp_path / "a.mp4", gray_frames(25)), recipe=name)
+    assert list(planned.files[f"{name}/{file}"].values()) == shapes

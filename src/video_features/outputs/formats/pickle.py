@@ -19,6 +19,7 @@ ALLOWED_GLOBALS = {
     *((f"numpy.{core}.numeric", "_frombuffer") for core in ("core", "_core")),
     ("_codecs", "encode"),
 }
+PROTOCOL = 4  # Python 3.4 and later; the first for more than 4 GB
 MIN_SKIPPED_BYTES = 1 << 16
 
 
@@ -38,8 +39,19 @@ def load(file: IO[bytes]) -> npt.NDArray[np.generic]:
     return array
 
 
+class _PortableArray:
+    """Is unpickled as a plain array by every NumPy. NumPy 2's own pickles need `numpy._core`, which is new in 1.26."""
+
+    def __init__(self, array: npt.NDArray[Any]) -> None:
+        self._array = np.asarray(array)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        state = self._array.__reduce__()[2]  # shape, dtype and data, which replace those of an empty array
+        return np.ndarray, (0,), state
+
+
 def dump(array: npt.NDArray[Any], file: IO[bytes]) -> None:
-    pickle.dump(np.asarray(array), file)  # a plain array, not an np.memmap
+    pickle.dump(_PortableArray(array), file, PROTOCOL)
 
 
 class _SkippingReader:

@@ -1,4 +1,4 @@
-about: "ActivityNet Captions for BMT and MDVC: I3D RGB and flow at 25 fps with stride 64, and VGGish."
+about: "ActivityNet Captions for BMT: I3D RGB and flow at 25 fps with stride 64, and VGGish."
 feature: [i3d, vggish]
 i3d:
   extraction_fps: 25

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import PurePath
 from string import Formatter
 from typing import Any, Literal
@@ -16,6 +16,7 @@ from ..validation import check_choices, unknown_name_message
 
 SINGLE_ARRAY_SUFFIXES = (".npy", ".pkl")
 SUFFIXES = (*SINGLE_ARRAY_SUFFIXES, ".npz", ".pth")
+HDF5_SUFFIXES = (".h5", ".hdf5")
 FILE_SPEC_KEYS = ("path", "array", "arrays")
 RESERVED_ARRAY_NAMES = {".npz": ("file", "allow_pickle"), ".pth": ("id",)}
 
@@ -30,6 +31,8 @@ class BenchmarkArray:
         vectors: Whether to flatten all leading axes: (N, …, D) → (rows, D).
         rows: A fixed number of rows. Longer videos are truncated; shorter ones get no file, unless `cycled` is set.
         cycled: Whether to repeat a short video's features from the start.
+        full_steps: Whether to drop the last time step if it is shorter than the one before. `shape` still counts it.
+        transposed: Whether time is the last axis: (N, …, D) → (…, D, N).
     """
 
     of: tuple[str, ...]
@@ -38,11 +41,16 @@ class BenchmarkArray:
     vectors: bool = False
     rows: int | None = None
     cycled: bool = False
+    # Not in the repr, which identifies the files that have been written.
+    full_steps: bool = field(default=False, repr=False)
+    transposed: bool = field(default=False, repr=False)
 
     def __post_init__(self) -> None:
         check_choices(self)
         if self.rows is not None and self.rows < 1:
             raise SettingsError(f"rows must be at least 1, got {self.rows}")
+        if self.rows is not None and self.full_steps:
+            raise SettingsError("rows and full_steps both set the length", hints=["give only one of them"])
         if min(self.crops, default=0) < 0:
             raise SettingsError(f"crops must be indices from 0, got {list(self.crops)}")
 
@@ -74,17 +82,19 @@ class BenchmarkArray:
             middle = []
         if self.rows is not None and count < (1 if self.cycled else self.rows):
             raise ValueError(f"{count} rows of {self.of[0]}, and the benchmark needs {self.rows}")
-        return (self.rows or count, *middle, sum(part[-1] for part in parts))
+        length, width = self.rows or count, sum(part[-1] for part in parts)
+        return (*middle, width, length) if self.transposed else (length, *middle, width)
 
 
 @dataclass(frozen=True)
 class BenchmarkFile:
-    """A per-video file in the format that the benchmark's code loads.
+    """A file in the format that the benchmark's code loads.
 
     Attributes:
         path: A template relative to the recipe's output folder. `{video}` is the video's name; with `{crop}`, each crop
             gets its own file. The suffix selects the format: .npy and .pkl hold one array, .npz holds several, and .pth
-            holds a dict of tensors with a leading video axis, plus the video names as `id`.
+            holds a dict of tensors with a leading video axis, plus the video names as `id`. An HDF5 file holds all
+            videos, so `{video}` is in the names of its arrays instead.
         arrays: The arrays by their name in the file, which is empty for a single array.
     """
 
@@ -94,7 +104,9 @@ class BenchmarkFile:
     def __post_init__(self) -> None:
         if not _has_valid_placeholders(self.path):
             raise SettingsError(f"path: expected no braces but {{video}} and {{crop}}, got {self.path}")
-        if "{video}" not in self.path or not self.path.endswith(SUFFIXES):
+        if self.is_shared:
+            self._check_shared_names()
+        elif "{video}" not in self.path or not self.path.endswith(SUFFIXES):
             raise SettingsError(
                 f"path: expected one with {{video}} that ends in {', '.join(SUFFIXES)}, got {self.path}"
             )
@@ -107,6 +119,17 @@ class BenchmarkFile:
                 raise SettingsError(f"{self.path}: an array in it cannot have the name {name}; give it another")
         if self.has_crops and any(array.vectors for array in self.arrays.values()):
             raise SettingsError(f"{self.path}: vectors leaves no crops, so {{crop}} cannot be in the path")
+        if self.has_crops and any(array.transposed for array in self.arrays.values()):
+            raise SettingsError(f"{self.path}: transposed cannot be combined with {{crop}} in the path")
+
+    def _check_shared_names(self) -> None:
+        if "{" in self.path:
+            raise SettingsError(f"path: an HDF5 file holds all videos, so expected no braces, got {self.path}")
+        for name in self.arrays:
+            if "{video}" not in name or "{crop}" in name or not _has_valid_placeholders(name):
+                raise SettingsError(
+                    f"{self.path}: expected `arrays` with {{video}} in their names, and no other braces"
+                )
 
     @classmethod
     def from_yaml(cls, value: Any) -> BenchmarkFile:
@@ -149,6 +172,11 @@ class BenchmarkFile:
     def features(self) -> set[str]:
         """The names of the features that the file needs."""
         return {feature for array in self.arrays.values() for feature, _ in array.outputs}
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether one file holds all videos."""
+        return self.path.endswith(HDF5_SUFFIXES)
 
     @property
     def has_crops(self) -> bool:

@@ -154,6 +154,8 @@ def _describe_arrays(file: BenchmarkFile) -> str:
     texts = []
     for name, array in file.arrays.items():
         content = f"{' ‖ '.join(array.of)} {array.dtype}"
+        if array.transposed:
+            content += " transposed"
         texts.append(f"{name} = {content}" if name else content)
     return ", ".join(texts)
 

@@ -5,7 +5,10 @@ i3d_resnet50:
   stack_size: 16
   step_size: 16
   crops: 10
+  tail: pad
 files:
+  - path: "{video}_i3d.npy"
+    array: {of: i3d_resnet50, crops: [0, 1, 4, 2, 3, 5, 6, 9, 7, 8]}
   - path: "{video}.npy"
     array: {of: i3d_resnet50, crops: [0, 1, 4, 2, 3, 5, 6, 9, 7, 8]}
 paper: https://arxiv.org/abs/2101.10030
@@ -15,4 +18,5 @@ compared: >-
   Against the published code, not the released features. With synthetic weights, all ten crops of two videos match to
   1e-4, in the same order, if that code reads frames losslessly.
 differs: >-
-  The published code saves each frame as a JPEG first, which changes the features by about 1e-2.
+  The published code saves each frame as a JPEG first, which changes the features by about 1e-2. It drops the frames
+  after the last full clip. RTFM's labels count them as a step, so we fill that clip by repeating the last frame.
