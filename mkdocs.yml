@@ -25,6 +25,7 @@ nav:
       - Train a classifier: classify.md
       - Recipes: recipes.md
       - Metrics: scores.md
+      - Load your own checkpoint: checkpoints.md
       - Add a model: plugins.md
   - Features: features/index.md # docs/generator/site_hook.py lists the features here
   - Reference:

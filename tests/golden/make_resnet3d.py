@@ -116,7 +116,21 @@ def slowfast_of_pytorchvideo(code: Path, found: dict[str, Any]) -> None:
             slow = clip.index_select(2, torch.linspace(0, frames - 1, slow_frames).long())  # PackPathway's
             found[f"{name}_{side}/logits"] = network([slow, clip]).numpy()
             found[f"{name}_{side}/features"] = pooled.pop().numpy()
+    keys["slow_r50"] = record_slow(found)
     (HERE / "slowfast_keys.json").write_text(json.dumps(keys))
+
+
+def record_slow(found: dict[str, Any]) -> dict[str, list[int]]:
+    """Record Slow-R50's features of 64 frames, and return {name: shape} of its tensors."""
+    from pytorchvideo.models.hub import slow_r50
+
+    model = slow_r50()
+    shapes = filled(model)
+    frames = torch.from_numpy(synthetic_weights.network_input("slow", (64, 256, 256, 3), 0, 256).astype(np.uint8))
+    clip = frames[torch.linspace(0, 63, 8).long()].permute(3, 0, 1, 2)  # as UniformTemporalSubsample
+    model.blocks[5].proj = torch.nn.Identity()
+    found["slow_r50/features"] = model((clip[None] / 255 - 0.45) / 0.225).numpy()
+    return shapes
 
 
 def features_of_hero(code: Path, found: dict[str, Any], blobs: dict[str, Any]) -> None:

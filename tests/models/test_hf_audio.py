@@ -324,3 +324,24 @@ def test_hop_seconds_is_rejected_for_per_step_models(checkpoint: Callable[[str],
 def test_pooling_keeps_unit_length_of_clap(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     path = write_audio(tmp_path / "a.wav", tones(20, 48_000), rate=48_000)
     check_pooled_norm("hf_audio", path, 20, tmp_path, model_name=str(checkpoint("clap")))
+
+
+@pytest.mark.parametrize(
+    ("runtime", "seconds", "layer"),
+    [("torch", 20.015, None), ("torch", 1.01, 1), ("openvino", 3.3, None)],
+    indirect=["runtime"],
+)
+def test_w2v_bert_matches_library(runtime: str, seconds: float, layer: int | None, tmp_path: Path) -> None:
+    model = transformers.Wav2Vec2BertModel(transformers.Wav2Vec2BertConfig(**SMALL)).eval()
+    processor = transformers.SeamlessM4TFeatureExtractor()
+    folder = save_random(tmp_path / "bert", model, processor)
+    audio = np.random.default_rng(0).integers(-9000, 9000, (round(seconds * 16_000), 1), np.int16)
+    inputs = processor(audio[:, 0] / np.float32(32768), sampling_rate=16_000, return_tensors="pt")
+    with torch.inference_mode():
+        states = model(**inputs, output_hidden_states=True).hidden_states[layer or -1]
+    expected = states[inputs["attention_mask"].bool()].numpy()
+    extractor = load("hf_audio", model_name=str(folder), layer=layer, device="cpu")
+    features = extractor.extract(write_audio(tmp_path / "a.wav", audio, rate=16_000))
+    np.testing.assert_allclose(features.embeddings, expected, atol=1e-4 * np.abs(expected).max())
+    assert np.allclose(features.start_seconds, np.arange(len(expected)) / 50)
+    assert features.record["runtime"]["hf_audio"].startswith(runtime)

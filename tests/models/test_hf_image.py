@@ -15,10 +15,10 @@ import PIL.Image
 import pytest
 import timm
 import torch
-from safetensors.torch import save_file
+from safetensors.torch import load_file, save_file
 
 from support.random_checkpoints import SMALL, save_random, save_tokenizer
-from video_features import SettingsError, embed_text, extract, load
+from video_features import SettingsError, WeightsError, embed_text, extract, load
 
 transformers = pytest.importorskip("transformers")
 
@@ -258,3 +258,81 @@ def test_larger_input_matches_library(checkpoint: Callable[[str], Path], setting
     extractor = load("hf_image", model_name=str(folder), pool="mean", device="cpu", runtime="torch", **settings)
     actual = extractor.extract(images, source_fps=1).embeddings
     assert np.abs(actual - expected).max() < 1e-4 * np.abs(expected).max()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "config"),
+    [
+        ("Beit", {**VISION, "use_mean_pooling": False}),
+        ("CLIP", {"vision_config": VISION, "text_config": TEXT}),
+        ("ConvNext", {"num_stages": 2, "hidden_sizes": [8, 16], "depths": [1, 1]}),
+        ("Dinov2WithRegisters", VISION),
+        ("Swin", {"image_size": 32, "embed_dim": 8, "depths": [1, 1], "num_heads": [2, 2], "window_size": 4}),
+    ],
+)
+def test_default_output_of_tested_architectures(
+    name: str, config: dict[str, Any], frames: npt.NDArray[np.uint8], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    model = getattr(transformers, f"{name}Model")(getattr(transformers, f"{name}Config")(**config)).eval()
+    folder = save_random(tmp_path, model, transformers.ViTImageProcessor(size=SIZE))
+    with torch.inference_mode():
+        output = (model.get_image_features if name == "CLIP" else model)(pixels(folder, frames))
+    expected = output.last_hidden_state.mean((2, 3)) if name == "ConvNext" else output.pooler_output
+    features = load("hf_image", model_name=str(folder), runtime="torch").extract(frames, source_fps=25)
+    assert largest_error(features.embeddings, expected) <= 1e-5
+    assert "not been tested" not in caplog.text
+
+
+@pytest.mark.slow
+def test_untested_architecture_names_its_output(
+    frames: npt.NDArray[np.uint8], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    config = transformers.Blip2Config(vision_config=VISION, qformer_config={**TEXT, "use_qformer_text_input": True})
+    model = transformers.Blip2ForImageTextRetrieval(config).eval()
+    folder = save_random(tmp_path, model, transformers.BlipImageProcessor(size=SIZE))
+    features = load("hf_image", model_name=str(folder), runtime="torch").extract(frames, source_fps=25)
+    assert "returns the class token of its vision encoder, not a joint" in caplog.text
+    with torch.inference_mode():
+        expected = model.vision_model(pixels(folder, frames)).last_hidden_state[:, 0]
+    assert largest_error(features.embeddings, expected) <= 1e-5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("feature", ["hf_image", "hf_video", "hf_audio"])
+def test_unsupported_architecture_points_to_own_models(feature: str, tmp_path: Path) -> None:
+    transformers.Qwen2VLConfig(architectures=["Qwen2VLForConditionalGeneration"]).save_pretrained(tmp_path)
+    transformers.Qwen2VLImageProcessor().save_pretrained(tmp_path)
+    save_file({}, tmp_path / "model.safetensors")
+    with pytest.raises(SettingsError, match="Add a model"):
+        load(feature, model_name=str(tmp_path))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["vit", "dinov2", "siglip"])
+def test_training_checkpoint(
+    name: str, checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8], tmp_path: Path
+) -> None:
+    folder, path = checkpoint(name), tmp_path / "last.ckpt"
+    state = load_file(folder / "model.safetensors") | {"classifier.bias": torch.ones(7)}
+    saved = {f"teacher.net.{key}": tensor for key, tensor in state.items()}
+    saved |= {f"student.net.{key}": -tensor for key, tensor in state.items()}
+    torch.save({"state_dict": saved}, path)
+    plain: dict[str, Any] = {"model_name": str(folder), "runtime": "torch"}
+    tuned: dict[str, Any] = {**plain, "weights": path, "weights_key": "teacher"}
+    with pytest.raises(WeightsError, match="student, teacher"):
+        load("hf_image", weights=path, **plain)
+    found, expected = (load("hf_image", **settings).extract(frames, source_fps=25) for settings in (tuned, plain))
+    np.testing.assert_allclose(found.embeddings, expected.embeddings, atol=1e-5)
+    if name == "siglip":
+        save_tokenizer(folder)
+        np.testing.assert_allclose(
+            embed_text(["rain"], "hf_image", **tuned), embed_text(["rain"], "hf_image", **plain), atol=1e-5
+        )
+    if name == "vit":
+        with pytest.raises(WeightsError, match="other classes"):
+            load("hf_image", show_pred=True, **tuned)
+    del saved[max(saved)]
+    torch.save(saved, path)
+    with pytest.raises(WeightsError, match="missing"):
+        load("hf_image", **tuned)

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+import yaml
 from timm.layers.padding import get_same_padding
 from torch import Tensor
 from torch.nn import functional
@@ -28,7 +29,7 @@ def pad_like_tensorflow(x: Tensor, kernel: Size, stride: Size, value: float = 0)
     return functional.pad(x, [side for total in totals[::-1] for side in (total // 2, total - total // 2)], value=value)
 
 
-def run_like_tensorflow(state: dict[str, Tensor], x: Tensor) -> Tensor:
+def run_like_tensorflow(state: dict[str, Tensor], x: Tensor, epsilon: float = 1e-5) -> Tensor:
     """Inflated Inception-v1, with `SAME` padding in every layer: (B, 3, T, 224, 224) → (B, 1024)."""
 
     def conv(x: Tensor, name: str, stride: int = 1) -> Tensor:
@@ -37,7 +38,7 @@ def run_like_tensorflow(state: dict[str, Tensor], x: Tensor) -> Tensor:
         mean, variance, scale, bias = (
             state[f"{name}.batch3d.{key}"] for key in ("running_mean", "running_var", "weight", "bias")
         )
-        return functional.batch_norm(x, mean, variance, scale, bias).relu()
+        return functional.batch_norm(x, mean, variance, scale, bias, eps=epsilon).relu()
 
     def pool(x: Tensor, kernel: Size, stride: Size) -> Tensor:
         return functional.max_pool3d(pad_like_tensorflow(x, kernel, stride, -torch.inf), kernel, stride)
@@ -62,9 +63,16 @@ def checkpoint(synthetic_checkpoint: Callable[[str, str], Path]) -> Path:
 
 @pytest.mark.parametrize(
     ("name", "frames", "runtime", "matches"),
-    [("tfhub", 10, "torch", True), ("tfhub", 13, "openvino", True), ("reference", 10, "torch", False)],
+    [
+        ("tfhub", 10, "torch", True),
+        ("tfhub", 13, "openvino", True),
+        ("deepmind", 10, "torch", True),
+        ("reference", 10, "torch", False),
+    ],
 )
-def test_only_tfhub_pads_like_tensorflow(checkpoint: Path, name: str, frames: int, runtime: Any, matches: bool) -> None:
+def test_which_checkpoints_pad_like_tensorflow(
+    checkpoint: Path, name: str, frames: int, runtime: Any, matches: bool
+) -> None:
     video = np.random.default_rng(0).integers(0, 256, (frames, 224, 224, 3), np.uint8)
     video //= np.arange(1, frames + 1, dtype=np.uint8)[:, None, None, None]
     clip = torch.from_numpy(video).permute(3, 0, 1, 2)[None] / 127.5 - 1
@@ -92,3 +100,50 @@ def test_legacy_features_are_reported_by_extract_and_compare(
     assert ("outdated" in str(compare(out, out).warnings)) == is_outdated
     warnings = [outcome.warnings for outcome in extract(videos, recipe="fvd", **settings)]
     assert [bool(one) for one in warnings] == [is_outdated, False, False, False], warnings
+
+
+@pytest.fixture
+def pytorch_i3d(checkpoint: Path, tmp_path: Path) -> Path:
+    """The same backbone as fine-tuning with piergiaj/pytorch-i3d saves it."""
+    state = {"logits.conv3d.weight": torch.ones(157, 1024, 1, 1, 1), "logits.conv3d.bias": torch.ones(157)}
+    for name, tensor in read_checkpoint(checkpoint).items():
+        renamed = name.replace("branch_", "b").replace(".0.", "a.").replace(".1.", "b.").replace("batch3d", "bn")
+        if not name.startswith("conv3d_0c"):
+            state[renamed.capitalize()] = tensor
+    torch.save({f"module.{name}": tensor for name, tensor in state.items()}, tmp_path / "charades.pt")
+    return tmp_path / "charades.pt"
+
+
+@pytest.mark.parametrize(
+    ("settings", "epsilon"), [({}, 1e-3), ({"epsilon": 1e-5}, 1e-5), ({"checkpoint": "tfhub"}, 1e-5)]
+)
+def test_names_of_pytorch_i3d_select_padding_and_epsilon(
+    checkpoint: Path, pytorch_i3d: Path, settings: dict[str, Any], epsilon: float
+) -> None:
+    video = np.random.default_rng(0).integers(0, 256, (10, 224, 224, 3), np.uint8)
+    clip = torch.from_numpy(video).permute(3, 0, 1, 2)[None] / 127.5 - 1
+    expected = run_like_tensorflow(read_checkpoint(checkpoint), clip, epsilon).numpy()
+    extractor = load("i3d", streams="rgb", weights=pytorch_i3d, stack_size=10, resize=224, runtime="torch", **settings)
+    found = extractor.extract(video, source_fps=25).embeddings
+    np.testing.assert_allclose(found, expected, atol=1e-4 * np.abs(expected).max())
+
+
+@pytest.mark.parametrize(
+    ("given", "is_outdated"), [({}, True), ({"epsilon": 1e-5}, False), ({"checkpoint": "tfhub"}, False)]
+)
+def test_legacy_features_of_pytorch_i3d_are_reported_once(
+    tmp_path: Path, pytorch_i3d: Path, monkeypatch: pytest.MonkeyPatch, given: dict[str, Any], is_outdated: bool
+) -> None:
+    monkeypatch.setattr(modeling_i3d.InceptionI3d, "forward", lambda self, clip: clip.flatten(1)[:, :1024])
+    video, out = write_video(tmp_path / "a.mp4", gray_frames(13)), tmp_path / "out"
+    settings = {"streams": "rgb", "weights": pytorch_i3d, "stack_size": 12, "runtime": "torch", "output_path": out}
+    list(extract(video, "i3d", **settings, **given))
+    assert yaml.safe_load(next(out.rglob("*.yaml")).read_text())["i3d"].get("epsilon") == given.get("epsilon")
+    sidecar = next(out.rglob("a_*.json"))
+    metadata = json.loads(sidecar.read_text())
+    assert bool(metadata["settings"].pop("configuration", None)) == ("epsilon" in given)
+    metadata["versions"]["video_features_revision"] = "3"
+    sidecar.write_text(json.dumps(metadata))
+    for has_warning in (is_outdated, False):
+        (outcome,) = extract(video, "i3d", **settings, **given)
+        assert (outcome.status, bool(outcome.warnings)) == ("skipped", has_warning)

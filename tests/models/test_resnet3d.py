@@ -62,9 +62,18 @@ def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: Standin)
     assert error(logits, GOLDEN[f"{name}_224/logits"]) < 1e-4
 
 
+@slow
+def test_slow_matches_pytorchvideo(synthetic_checkpoint: Standin) -> None:
+    extractor = load(
+        "slowfast", model_name="slow_r50", weights=synthetic_checkpoint("slowfast", "slow_r50"), show_pred=True
+    )
+    frames = synthetic_weights.network_input("slow", (64, 256, 256, 3), 0, 256).astype(np.uint8)
+    assert error(extractor.extract(frames, source_fps=30).embeddings, GOLDEN["slow_r50/features"]) < 1e-4
+
+
 def test_slowfast_keys_and_shapes_match_pytorchvideo() -> None:
     keys = json.loads((synthetic_weights.GOLDEN / "slowfast_keys.json").read_text())
-    assert keys.keys() == slowfast.ARCHITECTURES.keys()
+    assert keys.keys() == {*slowfast.ARCHITECTURES, "slow_r50"}
     for name, architecture in slowfast.ARCHITECTURES.items():
         with init_on_meta():
             state = SlowFast(**architecture).state_dict()

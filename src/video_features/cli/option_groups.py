@@ -12,7 +12,7 @@ MODEL_GROUP = "Model"  # also takes the settings that no group lists, which are 
 GROUPS = {
     COMMON_GROUP: "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths "
     "recursive overwrite prune dry_run",
-    MODEL_GROUP: "weights pool layer layers modules token_grid normalize show_pred pred_texts",
+    MODEL_GROUP: "weights weights_key pool layer layers modules token_grid normalize show_pred pred_texts",
     "Sampling and preprocessing": "frame_step extraction_total sampling keyframes min_gap_seconds max_gap_seconds "
     "min_change every steps window anchor stack_size step_size hop_seconds tail first_clip segments per resize "
     "crop_size crops pad_to_square mean std side_size resize_to_smaller_edge preprocessing",

@@ -4,8 +4,8 @@ Any checkpoint of a supported architecture works, from the Hub or a local folder
 come from the checkpoint's own feature extractor. See https://github.com/huggingface/transformers. For a transcript
 instead of Whisper's encoder states, use the feature `speech`.
 
-    hf_audio   float32 (N, D). CLAP and AST: one embedding per window of about 10 s. Whisper, WavLM, HuBERT and
-               wav2vec 2.0: one per 20 ms
+    hf_audio   float32 (N, D). CLAP and AST: one embedding per window of about 10 s. Whisper, WavLM, HuBERT,
+               wav2vec 2.0 and w2v-BERT: one per 20 ms
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ from ..media.timeline.windows import AudioTail
 from ..messages import Message
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
 from ..weights import Weights
+from ._transformers import OWN_MODEL_HINT
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
-from ._transformers.processors import build_extractor_transform, describe_audio_processor
+from ._transformers.processors import KALDI_FRAME, KALDI_HOP, build_extractor_transform, describe_audio_processor
 from .base import AudioModel
 
 if TYPE_CHECKING:
@@ -82,9 +83,16 @@ WHISPER = Paper(
     year=2023,
     url="https://arxiv.org/abs/2212.04356",
 )
+W2V_BERT = Paper(
+    key="seamless2023",
+    title="Seamless: Multilingual Expressive and Streaming Speech Translation",
+    authors="{Seamless Communication} and Barrault, Loïc and Chung, Yu-An and others",
+    year=2023,
+    url="https://arxiv.org/abs/2312.05187",
+)
 CARD = ModelCard(
-    embedding="A window of about 10 s (CLAP, AST), or 20 ms of audio (Whisper, WavLM, HuBERT, wav2vec 2.0).",
-    papers=(CLAP, AST, WAVLM, HUBERT, WAV2VEC2, WHISPER),
+    embedding="A window of about 10 s (CLAP, AST), or 20 ms of audio (Whisper, WavLM, HuBERT, wav2vec 2.0, w2v-BERT).",
+    papers=(CLAP, AST, WAVLM, HUBERT, WAV2VEC2, W2V_BERT, WHISPER),
     shapes_are_known=False,
 )
 # Examples. Any other repository with one of these architectures works too.
@@ -98,13 +106,14 @@ CHECKPOINTS = {
     "facebook/hubert-base-ls960": Weights(license="apache-2.0", paper=HUBERT.url),
     "facebook/hubert-large-ll60k": Weights(license="apache-2.0", paper=HUBERT.url),
     "facebook/wav2vec2-base": Weights(license="apache-2.0", paper=WAV2VEC2.url),
+    "facebook/w2v-bert-2.0": Weights(license="mit", paper=W2V_BERT.url),
     **{f"openai/whisper-{size}": Weights(license="mit", paper=WHISPER.url) for size in ("tiny", "base", "small")},
     "openai/whisper-large-v3": Weights(license="mit", paper=WHISPER.url),
 }
 # These accept audio of any length, and run on overlapping windows: a step has at least 2 s of context on each side.
-WAVEFORM_TYPES = ("wavlm", "hubert", "wav2vec2")
+WAVEFORM_TYPES = ("wavlm", "hubert", "wav2vec2", "wav2vec2-bert")
 WINDOW_SECONDS, OVERLAP_SECONDS = 20, 4
-AST_FRAME = Window(400, 160)  # one spectrogram frame, in samples
+AST_FRAME = Window(KALDI_FRAME, KALDI_HOP)  # one spectrogram frame, in samples
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -117,7 +126,7 @@ class Settings(AudioSettings):
     )
     layer: int | None = setting(
         None,
-        "The hidden layer to save, starting at 1. With WavLM, HuBERT, wav2vec 2.0 and Whisper, 0 is the input of the "
+        "The hidden layer to save, starting at 1. With models that output every 20 ms, 0 is the input of the "
         "first layer.  [default: the last layer]",
         metavar="N",
         bounds=Bounds(0, 1000, "no model has more layers"),
@@ -148,12 +157,12 @@ class Settings(AudioSettings):
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class WaveformStream(Stream):
-    """Takes audio of any length. All windows but that of a short recording have `window_samples`."""
+    """Takes audio of any length. All windows but that of a short recording have `window_length` on their last axis."""
 
-    window_samples: int
+    window_length: int
 
     def get_usual_length(self) -> int:
-        return self.window_samples
+        return self.window_length
 
 
 class HfAudio(TransformersModel, AudioModel):
@@ -165,8 +174,6 @@ class HfAudio(TransformersModel, AudioModel):
     def configure(self, settings: Any) -> Any:
         name = settings.model_name
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
-        if info["type"] not in WINDOW_BUILDERS:
-            raise SettingsError(unknown_name_message("audio encoder type", info["type"], WINDOW_BUILDERS))
         has_steps = "step" in info
         if has_steps and (settings.hop_seconds is not None or settings.tail == "all"):
             raise SettingsError(
@@ -208,7 +215,11 @@ class HfAudio(TransformersModel, AudioModel):
     def get_streams(self) -> list[Stream]:
         if self.info["type"] not in WAVEFORM_TYPES:
             return super().get_streams()
-        return [WaveformStream(**self.get_stream_fields(), window_samples=self.get_audio_window().size)]
+        fields, length = self.get_stream_fields(), self.get_audio_window().size
+        if self.info["type"] == "wav2vec2-bert":  # runtimes expect the axis of varying length last
+            fields["preprocess"] = lambda samples: self.transform(samples).T.copy()
+            length = WINDOW_SECONDS * self.info["rate"] // self.info["step"]
+        return [WaveformStream(**fields, window_length=length)]
 
     def build_model(self, checkpoint: Path) -> nn.Module:
         return self.load_encoder("AudioEncoder", checkpoint, selection=self._selection, layers=self._layers)
@@ -228,7 +239,7 @@ def _ast_window(info: dict[str, Any], tail: AudioTail) -> AudioWindow:
 
 
 def _waveform_window(info: dict[str, Any], tail: AudioTail) -> AudioWindow:
-    """Return the overlapping window of an encoder that takes raw samples. `tail` is ignored."""
+    """Return the overlapping window of an encoder that takes audio of any length. `tail` is ignored."""
     rate, stride = info["rate"], info["step"]
     frames = WINDOW_SECONDS * rate // stride
     overlap = OVERLAP_SECONDS * rate // stride
@@ -254,6 +265,9 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     field     samples that one such output covers
     """
     config = checkpoint.load_config()
+    if config.model_type not in WINDOW_BUILDERS:
+        cause = unknown_name_message("audio encoder type", config.model_type, WINDOW_BUILDERS)
+        raise SettingsError(cause, hints=[OWN_MODEL_HINT])
     extractor = checkpoint.load_processor("AutoFeatureExtractor")
     info = {
         "type": config.model_type,
@@ -269,13 +283,15 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         sizes = {"width": config.d_model, "hop": hop, "step": hop, "samples": extractor.n_samples}
     elif config.model_type == "audio-spectrogram-transformer":
         sizes = {"width": config.hidden_size, "frames": extractor.max_length}
-    elif config.model_type in WAVEFORM_TYPES:
+    else:
         if getattr(config, "add_adapter", False):
             raise SettingsError("this model has an adapter, so the times of its outputs are unknown")
-        step, field = _get_stride_and_receptive_field(config.conv_kernel, config.conv_stride)
+        if config.model_type == "wav2vec2-bert":  # a time step is a stack of spectrogram frames
+            kernels, strides = (KALDI_FRAME, extractor.stride), (KALDI_HOP, extractor.stride)
+        else:
+            kernels, strides = config.conv_kernel, config.conv_stride
+        step, field = _get_stride_and_receptive_field(kernels, strides)
         sizes = {"width": config.hidden_size, "step": step, "field": field}
-    else:
-        sizes = {"width": 0}
     return {**info, **sizes}
 
 

@@ -1,9 +1,9 @@
 """Image encoders from Hugging Face transformers, such as DINOv3 and SigLIP 2, one embedding per frame.
 
-Any image encoder checkpoint works, from the Hub or a local folder. Resizing, cropping and normalization come from the
+Checkpoints come from the Hub or a local folder. Resizing, cropping and normalization come from the
 checkpoint's own processor. See https://github.com/huggingface/transformers.
 
-    hf_image   float32 (N, D): the text-aligned embedding if there is one, else the class token, else the mean of the
+    hf_image   float32 (N, D): the text-aligned embedding of CLIP or SigLIP, else the class token, else the mean of the
                patch tokens. With `pool`: mean (N, D), cls (N, D) or tokens (N, h, w, D)
 """
 
@@ -20,11 +20,12 @@ from typing import TYPE_CHECKING, Any
 from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields
 from ..extraction.layers.selection import OutputSelection, TokenShape
-from ..messages import Message
+from ..messages import Message, to_message
 from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings
+from ._transformers import OWN_MODEL_HINT
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import FrameModel
@@ -56,7 +57,7 @@ SIGLIP_2 = Paper(
     url="https://arxiv.org/abs/2502.14786",
 )
 CARD = ModelCard(
-    embedding="One frame: its embedding in the joint image-text space if there is one, else the class token.",
+    embedding="One frame: its embedding in the joint image-text space for CLIP and SigLIP, else the class token.",
     papers=(DINO_V2, DINO_V3, SIGLIP_2),
     shapes_are_known=False,
     colours={"tagged": "The models were trained on still images"},
@@ -72,6 +73,24 @@ CHECKPOINTS = {
 }
 # {model type: what to use instead}. These mask random patches, or take patches instead of images.
 UNSUPPORTED_TYPES = {"vit_mae": "timm, as vit_base_patch16_224.mae", "siglip2": "clip, as ViT-B-16-SigLIP2/webli"}
+# The model types whose default output is compared with that of transformers.
+TESTED_TYPES = (
+    "beit",
+    "clip",
+    "convnext",
+    "dinov2",
+    "dinov2_with_registers",
+    "dinov3_vit",
+    "resnet",
+    "siglip",
+    "swin",
+    "vit",
+)
+DEFAULT_OUTPUTS = {
+    "embedding": "the pooled output of its get_image_features, which may not be a joint image-text embedding",
+    "cls": "the class token of its vision encoder, not a joint image-text embedding",
+    "mean": "the mean of its vision encoder's tokens, not a joint image-text embedding",
+}
 # Measured with trained weights by benchmarks/fast.py. Synthetic weights prove nothing: ResNet-50 fails only if trained.
 BF16_TYPES = ("siglip", "dinov2", "vit")
 
@@ -87,7 +106,7 @@ class Settings(PatchSettings):
     pool: PatchPool | None = setting(
         None,
         "Output: the mean of the patch tokens, the class token (cls), or the full patch grid (tokens).  "
-        "[default: the text-aligned embedding if there is one, else cls, else mean]",
+        "[default: the text-aligned embedding of CLIP or SigLIP, else cls, else mean]",
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
@@ -124,6 +143,8 @@ class HfImage(TransformersModel, FrameModel):
         self._selection = replace(selection, pool=self.pool)
         self.dimension = self._selection.get_shape(self._shapes, name)
         self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.selection.is_default
+        if info["type"] not in TESTED_TYPES and settings.selection.is_default:
+            self.warn_untested(info["class_name"] or info["type"], DEFAULT_OUTPUTS[self.pool])
         return settings
 
     def get_labels(self) -> list[str] | None:
@@ -145,11 +166,11 @@ class HfImage(TransformersModel, FrameModel):
 
 def _explain_unsupported(name: str, class_name: str, library_message: str = "") -> str:
     if not re.search("For(?!ImageClassification)", class_name):  # a task head, as in DetrForObjectDetection
-        return f"not an image encoder that transformers supports ({library_message})"
-    return (
-        f"{name} is a {class_name}, not an image encoder; `video-features models hf_image` lists some, such as "
-        f"{next(iter(CHECKPOINTS))}"
-    )
+        return to_message(
+            f"not an image encoder that transformers supports ({library_message})", hints=[OWN_MODEL_HINT]
+        )
+    examples = f"`video-features models hf_image` lists some, such as {next(iter(CHECKPOINTS))}"
+    return to_message(f"{name} is a {class_name}, not an image encoder", hints=[examples, OWN_MODEL_HINT])
 
 
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:

@@ -26,6 +26,7 @@ from ..settings.sampling_choices import list_unused_settings
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE
+from ._transformers import OWN_MODEL_HINT
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
 from .base import ClipModel
@@ -200,6 +201,7 @@ class HfVideo(TransformersModel, ClipModel):
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
         self.structure = replace(PATCH_STRUCTURE, space_first=self.traits.space_first)
+        is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
         selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
         if selection.modules:  # they are read from the default model
@@ -217,6 +219,8 @@ class HfVideo(TransformersModel, ClipModel):
         self.dimension = selection.get_shape(self._shapes, checkpoint.name)
         self.has_text_encoder = self.traits.has_text_encoder
         self.is_normalized = pool == "embedding" and info["is_normalized"]
+        if is_untested:
+            self.warn_untested(info["type"], "the mean of its encoder's tokens")
         return settings
 
     def get_labels(self) -> list[str] | None:
@@ -279,7 +283,7 @@ def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, wi
 
 def _explain_unsupported(frames: int, declared_frames: int | None, library_message: str) -> str:
     if declared_frames is None:
-        return f"not a video encoder that transformers supports ({library_message})"
+        return Message("not a video encoder that transformers supports ({})", library_message, hints=[OWN_MODEL_HINT])
     return Message(
         "the encoder cannot take {stack_size}: it was trained on {} frames ({})",
         declared_frames,

@@ -13,7 +13,7 @@ from ..errors import SettingsError, one_line_message, redact_location
 from ..storage.atomic_write import short_hash
 from ..storage.locations import absolute_path
 from ..storage.text_files import read_text_file
-from .feature_settings import FastFlag
+from .feature_settings import CheckpointDefault, FastFlag
 from .parsing import check_not_empty, get_ordered_fields
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
@@ -202,6 +202,8 @@ class ConfigSnapshot:
             omitted = [*(left_to_fast or {}).get(name, ()), *list_unused_settings(settings)]
             for field in dataclasses.fields(settings):
                 value = getattr(settings, field.name)
+                if isinstance(value, CheckpointDefault) and settings.weights:
+                    continue  # in the file, it would count as given
                 if _is_saved(field, value) and field.name not in omitted:
                     self._settings[name][field.name] = _to_yaml_value(value)
         digest = short_hash(json.dumps(self._settings, sort_keys=True), 8)
@@ -224,6 +226,8 @@ def _is_saved(field: dataclasses.Field[Any], value: Any) -> bool:
 
 def _to_yaml_value(value: Any) -> Any:
     """Convert a value to plain YAML types, with absolute paths and redacted URLs."""
+    if isinstance(value, CheckpointDefault):
+        return float(value)
     if isinstance(value, FastFlag):
         return True
     if isinstance(value, Mapping):

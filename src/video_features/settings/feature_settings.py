@@ -87,6 +87,12 @@ class FeatureSettings:
         "Checkpoint to load instead of the pretrained weights, in the original format (PyTorch or safetensors).",
         metavar="FILE",
     )
+    weights_key: str | None = setting(
+        None,
+        "Which weights to load if the checkpoint has several sets, such as teacher or model_ema.",
+        metavar="KEY",
+        is_recorded_by_default=False,
+    )
     batch_size: int | None = setting(
         None,
         "Inputs per forward pass.  [default: on a GPU, up to 128 frames or seconds of audio, and fewer if frames are "
@@ -220,6 +226,15 @@ def _check_steps(settings: FeatureSettings) -> None:
 def is_fast(settings: FeatureSettings) -> bool:
     """Whether the setting `fast` is on."""
     return bool(_get_base_setting(settings, "fast"))
+
+
+def get_weights_key(settings: FeatureSettings) -> str | None:
+    """Return the setting `weights_key`."""
+    return _get_base_setting(settings, "weights_key")
+
+
+class CheckpointDefault(float):
+    """A default that the user's `weights` may change. The same number, given explicitly, is a plain float."""
 
 
 class FastFlag(int):

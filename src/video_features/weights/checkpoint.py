@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from .._compat.decorators import legacy_fields, legacy_keywords
 from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting
 from .file_sniffing import sniff_file
+from .selection import LoadOptions, check_classifier_unused, is_within, select_backbone, unwrap_state_dict
 from .shards import is_checkpoint_index, tensors_by_shard
 
 if TYPE_CHECKING:
@@ -33,26 +34,31 @@ def read_checkpoint(path: Path) -> StateDict:
 
     Args:
         path: A `.safetensors` file, a `torch.save` file (of tensors or NumPy arrays), a TorchScript archive, a Caffe2
-            pickle, or the index of a sharded checkpoint. A state dict under the key `state_dict`, `model`, `module` or
-            `model_state` is unwrapped.
+            pickle, or the index of a sharded checkpoint.
+
+    Returns:
+        The tensors by name, without a wrapper such as `state_dict` or `model_state_dict`, and only those under the
+        user's `weights_key`. Other prefixes, such as `module.`, are left to `load_state_dict_strict`.
 
     Raises:
         WeightsError: The file is corrupt or not a checkpoint, a tensor contains NaN or infinity, or a shard does not
             match its index.
     """
-    if is_checkpoint_index(path):
-        return _read_shards(path)
     import torch
 
     from .unpickler import read_pickled_checkpoint  # imports PyTorch
 
+    if is_checkpoint_index(path):
+        return dict(unwrap_state_dict(_read_shards(path), path, torch.is_tensor))
     try:
         if path.suffix == ".safetensors":
             from safetensors.torch import load_file
 
-            loaded: Any = load_file(str(path))
+            loaded = unwrap_state_dict(load_file(str(path)), path, torch.is_tensor)
         else:
             loaded = read_pickled_checkpoint(path)
+    except WeightsError:
+        raise
     except Exception as error:  # unpickling may raise errors of any type
         raise unreadable_checkpoint_error(path, error) from error
     if not isinstance(loaded, Mapping) or not all(
@@ -66,7 +72,8 @@ def read_checkpoint(path: Path) -> StateDict:
 def _read_shards(index: Path) -> StateDict:
     state: StateDict = {}
     for shard, expected in tensors_by_shard(index).items():
-        tensors = read_checkpoint(shard)
+        with LoadOptions().apply():  # `weights_key` applies to all shards together
+            tensors = read_checkpoint(shard)
         missing = sorted(expected - tensors.keys())
         unexpected = sorted(tensors.keys() - expected)
         problems = _describe_problems({"missing": missing, "unexpected": unexpected})
@@ -124,8 +131,14 @@ class ModelVariants:
     setting: str
     models: Mapping[str, Callable[[], torch.nn.Module]]
 
-    def hint(self, state: StateDict, published_name: Callable[[str], str] = str, aliases: Aliases = NO_ALIASES) -> str:
-        """Return a message fragment naming the variants that `state` fits, or "". See `load_state_dict_strict`."""
+    def hint(
+        self,
+        state: StateDict,
+        published_name: Callable[[str], str] = str,
+        aliases: Aliases = NO_ALIASES,
+        ignored: Collection[str] = (),
+    ) -> str:
+        """Return a message fragment naming the variants that `state` fits, or "". See `_load_matching`."""
         from .meta_init import init_on_meta
 
         shapes = {name: tensor.to("meta") for name, tensor in state.items()}
@@ -133,7 +146,7 @@ class ModelVariants:
         for value, build in self.models.items():
             # Some models cannot be built on the meta device.
             with log_and_ignore(Exception, log, "Not comparing with %s", value), init_on_meta():
-                if not _load_matching(build(), shapes, published_name, aliases):
+                if not _load_matching(build(), shapes, published_name, aliases, ignored):
                     matches.append(value)
         if not matches:
             return ""
@@ -152,11 +165,12 @@ def load_state_dict_strict(
     published_name: Callable[[str], str] = str,
     aliases: Aliases = NO_ALIASES,
     others: ModelVariants | None = None,
+    classifier: Collection[str] = (),
 ) -> None:
     """Load a state dict as strictly as PyTorch's `load_state_dict(strict=True)`, with a more helpful error.
 
     Every key and shape must match, except where a layer accepts its older forms: BatchNorm, for example, loads without
-    `num_batches_tracked`.
+    `num_batches_tracked`. The keys may share a prefix, such as `backbone.`; tensors outside it are ignored.
 
     Args:
         model: The model to load into.
@@ -165,20 +179,48 @@ def load_state_dict_strict(
         published_name: Maps a key of the model to its key in `state`, if they differ.
         aliases: {alias: key} for tensors that `state` contains twice. Aliases must be present but are not loaded.
         others: Other variants of the model. The error names those that `state` fits.
+        classifier: The submodules on which no embedding depends, as `state` names them, such as `["fc"]`. They may be
+            absent or different, unless their outputs are requested.
 
     Raises:
-        WeightsError: A key is missing or unexpected, or a shape differs.
+        WeightsError: A key is missing or unexpected, a shape differs, or several prefixes fit.
     """
-    problems = _load_matching(model, state, published_name, aliases)
-    if problems:
-        hint = "" if others is None else others.hint(state, published_name, aliases)
-        raise WeightsError(Message("{}: not the weights of this model{}; {}", path, hint, problems))
+    prefix, state = select_backbone(state, get_backbone_shapes(model.state_dict(), classifier, published_name), path)
+    aliases = {prefix + alias: prefix + name for alias, name in aliases.items()}
+
+    def saved_name(name: str) -> str:
+        return prefix + published_name(name)
+
+    problems = _load_matching(model, state, saved_name, aliases)
+    if not problems:
+        return
+    ignored = [prefix + module for module in classifier]
+    backbone_problems = _load_matching(model, state, saved_name, aliases, ignored)
+    if backbone_problems:
+        hint = "" if others is None else others.hint(state, saved_name, aliases, ignored)
+        raise WeightsError(Message("{}: not the weights of this model{}; {}", path, hint, backbone_problems))
+    own_names = [name.rpartition(".")[0] for name in model.state_dict() if is_within(saved_name(name), ignored)]
+    check_classifier_unused(path, [*classifier, *own_names], problems)
+
+
+def get_backbone_shapes(
+    state: StateDict, classifier: Collection[str] = (), published_name: Callable[[str], str] = str
+) -> dict[str, tuple[int, ...]]:
+    """Return the shapes of the tensors that every checkpoint of a model must have, by their published names."""
+    names = (name for name in state if not name.endswith("num_batches_tracked"))
+    shapes = {published_name(name): tuple(state[name].shape) for name in names}
+    return {name: shape for name, shape in shapes.items() if not is_within(name, classifier)}
 
 
 def _load_matching(
-    model: torch.nn.Module, state: StateDict, published_name: Callable[[str], str], aliases: Aliases
+    model: torch.nn.Module,
+    state: StateDict,
+    published_name: Callable[[str], str],
+    aliases: Aliases,
+    ignored: Collection[str] = (),
 ) -> str:
-    """Load the tensors that fit, and describe the keys and shapes that do not ("" if all fit)."""
+    """Load the tensors that fit, and describe the others ("" if all fit), except in the submodules `ignored`."""
+    state = {name: tensor for name, tensor in state.items() if not is_within(name, ignored)}
     params = model.state_dict()
     published = {name: published_name(name) for name in params}
     shapes = {published[name]: tensor.shape for name, tensor in params.items()}
@@ -194,6 +236,7 @@ def _load_matching(
     extra = {name: tensor for name, tensor in unknown.items() if name not in params}
     result = model.load_state_dict(extra | renamed, strict=False)
     missing = [name for name in (*map(published_name, result.missing_keys), *required_aliases) if name not in state]
+    missing = [name for name in missing if not is_within(name, ignored)]
     unexpected = [name for name in unknown if name in params or name in result.unexpected_keys]
     return _describe_problems({"missing": missing, "unexpected": unexpected, "wrong shape": list(mismatched.values())})
 

@@ -16,6 +16,7 @@ from ..messages import Hint, Message, Setting, either
 from ..storage.atomic_write import short_hash
 from ..storage.disk_cache import torch_hub_folder
 from ..storage.locations import NOT_UTF8, display_location, why_not_a_file
+from .adapters import check_not_adapter
 from .connectivity import check_reachable
 from .digests import get_file_digests
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
@@ -198,6 +199,7 @@ def check_weights_path(weights: Weights, *, model: str) -> None:
     """Raise WeightsError if `weights.path` is set but is not a usable file."""
     if weights.path is None:
         return
+    check_not_adapter(weights.path)
     index = find_checkpoint_index(weights.path)
     if index is not None:
         raise WeightsError(f"{model}: the weights are sharded: give the path of their index, {index}")

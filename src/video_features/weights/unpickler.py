@@ -32,6 +32,7 @@ import numpy as np
 import torch
 
 from .._utils.logs import log_and_ignore
+from .selection import unwrap_state_dict
 
 log = logging.getLogger(__name__)
 
@@ -53,7 +54,7 @@ STORAGE_DTYPES = {
 # Checkpoints use these for tensors, training state and configuration. Nothing is ever called, but a file that refers to
 # anything else, such as `os.system`, is rejected to alert the user.
 ALLOWED_PACKAGES = {"torch", "__torch__", "numpy", "collections", "argparse", "pathlib", "typing"}
-ALLOWED_PACKAGES |= {"omegaconf", "easydict", "yacs", "fvcore"}
+ALLOWED_PACKAGES |= {"omegaconf", "easydict", "yacs", "fvcore", "lightning", "lightning_fabric", "pytorch_lightning"}
 ALLOWED_BUILTINS = {"int", "long", "float", "complex", "bytes", "bytearray"}
 ALLOWED_BUILTINS |= {"set", "frozenset", "dict", "list", "tuple"}
 # Extension codes bypass `find_class`, and BYTEARRAY8 allocates its declared size before it reads.
@@ -61,7 +62,6 @@ UNSUPPORTED_OPCODES = {opcode[0] for opcode in (pickle.EXT1, pickle.EXT2, pickle
 MAX_EXPANDED_ELEMENTS = 1 << 24  # limit for tensors larger than their storage, as from `Tensor.expand`
 
 LEGACY_MAGIC_NUMBER = 0x1950A86A20F9469CFC6C
-WRAPPER_KEYS = ("state_dict", "model", "module", "model_state")  # DeepSpeed uses `module`
 CAFFE2_TRAINING_STATE = re.compile("^lr$|^model_iter$|momentum")
 TORCHSCRIPT_CLASSES = "__torch__."
 DAMAGED = "damaged, the tensor data does not match its index: download or copy it again"
@@ -201,19 +201,19 @@ def read_pickled_checkpoint(path: Path) -> Any:
             return _read_zip(path)
         first = unpickle(file)
         if first == LEGACY_MAGIC_NUMBER:
-            return _read_legacy(file, path.stat().st_size)
+            return _read_legacy(file, path)
     blobs = first.get("blobs", first)  # Caffe2
     weights = {name: blob for name, blob in blobs.items() if not CAFFE2_TRAINING_STATE.search(name)}
-    return _build_state_dict(weights, _no_storage)
+    return _build_state_dict(weights, path, _no_storage)
 
 
 def _no_storage(storage: StorageRef) -> torch.Tensor:
     raise InvalidCheckpointError(DAMAGED)
 
 
-def _build_state_dict(pickled: Any, read_storage: Callable[[StorageRef], torch.Tensor]) -> Any:
+def _build_state_dict(pickled: Any, path: Path, read_storage: Callable[[StorageRef], torch.Tensor]) -> Any:
     """Unwrap the state dict and build its tensors. Optimizer state is never read."""
-    state = _unwrap(pickled)
+    state = unwrap_state_dict(pickled, path, _is_pickled_tensor)
     if isinstance(state, PickledObject):
         return to_tensor(state, read_storage)
     if not isinstance(state, Mapping):
@@ -225,21 +225,20 @@ def _build_state_dict(pickled: Any, read_storage: Callable[[StorageRef], torch.T
     }
 
 
-def _unwrap(pickled: Any) -> Any:
-    """Return the state dict inside a training checkpoint, or the argument if it is not wrapped."""
-    for key in WRAPPER_KEYS:
-        if isinstance(pickled, Mapping) and isinstance(pickled.get(key), Mapping):
-            pickled = pickled[key]
-    return pickled
+def _is_pickled_tensor(value: Any) -> bool:
+    if not isinstance(value, PickledObject):
+        return False
+    return value.name.rpartition(".")[2].startswith(("_rebuild_", "_reconstruct", "Parameter"))
 
 
-def _read_legacy(file: io.BufferedReader, file_size: int) -> Any:
+def _read_legacy(file: io.BufferedReader, path: Path) -> Any:
     """Read the format of PyTorch before 1.6, from after the magic number. Each storage has an 8-byte size first."""
     storages: dict[str, StorageRef] = {}
     _version, _system, pickled, keys = (unpickle(file, storages) for _ in range(4))
     if sorted(keys) != sorted(storages):
         raise InvalidCheckpointError(DAMAGED)
     expected_size = file.tell() + sum(8 + storage.nbytes for storage in storages.values())
+    file_size = path.stat().st_size
     if file_size < expected_size:
         raise InvalidCheckpointError(f"truncated: {file_size} of {expected_size} bytes: download or copy it again")
     positions = {}
@@ -255,7 +254,7 @@ def _read_legacy(file: io.BufferedReader, file_size: int) -> Any:
         file.seek(positions[storage.key])
         return _bytes_to_tensor(file.read(storage.nbytes))
 
-    return _build_state_dict(pickled, read_storage)
+    return _build_state_dict(pickled, path, read_storage)
 
 
 def _read_zip(path: Path) -> Any:
@@ -266,12 +265,12 @@ def _read_zip(path: Path) -> Any:
         if not is_torchscript:
             # PyTorch's own safe loader supports more kinds of tensors, but no NumPy arrays or configuration objects.
             with log_and_ignore(pickle.UnpicklingError, log, "PyTorch's safe loader refuses %s", path):
-                return _unwrap(torch.load(path, map_location="cpu", weights_only=True))
+                return unwrap_state_dict(torch.load(path, map_location="cpu", weights_only=True), path, torch.is_tensor)
         pickled = unpickle(io.BytesIO((folder / "data.pkl").read_bytes()))
         if is_torchscript:
             pickled = dict(_module_tensors(pickled, folder / "code"))
         return _build_state_dict(
-            pickled, lambda storage: _bytes_to_tensor((folder / "data" / storage.key).read_bytes())
+            pickled, path, lambda storage: _bytes_to_tensor((folder / "data" / storage.key).read_bytes())
         )
 
 

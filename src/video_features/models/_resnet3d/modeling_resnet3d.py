@@ -75,8 +75,14 @@ def load_resnet3d_checkpoint(
     state = read_checkpoint(path)
     is_caffe2 = "conv1_w" in state
     blobs = {from_blob_name(blob): blob for blob in state} if is_caffe2 else {}
+    classifier = ["pred_w", "pred_b", published_name("fc.weight").removesuffix(".weight")]
     load_state_dict_strict(
-        model, state, path, published_name=lambda name: blobs.get(name) or published_name(name), others=others
+        model,
+        state,
+        path,
+        published_name=lambda name: blobs.get(name) or published_name(name),
+        others=others,
+        classifier=classifier,
     )
 
 

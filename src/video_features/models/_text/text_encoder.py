@@ -23,6 +23,7 @@ from ...runtimes.fallbacks import ConversionError, report_fallback, unwrap_conve
 from ...runtimes.model_runner import ModelRunner, resolve_runtime
 from ...storage.disk_cache import code_digest
 from ...weights.digests import get_file_digests
+from ...weights.selection import LoadOptions
 from .portable_tokenizer import PortableTokenizer, Tokens, describe_tokenizer
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ class TextEncoder:
         files: The weights and the tokenizer files. With `variant`, they identify the encoder in the cache.
         variant: Anything else that the encoder depends on.
         runtime: The `runtime` setting.
+        weights_key: The `weights_key` setting.
 
     Attributes:
         name: How messages refer to the encoder.
@@ -55,13 +57,21 @@ class TextEncoder:
     """
 
     def __init__(
-        self, name: str, load_tower: Callable[[], TextTower], *, files: Sequence[Path], variant: str, runtime: str
+        self,
+        name: str,
+        load_tower: Callable[[], TextTower],
+        *,
+        files: Sequence[Path],
+        variant: str,
+        runtime: str,
+        weights_key: str | None = None,
     ) -> None:
         self.name = f"the text encoder of {name}"
         self._load_tower = load_tower
+        self._load_options = LoadOptions(weights_key)
         self._placement = Placement(CPU, "auto" if runtime in ("auto", "openvino") else "torch")
         digests = [get_file_digests(file, with_git_blob=False, reread=False).sha256 for file in files]
-        self._key = json.dumps(["text", digests, variant, code_digest(__name__), get_library_versions()])
+        self._key = json.dumps(["text", digests, weights_key, variant, code_digest(__name__), get_library_versions()])
         calibration, self._padding = load_or_compute([self._key, "calibration and padding"], self._inspect_tower)
         self.calibration = Calibration(**calibration)
 
@@ -135,7 +145,7 @@ class TextEncoder:
     @cached_property
     def _tower(self) -> TextTower:
         import_torch()
-        with building_models():
+        with building_models(), self._load_options.apply():
             return self._load_tower()
 
     @cached_property

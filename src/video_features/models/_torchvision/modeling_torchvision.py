@@ -14,6 +14,7 @@ from torchvision.models import get_model
 from ...extraction.heads import PointwiseHead, WithHead
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
+from ...weights.selection import is_within
 
 ModelFactory = Callable[[], nn.Module]
 
@@ -35,7 +36,11 @@ def load(
     """
     model = build_without_init(_to_factory(architecture))
     variants = ModelVariants("model_name", {name: _to_factory(other) for name, other in (others or {}).items()})
-    load_state_dict_strict(model, read_checkpoint(path), path, published_name=published_name, others=variants)
+    name, _ = list(model.named_children())[-1]
+    saved_names = {published_name(key).partition(".")[0] for key in model.state_dict() if is_within(key, [name])}
+    load_state_dict_strict(
+        model, read_checkpoint(path), path, published_name=published_name, others=variants, classifier=saved_names
+    )
     name, classifier = _split_off_classifier(model)
     is_convolutional = any(isinstance(module, nn.Conv3d) for module in classifier.modules())
     return WithHead(model, PointwiseHead(classifier) if is_convolutional else classifier, head_name=name)

@@ -3,6 +3,11 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+OWN_MODEL_HINT = (
+    "to run it with your own code, pass a Python file to `video-features extract`, or a module to "
+    '`video_features.load`: see "Add a model" in the manual'
+)
+
 
 class EncoderOutput(NamedTuple):
     """An output of a visual encoder, for one input."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
+from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
 from ...extraction import StreamFields, identity, normalize_embeddings
@@ -19,13 +20,14 @@ from ...extraction.layers.selection import OutputSelection
 from ...extraction.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...weights import Weights, disk_cached, select_weights
+from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.hub_download import download_if_exists
-from ...weights.resolve import fetch_command, resolve_weights
+from ...weights.resolve import DownloadError, fetch_command, resolve_weights
 from ...weights.shards import checkpoint_names
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import ModelFamily
-from . import EncoderOutput
+from . import OWN_MODEL_HINT, EncoderOutput
 
 if TYPE_CHECKING:
     from torch import nn
@@ -120,6 +122,11 @@ class TransformersModel(ModelFamily):
         """Return the encoder that embeds texts in the model's space, from the weights at `path`."""
         return self.checkpoint.wrap_text_tower(_load_text_tower, path)
 
+    def warn_untested(self, architecture: str, output: str) -> None:
+        """Report which output is saved, because it may not be the one that the model's authors use."""
+        cause = "{}: {} has not been tested with the architecture {}, and returns {}"
+        log_once(Message(cause, self.checkpoint.name, self.name, architecture, output, hints=[OWN_MODEL_HINT]))
+
     def _check_classes(self, texts: tuple[str, ...] | None) -> None:
         """Raise SettingsError unless there are classes to predict: either `texts` or the model's own labels."""
         name = self.checkpoint.name
@@ -155,7 +162,10 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
         )
     for filename in checkpoint_names(WEIGHT_FILES):
         if (folder / filename).is_file():
+            if (folder / ADAPTER_CONFIG).is_file():
+                log_once(f"{folder}: using {filename} as it is, without applying the PEFT adapter beside it")
             return Weights(path=folder / filename)
+    check_not_adapter(folder)
     has_shards = any(folder.glob("*-of-*"))
     hint = f"; shards need their index, such as {WEIGHT_FILES[0]}.index.json" if has_shards else ""
     raise SettingsError(f"{folder}: expected a checkpoint in {' or '.join(WEIGHT_FILES)}, found neither{hint}")
@@ -178,7 +188,9 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
         digest.update(f"{file.name} {file.stat().st_size} ".encode())
         digest.update(file.read_bytes())
     weights = select_weights(settings.weights, weights)
-    return TransformersCheckpoint(name, weights, files[0].parent, digest.hexdigest(), settings.runtime)
+    return TransformersCheckpoint(
+        name, weights, files[0].parent, digest.hexdigest(), settings.runtime, settings.weights_key
+    )
 
 
 def get_class_labels(config: Any, head: str) -> list[str] | None:
@@ -196,6 +208,7 @@ class TransformersCheckpoint:
     folder: Path  # holds the config files
     digest: str  # SHA-256 of their names and contents
     runtime: str = "auto"  # of the text encoder
+    weights_key: str | None = None
 
     @property
     def display_name(self) -> str:
@@ -264,6 +277,7 @@ class TransformersCheckpoint:
             files=[path, *(folder / name for name in TOKENIZER_FILES if (folder / name).is_file())],
             variant=" ".join([self.digest, *options]),
             runtime=self.runtime,
+            weights_key=self.weights_key,
         )
 
     def fetch_tokenizer(self) -> Path:
@@ -287,7 +301,12 @@ def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
     command = fetch_command(feature, name)
     repository = weights.repository
     location = Weights(repository=repository, revision=weights.revision, filenames=(CONFIG_FILE,))
-    config = resolve_weights(location, model=name, setting=None, command=command).path
+    try:
+        config = resolve_weights(location, model=name, setting=None, command=command).path
+    except WeightsError as error:
+        if not isinstance(error, DownloadError):  # the repository has no such file
+            _check_not_hub_adapter(location)
+        raise
     cached = _contains_any(config.parent, PROCESSOR_FILES)
     processors = [download_if_exists(repository, file, config.parent, is_optional=cached) for file in PROCESSOR_FILES]
     if not any(processors):
@@ -296,6 +315,15 @@ def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
             f"With network access, run `{command}`"
         )
     return [config, *(path for path in processors if path is not None)]
+
+
+def _check_not_hub_adapter(location: Weights) -> None:
+    try:
+        config = resolve_weights(replace(location, filenames=(ADAPTER_CONFIG,)), model=location.repository)
+    except WeightsError as error:
+        log.debug("Not an adapter: %s", error)
+        return
+    check_not_adapter(config.path.parent, location.repository)
 
 
 def _contains_any(folder: Path, filenames: Sequence[str]) -> bool:

@@ -29,15 +29,18 @@ from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction.layers.pooling import LayerTokens, capture_outputs, get_first_tensor, pool_layers, unflatten_patches
 from ...extraction.layers.selection import OutputSelection
 from ...extraction.zero_shot import Calibration
-from ...weights import read_checkpoint
+from ...weights import StateDict, read_checkpoint
+from ...weights.checkpoint import get_backbone_shapes
+from ...weights.selection import check_classifier_unused, is_within, select_backbone, strip_prefix
 from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_transformers_tokenizer
 from .._text.text_tower import TextTower
-from . import EncoderOutput
+from . import OWN_MODEL_HINT, EncoderOutput
 
 _loading_lock = threading.RLock()  # loading triggers lazy imports, and we change the library's logging meanwhile
 MAX_LISTED_TENSORS = 3  # in an error message
 # wav2vec 2.0's mask embedding, and the step counter of batch normalization
 TRAINING_ONLY_TENSORS = re.compile(r"(^|\.)(masked_spec_embed|num_batches_tracked)$")
+CLASSIFIER_MODULES = ("classifier", "lm_head")
 UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2")  # we use their tokens or logits, never the pooler's output
 
 SIGLIP_TYPES = ("siglip", "siglip2")  # trained on lowercase text, without an attention mask
@@ -74,12 +77,13 @@ def load_component(class_name: str, folder: Path) -> Any:
             return getattr(transformers, class_name).from_pretrained(folder, trust_remote_code=False)
         except (ValueError, OSError, KeyError) as error:
             raise WeightsError(
-                f"{folder}: not a checkpoint that transformers can read without remote code ({one_line_message(error)})"
+                f"{folder}: not a checkpoint that transformers can read without remote code ({one_line_message(error)})",
+                hints=[OWN_MODEL_HINT],
             ) from error
 
 
 def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
-    """Load the weights at `path` into the model configured in `folder`. Raises WeightsError on any mismatch.
+    """Load the weights at `path` into the model configured in `folder`. Only its head may differ.
 
     `without` names the configs of optional encoders to leave out, such as "audio_config".
     """
@@ -87,31 +91,66 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
         config = load_component("AutoConfig", folder)
         for name in without:
             setattr(config, name, None)
-        model_class = get_model_class(config)
-        try:
-            model, report = model_class.from_pretrained(
-                None,
-                config=config,
-                state_dict=read_checkpoint(path),
-                dtype=torch.float32,
-                output_loading_info=True,
-                ignore_mismatched_sizes=True,  # reported below
-            )
-        except (RuntimeError, ValueError) as error:
-            raise WeightsError(f"{path}: not the weights of this model; {one_line_message(error)}") from error
-    labels = {"missing_keys": "missing", "unexpected_keys": "unexpected", "mismatched_keys": "wrong shape"}
-    problems = []
-    for category, label in labels.items():
-        keys = sorted(key for key in map(str, report[category]) if not _is_unused(key, config.model_type))
-        if keys:
-            problems.append(f"{label}: {', '.join(keys[:MAX_LISTED_TENSORS])}")
+        state = read_checkpoint(path)
+        model, report = _load_state(config, state, path)
+        # The library renames legacy keys, so only an attempt shows whether the names fit as they are.
+        if _describe_report(report, config.model_type, CLASSIFIER_MODULES):
+            selected = _select_model_tensors(model, state, path)
+            if selected.keys() != state.keys():
+                del model
+                model, report = _load_state(config, selected, path)
+    problems = _describe_report(report, config.model_type, CLASSIFIER_MODULES)
     if problems:
-        raise WeightsError(f"{path}: not the weights of {model_class.__name__}; {'; '.join(problems)}")
+        raise WeightsError(f"{path}: not the weights of {type(model).__name__}; {problems}")
+    classifier_problems = _describe_report(report, config.model_type)
+    if classifier_problems:
+        check_classifier_unused(path, CLASSIFIER_MODULES, classifier_problems)
     _register_tensor_attributes(model)
     for module in model.modules():
         if isinstance(module, transformers.PreTrainedModel):
             module.loss_function = None  # exporting reads this property, which warns if it is unset
     return model.eval()
+
+
+def _load_state(config: Any, state: StateDict, path: Path) -> tuple[Any, dict[str, Any]]:
+    """Return the model, and the library's report of the tensors that did not fit."""
+    try:
+        return get_model_class(config).from_pretrained(
+            None,
+            config=config,
+            state_dict=dict(state),
+            dtype=torch.float32,
+            output_loading_info=True,
+            ignore_mismatched_sizes=True,
+        )
+    except (RuntimeError, ValueError) as error:
+        raise WeightsError(f"{path}: not the weights of this model; {one_line_message(error)}") from error
+
+
+def _select_model_tensors(model: Any, state: StateDict, path: Path) -> StateDict:
+    """Remove the prefix that training added. The library's own, such as `vit.`, stays: the task head is beside it."""
+    prefix, selected = select_backbone(state, get_backbone_shapes(_get_encoder(model).state_dict()), path)
+    own_prefix = f"{model.base_model_prefix}."
+    if f".{prefix}".endswith(f".{own_prefix}") and _get_encoder(model) is not model:
+        return strip_prefix(state, prefix.removesuffix(own_prefix))
+    return strip_prefix(selected, prefix)
+
+
+def _describe_report(report: dict[str, Any], model_type: str, ignored: Sequence[str] = ()) -> str:
+    """Describe the tensors that did not fit, except in the submodules `ignored`. Returns "" if there are none."""
+    found = {
+        "missing": {key: key for key in report["missing_keys"]},
+        "unexpected": {key: key for key in report["unexpected_keys"]},
+        "wrong shape": {
+            key: f"{key} {tuple(shape)}, expected {tuple(own)}" for key, shape, own in report["mismatched_keys"]
+        },
+    }
+    problems = []
+    for label, texts in found.items():
+        listed = sorted(texts[key] for key in texts if not _is_unused(key, model_type) and not is_within(key, ignored))
+        if listed:
+            problems.append(f"{label}: {', '.join(listed[:MAX_LISTED_TENSORS])}")
+    return "; ".join(problems)
 
 
 def get_model_class(config: Any) -> Any:
@@ -257,8 +296,8 @@ class AudioEncoder(nn.Module):
         encoder = self.model if is_whisper else _get_encoder(self.model).encoder
         if last < len(encoder.layers):
             del encoder.layers[last:]
-            if is_whisper or encoder.config.do_stable_layer_norm:  # it would be applied to the last hidden state
-                encoder.layer_norm = nn.Identity()
+            if is_whisper or getattr(encoder.config, "do_stable_layer_norm", False):
+                encoder.layer_norm = nn.Identity()  # it would be applied to the last hidden state
 
     def get_wrapped_modules(self) -> dict[str, nn.Module]:
         return {"model.encoder" if self._model_type == "whisper" else "": self.model}
@@ -272,6 +311,8 @@ class AudioEncoder(nn.Module):
         if self._model_type == "audio-spectrogram-transformer":
             embeddings = encoder(inputs).pooler_output
             return embeddings, self.model.classifier(embeddings) if self._predict else None
+        if self._model_type == "wav2vec2-bert":
+            inputs = inputs.transpose(1, 2)  # (B, bands, T) → (B, T, bands)
         with nullcontext() if torch.compiler.is_compiling() else _NoLayerDrop():
             output = encoder(inputs, output_hidden_states=bool(self._layers))
         if not self._layers:

@@ -4,7 +4,7 @@ Image and video processors become an `ImageTransform`. Most resize in PyTorch, w
 exception is a processor that PIL matches to within one pixel value: its frames are resized by PIL, because stored
 embeddings were computed that way.
 
-The audio formulas follow `transformers.audio_utils` and the feature extractors of Whisper, CLAP, AST and wav2vec 2.0:
+The audio formulas follow `transformers.audio_utils` and the feature extractors of each architecture:
 https://github.com/huggingface/transformers/tree/main/src/transformers/models.
 """
 
@@ -18,11 +18,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import one_line_message
+from ...errors import SettingsError, one_line_message
 from ...extraction import RGB, ImageTransform
 from ...runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 from ...settings import ResizeSettings
 from .._library_transforms import PROBE_SIZES, build_image_transform
+from . import OWN_MODEL_HINT
 
 VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
 LEVELS = 256  # of a uint8 pixel
@@ -38,12 +39,20 @@ WHISPER_DYNAMIC_RANGE = 8  # in powers of ten below the loudest value
 # Kaldi's defaults at 16 kHz, in samples: frames of 25 ms, every 10 ms
 KALDI_FRAME, KALDI_HOP, KALDI_FFT_SIZE = 400, 160, 512
 KALDI_PREEMPHASIS = 0.97
+POVEY_EXPONENT = 0.85  # Kaldi's default window is this power of a Hann window
+INT16_SCALE = 2**15
 
 
 def inspect_image_processor(processor: Any) -> dict[str, Any]:
     """Return the processor's output `size` (h, w), and its `transform` as by `describe_image_processor`."""
-    size = apply_image_processor(processor, GRAY_IMAGE).shape[1:]
-    return {"size": list(size), "transform": describe_image_processor(processor)}
+    try:
+        _, height, width = apply_image_processor(processor, GRAY_IMAGE).shape
+    except (ValueError, TypeError) as error:  # Qwen2-VL's returns a list of patches, and LLaVA-NeXT's several tiles
+        cause = (
+            f"this architecture is not supported: its {type(processor).__name__} does not return one image per frame"
+        )
+        raise SettingsError(cause, hints=[OWN_MODEL_HINT]) from error
+    return {"size": [height, width], "transform": describe_image_processor(processor)}
 
 
 @cacheable_conversion
@@ -186,12 +195,25 @@ def _clap_spectrogram(samples: Floats, *, length: int, size: int, hop: int, copi
 
 def _ast_spectrogram(samples: Floats, *, frames: int, mean: float, std: float, filters: Floats) -> Floats:
     """Kaldi-style filter bank features (frames, bands), zero-padded before normalization."""
-    windows = np.lib.stride_tricks.sliding_window_view(samples.astype(np.float64), KALDI_FRAME)[::KALDI_HOP][:frames]
+    bands = _kaldi_filter_bank(samples, np.hanning(KALDI_FRAME), filters)[:frames]
+    return (np.pad(bands, ((0, frames - len(bands)), (0, 0))) - mean) / (2 * std)
+
+
+def _w2v_bert_spectrogram(samples: Floats, *, stride: int, filters: Floats) -> Floats:
+    """Kaldi-style filter bank features, normalized per band and stacked: (frames // stride, stride · bands)."""
+    bands = _kaldi_filter_bank(samples * INT16_SCALE, np.hanning(KALDI_FRAME) ** POVEY_EXPONENT, filters)
+    normalized = (bands - bands.mean(axis=0)) / np.sqrt(bands.var(axis=0, ddof=1) + 1e-7)
+    steps = len(bands) // stride
+    return normalized[: steps * stride].reshape(steps, -1)
+
+
+def _kaldi_filter_bank(samples: Floats, taper: Floats, filters: Floats) -> Floats:
+    """Log-mel energies (frames, bands)."""
+    windows = np.lib.stride_tricks.sliding_window_view(samples.astype(np.float64), KALDI_FRAME)[::KALDI_HOP]
     centered = windows - windows.mean(axis=1, keepdims=True)
     emphasized = centered - KALDI_PREEMPHASIS * np.concatenate([centered[:, :1], centered[:, :-1]], axis=1)
-    power = _mel_power(emphasized, np.hanning(KALDI_FRAME), KALDI_FFT_SIZE, filters)
-    bands = np.log(np.maximum(power, np.finfo(np.float32).eps))
-    return (np.pad(bands, ((0, frames - len(bands)), (0, 0))) - mean) / (2 * std)
+    power = _mel_power(emphasized, taper, KALDI_FFT_SIZE, filters)
+    return np.log(np.maximum(power, np.finfo(np.float32).eps))
 
 
 def _centered_mel_power(samples: Floats, length: int, size: int, hop: int, filters: Floats) -> Floats:
@@ -210,6 +232,10 @@ def _mel_power(windows: Floats, taper: Floats, fft_size: int, filters: Floats) -
 # {model type: (reads the options from a feature extractor, applies them)}. Unlisted types use "waveform".
 AUDIO_TRANSFORMS: dict[str, tuple[Callable[[Any], dict[str, Any]], Callable[..., Floats]]] = {
     "waveform": (lambda extractor: {"normalize": bool(extractor.do_normalize)}, _normalize_waveform),
+    "wav2vec2-bert": (
+        lambda extractor: {"stride": extractor.stride, "filters": extractor.mel_filters.tolist()},
+        _w2v_bert_spectrogram,
+    ),
     "whisper": (
         lambda extractor: {
             "length": extractor.n_samples,

@@ -23,6 +23,7 @@ from ...messages import Message
 from ...settings import setting
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
+from ...weights.selection import LoadOptions
 from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
 from .._library_transforms import build_image_transform
@@ -144,13 +145,13 @@ class Clip(FrameModel):
         self.is_custom = settings.weights is not None
         weights = self.select_checkpoint()
         if name == CUSTOM:  # the architecture is inferred from the tensor shapes
-            self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name))
+            self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name), settings.weights_key)
         else:
             self.info = inspect_open_clip_model(name)
             check_text_library(name, self.info, predict=False)
         self.dimension = self.info["embedding_size"]
         if settings.reads_patches:
-            shapes = _inspect_patches(name, settings.selection.has_layers, weights)
+            shapes = _inspect_patches(name, settings.selection.has_layers, weights, settings.weights_key)
             self._layers, self.dimension = select_patch_layers(shapes, settings.selection, name)
         self.tolerates_bf16 = name in BF16_MODELS and not self.is_custom and settings.pool is None
 
@@ -217,7 +218,14 @@ class Clip(FrameModel):
         self._check_tokenizer()
         load_tower = partial(self._load_text_tower, path)
         variant = f"{self.model_name} {self.is_custom}"
-        return TextEncoder(self.model_name, load_tower, files=[path], variant=variant, runtime=self.settings.runtime)
+        return TextEncoder(
+            self.model_name,
+            load_tower,
+            files=[path],
+            variant=variant,
+            runtime=self.settings.runtime,
+            weights_key=self.settings.weights_key,
+        )
 
     def _check_tokenizer(self) -> None:
         if self.model_name != CUSTOM:
@@ -241,21 +249,22 @@ class Clip(FrameModel):
         return load_open_clip(name, architecture, tag, path, is_custom=self.is_custom, others=others), architecture
 
 
-def _inspect_openai_checkpoint(weights: LocalWeights) -> ClipInfo:
+def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipInfo:
     @disk_cached("open_clip_torch", "torchvision", "torch")
-    def inspect_checkpoint(sha256: str) -> ClipInfo:
+    def inspect_checkpoint(sha256: str, key: str | None) -> ClipInfo:
         from open_clip import get_pretrained_cfg
 
         from .modeling_clip import load_openai
 
-        clip = load_openai(weights.path)
+        with LoadOptions(key).apply():
+            clip = load_openai(weights.path)
         pretrained = get_pretrained_cfg(OPENAI_ARCHITECTURES["ViT-B/32"], "openai")  # the same for all OpenAI models
         return describe_clip(clip.text_projection.shape[1], clip.visual.image_size, pretrained, text_config={})
 
-    return inspect_checkpoint(weights.sha256)
+    return inspect_checkpoint(weights.sha256, key)
 
 
-def _inspect_patches(name: str, all_layers: bool, weights: Weights) -> list[dict[str, Any]]:
+def _inspect_patches(name: str, all_layers: bool, weights: Weights, key: str | None) -> list[dict[str, Any]]:
     """See `inspect_patches`. A custom model's architecture comes from its `weights`."""
     path, sha256 = None, ""
     if name == CUSTOM:
@@ -263,13 +272,14 @@ def _inspect_patches(name: str, all_layers: bool, weights: Weights) -> list[dict
         path, sha256 = file.path, file.sha256
 
     @disk_cached("open_clip_torch", "torch")
-    def patch_shapes(architecture: str, sha256: str, all_layers: bool) -> list[dict[str, Any]]:  # the cache key
+    def patch_shapes(architecture: str, sha256: str, key: str | None, all_layers: bool) -> list[dict[str, Any]]:
         from .modeling_clip import inspect_clip_patches
 
-        return inspect_clip_patches(name, architecture, path, all_layers)
+        with LoadOptions(key).apply():
+            return inspect_clip_patches(name, architecture, path, all_layers)
 
     architecture, _ = split_model_name(name)
-    return patch_shapes(architecture, sha256, all_layers)
+    return patch_shapes(architecture, sha256, key, all_layers)
 
 
 def _get_prompts(texts: tuple[str, ...] | None) -> dict[str, str]:

@@ -39,6 +39,7 @@ from ...weights import (
     unreadable_checkpoint_error,
 )
 from ...weights.meta_init import build_without_init
+from ...weights.selection import select_backbone, strip_prefix
 from .._patches.modeling_patches import FeatureMap, PatchEncoder, inspect_patches
 from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_open_clip_tokenizer
 from .._text.text_tower import TextTower
@@ -48,6 +49,7 @@ from .text_files import fetch_text_config
 DEFAULT_VIT_WIDTH = 768  # for configs without a width
 HEAD_WIDTH = 64  # per attention head, in all OpenAI models
 RESNET_STRIDE = 32  # input pixels per position of the last feature map
+OPENAI_COMMON_KEYS = ("visual.conv1.weight", "token_embedding.weight", "text_projection")  # in all architectures
 OPENAI_METADATA_KEYS = ("input_resolution", "context_length", "vocab_size")  # in OpenAI's checkpoints, but not weights
 
 
@@ -216,7 +218,8 @@ def _find_candidates(state: StateDict, architectures: Mapping[str, str]) -> dict
 
 def load_openai(path: Path) -> Any:
     """Load a checkpoint in OpenAI's format, inferring the architecture from its tensor shapes."""
-    state = _read_weights(path)
+    prefix, state = select_backbone(_read_weights(path), dict.fromkeys(OPENAI_COMMON_KEYS), path)
+    state = strip_prefix(state, prefix)
     try:
         clip = build_without_init(partial(CLIP, **_infer_config(state), quick_gelu=True))
     except (KeyError, IndexError, ValueError, RuntimeError, AssertionError, ZeroDivisionError) as error:
@@ -257,7 +260,8 @@ def _grid_side(positions: Tensor) -> int:
 
 
 def _read_weights(path: Path) -> StateDict:
-    return {name: tensor for name, tensor in read_checkpoint(path).items() if name not in OPENAI_METADATA_KEYS}
+    state = read_checkpoint(path)
+    return {name: tensor for name, tensor in state.items() if name.rpartition(".")[2] not in OPENAI_METADATA_KEYS}
 
 
 @contextmanager

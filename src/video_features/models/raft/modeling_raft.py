@@ -20,6 +20,7 @@ from torchvision.models.optical_flow import raft_large, raft_small
 
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
+from ...weights.selection import has_component
 from . import STRIDE, compute_padding
 
 # Patterns of torchvision's names → the authors' names, replaced in this order. In torchvision's `convnormrelu`, layer 0
@@ -137,8 +138,16 @@ def load(path: Path, *, is_small: bool, updates: int, others: Mapping[str, bool]
     state = read_checkpoint(path)
     factories = {name: raft_small if small else raft_large for name, small in others.items()}
     variants = ModelVariants("finetuned_on", factories)
-    if any(key.startswith("module.") for key in state):
-        load_state_dict_strict(model, state, path, published_name=to_princeton_name, aliases=ALIASES, others=variants)
+    if has_component(state, "fnet"):  # the authors' names, under their prefix or another one
+        aliases = {alias.removeprefix("module."): name.removeprefix("module.") for alias, name in ALIASES.items()}
+        load_state_dict_strict(
+            model,
+            state,
+            path,
+            published_name=lambda name: to_princeton_name(name).removeprefix("module."),
+            aliases=aliases,
+            others=variants,
+        )
     else:
         load_state_dict_strict(model, state, path, others=variants)
     return Raft(model, updates)

@@ -6,7 +6,7 @@ PySlowFast (https://github.com/facebookresearch/SlowFast). HERO_Video_Feature_Ex
 for the QVHighlights, Charades-STA and TVSum features that Moment-DETR and its successors train on.
 
     slowfast   float32 (N, 2304): the last feature maps of the slow pathway (2048) and of the fast pathway (256),
-               averaged over time and space
+               averaged over time and space. `slow_r50` has only the slow pathway: (N, 2048)
 """
 
 from __future__ import annotations
@@ -54,6 +54,7 @@ CARD = ModelCard(
     },
 )
 DOWNLOAD_ROOT = "https://dl.fbaipublicfiles.com/"
+SLOW = "slow_r50"
 URLS = {
     "slowfast_r50": f"{DOWNLOAD_ROOT}pytorchvideo/model_zoo/kinetics/SLOWFAST_8x8_R50.pyth",
     "slowfast_4x16_r50": f"{DOWNLOAD_ROOT}pytorchvideo/model_zoo/kinetics/SLOWFAST_4x16_R50.pyth",
@@ -61,6 +62,7 @@ URLS = {
     "slowfast_16x8_r101_50_50": f"{DOWNLOAD_ROOT}pytorchvideo/model_zoo/kinetics/SLOWFAST_16x8_R101_50_50.pyth",
     "slowfast_r50.pyslowfast": f"{DOWNLOAD_ROOT}pyslowfast/model_zoo/kinetics400/SLOWFAST_8x8_R50.pkl",
     "slowfast_4x16_r50.pyslowfast": f"{DOWNLOAD_ROOT}pyslowfast/model_zoo/kinetics400/SLOWFAST_4x16_R50.pkl",
+    SLOW: f"{DOWNLOAD_ROOT}pytorchvideo/model_zoo/kinetics/SLOW_8x8_R50.pyth",
 }
 # Arguments of `modeling_slowfast.SlowFast`
 ARCHITECTURES: dict[str, dict[str, int]] = {
@@ -71,6 +73,7 @@ ARCHITECTURES: dict[str, dict[str, int]] = {
 }
 FRAMES = 32  # of the fast pathway
 SAMPLING_RATE = 2  # the fast pathway takes every second frame
+SLOW_FRAMES, SLOW_SAMPLING_RATE = 8, 8
 HERO_FPS, HERO_SIDE = 30, 224
 # uint8 (H, W, 3) → float32 (3, 256, 256)
 preprocess = ImageTransform(
@@ -105,6 +108,12 @@ def _get_published_name(module: str) -> str:
     return to_pytorchvideo_module(module)
 
 
+def _get_published_slow_name(module: str) -> str:
+    from .modeling_slowfast import to_slow_module
+
+    return to_slow_module(module)
+
+
 class SlowFastFamily(ClipModel):
     name = "slowfast"
     structure = ModelStructure(
@@ -125,8 +134,8 @@ class SlowFastFamily(ClipModel):
         )
         stack_size: int | None = setting(
             None,
-            "Frames per clip, at most the default. The model takes every second frame; shorter clips are padded with "
-            "their last frame.  [default: 64, or 128 for 16x8]",
+            "Frames per clip, at most the default. The model takes every second frame (slow_r50: every eighth); "
+            "shorter clips are padded with their last frame.  [default: 64, or 128 for 16x8]",
             metavar="N",
         )
         step_size: int | None = setting(
@@ -145,8 +154,17 @@ class SlowFastFamily(ClipModel):
     def __init__(self, settings: Settings, *, predict: bool = False) -> None:
         self.check_model_name(settings.model_name)
         self.architecture = settings.model_name.partition(".")[0]
-        self.frames = ARCHITECTURES[self.architecture].get("frames", FRAMES)
-        self.clip_length = self.frames * SAMPLING_RATE
+        if self.architecture == SLOW:
+            if settings.preprocessing == HERO:
+                raise SettingsError(
+                    Message("{preprocessing} does not apply to {}", SLOW, preprocessing=HERO), hints=["leave it out"]
+                )
+            self.frames, self.sampling_rate = SLOW_FRAMES, SLOW_SAMPLING_RATE
+            self.dimension = 2048
+            self.structure = ModelStructure(feature_maps="slow.layer4", published_name=_get_published_slow_name)
+        else:
+            self.frames, self.sampling_rate = ARCHITECTURES[self.architecture].get("frames", FRAMES), SAMPLING_RATE
+        self.clip_length = self.frames * self.sampling_rate
         self.transform = preprocess_hero if settings.preprocessing == HERO else preprocess
         self.stream_class = HeroStream if settings.preprocessing == HERO else Stream
         super().__init__(settings, predict=predict)
@@ -163,7 +181,7 @@ class SlowFastFamily(ClipModel):
 
     def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
-        fields["collate"] = partial(sample_clip, frames=self.frames)
+        fields["collate"] = partial(sample_clip, frames=self.frames, sampling_rate=self.sampling_rate)
         if self.settings.preprocessing != HERO:
             return fields
         hero_fields: HeroStreamFields = {**fields, "frames": self.frames, "pad": pad_like_hero}
@@ -173,17 +191,22 @@ class SlowFastFamily(ClipModel):
         return get_kinetics_400_labels()
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        from .modeling_slowfast import load
+        from .modeling_slowfast import load, load_slow
 
+        if self.architecture == SLOW:
+            return load_slow(checkpoint)
         return load(checkpoint, self.architecture, ARCHITECTURES)
 
 
-def sample_clip(window: Sequence[Any], *, frames: int, rate_ratio: Fraction = Fraction(1)) -> npt.NDArray[Any]:
+def sample_clip(
+    window: Sequence[Any], *, frames: int, sampling_rate: int = SAMPLING_RATE, rate_ratio: Fraction = Fraction(1)
+) -> npt.NDArray[Any]:
     """Sample a window of frames (C, H, W) → clip (C, frames, H, W).
 
-    The indices are evenly spaced from 0 to 2 · frames · rate_ratio − 1, rounded down, and clamped to the window.
+    The indices are evenly spaced from 0 to frames · sampling_rate · rate_ratio − 1, rounded down, and clamped to the
+    window.
     """
-    last = max(Fraction(0), frames * SAMPLING_RATE * rate_ratio - 1)
+    last = max(Fraction(0), frames * sampling_rate * rate_ratio - 1)
     indices = [int(k * last / (frames - 1)) for k in range(frames)]
     return as_clip([window[min(index, len(window) - 1)] for index in indices])
 

@@ -18,12 +18,13 @@ from torch import Tensor, nn
 from torch.nn.functional import avg_pool2d, max_pool3d, relu
 
 from ...extraction.heads import WithHead
-from ...weights import ModelVariants
+from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from .._resnet3d import modeling_resnet3d as blocks
 
 BLOCKS = {50: (3, 4, 6, 3), 101: (3, 4, 23, 3)}  # {depth: blocks per stage}
 SLOW_WIDTH, FAST_WIDTH = 64, 8
+SLOW_KERNELS = (1, 1, 3, 3)  # the temporal kernel size of each stage
 FUSION_RATIO = 2  # output / input channels of a lateral connection
 POOLED_SIDE = 7  # of the last feature map at the training resolution, 224 pixels
 # Our module names inside a block → pytorchvideo's
@@ -46,6 +47,28 @@ def load(path: Path, name: str, architectures: Mapping[str, Mapping[str, Any]]) 
     return WithHead(model, model.fc)
 
 
+def load_slow(path: Path) -> nn.Module:
+    model = build_without_init(Slow)
+    state = read_checkpoint(path)
+    load_state_dict_strict(model, state, path, published_name=to_slow_name, classifier=[to_slow_module("fc")])
+    return WithHead(model, model.fc)
+
+
+class Slow(nn.Module):
+    """The slow pathway alone: clips (B, 3, 8, H, W) → features (B, 2048). `forward` skips the classifier `fc`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        kernels = [[size] * count for size, count in zip(SLOW_KERNELS, BLOCKS[50], strict=True)]
+        self.slow = Pathway(SLOW_WIDTH, fused=0, stem_kernel=1, kernels=kernels)
+        self.fc = nn.Linear(SLOW_WIDTH * 8 * blocks.EXPANSION, 400)
+
+    def forward(self, x: Tensor) -> Tensor:
+        for stage in range(5):
+            x = self.slow(x, stage)
+        return _pool(x)
+
+
 class SlowFast(nn.Module):
     """Clips (B, 3, frames, H, W) → features (B, 2304): 2048 slow, then 256 fast. `forward` skips the classifier `fc`.
 
@@ -63,7 +86,7 @@ class SlowFast(nn.Module):
         self, *, frames: int = 32, ratio: int = 4, fused_frames: int = 5, layers: int = 50, temporal_blocks: int = 23
     ) -> None:
         super().__init__()
-        slow = _get_temporal_kernels((1, 1, 3, 3), layers, temporal_blocks)
+        slow = _get_temporal_kernels(SLOW_KERNELS, layers, temporal_blocks)
         fast = _get_temporal_kernels((3, 3, 3, 3), layers, temporal_blocks)
         self.slow = Pathway(SLOW_WIDTH, fused=FUSION_RATIO * FAST_WIDTH, stem_kernel=1, kernels=slow)
         self.fast = Pathway(FAST_WIDTH, fused=0, stem_kernel=5, kernels=fast)
@@ -159,6 +182,17 @@ def to_pytorchvideo_module(module: str) -> str:
         case [stage, block, part] if part in PYTORCHVIDEO_BLOCK_NAMES:
             return f"blocks.{stage}.{prefix}.res_blocks.{block}.{PYTORCHVIDEO_BLOCK_NAMES[part]}"
     return module
+
+
+def to_slow_name(name: str) -> str:
+    """Like `to_pytorchvideo_name`, for `Slow`."""
+    module, _, tensor = name.rpartition(".")
+    return f"{to_slow_module(module)}.{tensor}"
+
+
+def to_slow_module(module: str) -> str:
+    """Like `to_pytorchvideo_module`, for `Slow`."""
+    return "blocks.5.proj" if module == "fc" else to_pytorchvideo_module(module).replace(".multipathway_blocks.0", "")
 
 
 def from_pyslowfast_name(blob: str) -> str:

@@ -18,6 +18,7 @@ from torch.nn.functional import gelu, scaled_dot_product_attention
 from ...extraction.heads import WithHead
 from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
+from ...weights.selection import select_backbone, strip_prefix
 
 WIDTH, HEADS, LAYERS = 768, 12, 12
 STEPS, PATCHES = 8, 14 * 14  # pairs of frames in a clip, and patches in a pair
@@ -30,7 +31,11 @@ UNUSED_PREFIXES = ("afeat_extractor.", "vproj.", "aproj.", "transformer.", f"{EN
 def load(path: Path) -> nn.Module:
     """Load the visual encoder from a checkpoint of the full model."""
     model = build_without_init(VisualEncoder)
-    state = {name: tensor for name, tensor in read_checkpoint(path).items() if not name.startswith(UNUSED_PREFIXES)}
+    shapes = {ENCODER_PREFIX + name: tensor.shape for name, tensor in model.state_dict().items()}
+    prefix, state = select_backbone(read_checkpoint(path), shapes, path)
+    state = {
+        name: tensor for name, tensor in strip_prefix(state, prefix).items() if not name.startswith(UNUSED_PREFIXES)
+    }
     load_state_dict_strict(model, state, path, published_name=lambda name: ENCODER_PREFIX + name)
     return WithHead(model, head=None)
 

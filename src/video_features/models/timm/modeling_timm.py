@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import difflib
 import itertools
+import logging
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -16,12 +17,17 @@ import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
+from ..._utils.logs import log_and_ignore
 from ...errors import WeightsError, one_line_message
 from ...extraction.heads import TwoPassClassifier, WithHead
 from ...messages import Message
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
+from ...weights.checkpoint import StateDict, get_backbone_shapes
 from ...weights.meta_init import build_without_init
+from ...weights.selection import has_component, is_within, select_backbone, strip_prefix
 from .._patches.modeling_patches import FeatureMap, PatchEncoder
+
+log = logging.getLogger(__name__)
 
 MAX_CANDIDATES = 20  # models that a mismatched checkpoint is compared with; each takes about 0.05 s
 
@@ -63,13 +69,39 @@ def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) ->
     """
     state = read_checkpoint(path)
     model = build_without_init(partial(timm.create_model, name, pretrained=False))
-    if "_conv_stem.weight" in state:
-        load_state_dict_strict(model, state, path, published_name=packaged_name)
+    if has_component(state, "_conv_stem"):
+        load_state_dict_strict(model, state, path, published_name=packaged_name, classifier=["_fc"])
         return model
-    if set(state) == set(model.state_dict()):
-        load_state_dict_strict(model, state, path, others=_find_candidates(name))
+    classifier = _find_classifier(model)
+    shapes = get_backbone_shapes(model.state_dict(), classifier)
+    prefix, selected = select_backbone(state, shapes, path)
+    selected = strip_prefix(selected, prefix)
+    if get_backbone_shapes(selected, classifier).keys() == shapes.keys():
+        load_state_dict_strict(model, selected, path, others=_find_candidates(name), classifier=classifier)
         return model
-    # The keys are not timm's, but timm can convert the format in which each model was originally published.
+    if prefix:  # timm recognizes some formats by their prefix, such as CLIP's `visual.`
+        with log_and_ignore(WeightsError, log, "Removing the prefix %s", prefix):
+            return _load_converted(name, state, path)
+    return _load_converted(name, selected, path)
+
+
+def _find_classifier(model: Any) -> list[str]:
+    """Return the names of the submodules that `remove_classifier` removes, or where fine-tuning would add them."""
+    kept = _copy_without_classifier(model).state_dict()
+    declared = model.pretrained_cfg.get("classifier") or ()
+    names = {declared} if isinstance(declared, str) else set(declared)
+    names |= {key.rpartition(".")[0] for key in model.state_dict() if key not in kept}
+    return [name for name in names if not any(is_within(key, [name]) for key in kept)]
+
+
+def _copy_without_classifier(model: Any) -> Any:
+    """Copy the modules but share the tensors, so that `model` keeps its classifier."""
+    tensors = {id(tensor): tensor for tensor in itertools.chain(model.parameters(), model.buffers())}
+    return remove_classifier(copy.deepcopy(model, tensors))
+
+
+def _load_converted(name: str, state: StateDict, path: Path) -> Any:
+    """Load keys that are not timm's: it can convert the format in which each model was originally published."""
     overlay = {"state_dict": state, "custom_load": False, "source": ""}
     create_model = partial(timm.create_model, name, pretrained=True, pretrained_cfg_overlay=overlay)
     try:
@@ -129,9 +161,7 @@ def build_feature_model(model: Any, *, predict: bool, patches: PatchEncoder | No
     """Return the backbone, or `patches` if given. With `predict`, the second output is the logits."""
     if patches is not None:
         return TwoPassClassifier(patches, model) if predict else WithHead(patches, None)
-    # Copy the modules but share the tensors, so that `model` keeps its classifier.
-    tensors = {id(tensor): tensor for tensor in itertools.chain(model.parameters(), model.buffers())}
-    headless = remove_classifier(copy.deepcopy(model, tensors))
+    headless = _copy_without_classifier(model)
     if not predict:
         return WithHead(headless, None)
     classifier = model.get_classifier()

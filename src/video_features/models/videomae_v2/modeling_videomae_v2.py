@@ -45,7 +45,7 @@ def load(name: str, frames: int, path: Path, *, predict: bool = False) -> nn.Mod
         )
     factories = {key: partial(VideoTransformer, frames=frames, classes=classes, **size) for key, size in SIZES.items()}
     model = build_without_init(factories[name])
-    load_state_dict_strict(model, state, path, others=ModelVariants("model_name", factories))
+    load_state_dict_strict(model, state, path, others=ModelVariants("model_name", factories), classifier=["head"])
     return WithHead(model, model.head)
 
 

@@ -40,6 +40,7 @@ from ...models.base import ModelFamily
 from ...outputs.provenance import (
     DECODER_VERSION,
     PWC_WARP_REVISION,
+    PYTORCH_I3D_REVISION,
     RANGE_RULE_VERSION,
     get_revision,
     has_legacy_i3d_padding,
@@ -48,7 +49,7 @@ from ...outputs.provenance import (
 from ...results import Features
 from ...results.vectors import SHOTS
 from ...settings import ResizeSettings, SizeSettings
-from ...settings.feature_settings import get_segmentation_settings
+from ...settings.feature_settings import CheckpointDefault, get_segmentation_settings
 from ...settings.visual_settings import get_min_change
 from ...storage.locations import is_remote
 from .video_probe import VideoProbe
@@ -111,6 +112,20 @@ def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) 
 
 def _had_reference_padding(extractor: Extractor) -> bool:
     return has_legacy_i3d_padding(extractor.feature, vars(extractor.settings))
+
+
+def _may_follow_i3d_checkpoint(extractor: Extractor) -> bool:
+    settings: Any = extractor.settings
+    if extractor.feature != "i3d" or not settings.weights or not hasattr(settings, "epsilon"):
+        return False
+    return isinstance(settings.epsilon, CheckpointDefault) or settings.stack_size % 4 != 0  # see `InceptionI3d`
+
+
+def _has_pytorch_i3d_checkpoint(probe: VideoProbe, features: Features) -> bool:
+    from ...models.i3d import list_pytorch_i3d_streams  # other runs need not load this family
+
+    settings: Any = probe.extractor.settings
+    return bool(list_pytorch_i3d_streams(settings, probe.extractor.streams))
 
 
 def _had_unaligned_warp(extractor: Extractor) -> bool:
@@ -254,6 +269,12 @@ CORRECTIONS = (
     Correction(2, Message("{min_change} skipped frames with small edits"), _compares_pixels, _skipped_changed_frames),
     Correction(2, "it ignored the language or task of the checkpoint", _takes_task_from_checkpoint, _had_other_task),
     Correction(PWC_WARP_REVISION, "PWC-Net warped without align_corners", _had_unaligned_warp),
+    Correction(
+        PYTORCH_I3D_REVISION,
+        "it ran a checkpoint of pytorch-i3d with the padding or epsilon of another implementation",
+        _may_follow_i3d_checkpoint,
+        _has_pytorch_i3d_checkpoint,
+    ),
 )
 
 

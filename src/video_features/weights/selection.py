@@ -1,0 +1,205 @@
+"""Finds a model's tensors in a checkpoint as training saves it.
+
+    {"epoch": 3, "optimizer": {…}, "net": {"module.backbone.conv1.weight": …, "module.head.weight": …}}
+                                    └┬┘     └──────┬───────┘
+                                  wrapper        prefix
+
+`unwrap_state_dict` removes the wrapper when the file is read, and `select_backbone` finds the prefix once the model is
+known. If several wrappers hold state dicts, their keys become prefixes, so that the model decides between them too.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from ..errors import WeightsError
+from ..messages import Hint, Message, Setting
+
+log = logging.getLogger(__name__)
+
+MAIN_WRAPPERS = ("state_dict", "model", "module", "model_state")  # DeepSpeed uses `module`
+ROOT_KEY = "."  # selects the tensors without a prefix
+MAX_LISTED_CHOICES = 8
+
+
+@dataclass(frozen=True)
+class LoadOptions:
+    """What the settings ask of a checkpoint. A family's `build_model` gets only a path, so `apply` passes these on.
+
+    Attributes:
+        key: The setting `weights_key`.
+        predicts: Whether the classifier's predictions are used.
+        modules: The submodules whose outputs are saved.
+    """
+
+    key: str | None = None
+    predicts: bool = False
+    modules: Sequence[str] = ()
+
+    @contextmanager
+    def apply(self) -> Iterator[None]:
+        """Use these options for the checkpoints that this thread loads within the block."""
+        token = _options.set(self)
+        try:
+            yield
+        finally:
+            _options.reset(token)
+
+
+DEFAULT_OPTIONS = LoadOptions()
+_options = ContextVar("load_options", default=DEFAULT_OPTIONS)
+
+
+def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) -> Any:
+    """Return the named tensors in the content of a file. If there are none, return what is in their place."""
+    main = saved
+    wrappers = []
+    for wrapper in MAIN_WRAPPERS:
+        if isinstance(main, Mapping) and isinstance(main.get(wrapper), Mapping):
+            main = main[wrapper]
+            wrappers.append(wrapper)
+    main_prefix = "".join(f"{wrapper}." for wrapper in wrappers)
+    states = dict(_iter_state_dicts(saved, is_tensor, "", set()))
+    # Unlike a model's tensors, metrics and random states have no dots in their names.
+    models = {prefix: state for prefix, state in states.items() if any("." in name for name in state)} or states
+    if not models:
+        return main
+    tensors = {prefix + name: tensor for prefix, state in models.items() for name, tensor in state.items()}
+    if main_prefix not in states:
+        main = next(iter(models.values())) if len(models) == 1 else tensors
+    key = _options.get().key
+    if key is None and main_prefix in states:
+        _warn_about_copies(path, main_prefix, states)
+    if key is None or key == ROOT_KEY:
+        return main
+    prefix = key.removesuffix(".") + "."
+    selected = strip_prefix(main, prefix) or strip_prefix(tensors, prefix)
+    if not selected:
+        keys = list(dict.fromkeys(name.partition(".")[0] for name in (*tensors, *main)))
+        raise WeightsError(
+            Message("{}: has no tensors under {weights_key}, only under {}", path, _join(keys), weights_key=key),
+            hints=[Hint("correct {weights_key}, or leave it out")],
+        )
+    return selected
+
+
+def select_backbone(
+    state: Mapping[str, Any], shapes: Mapping[str, Sequence[int] | None], path: Path
+) -> tuple[str, dict[str, Any]]:
+    """Return the prefix under which a model's tensors match best, and the tensors under it, with their full names.
+
+    The match may be incomplete: the caller loads strictly, and reports what is missing.
+
+    Args:
+        shapes: The names of the backbone's tensors, with their shapes if these are known.
+
+    Raises:
+        WeightsError: Several prefixes match equally well.
+    """
+    best, *others = _find_best_prefixes(state, shapes) or [""]
+    is_chosen = best == "" and _options.get().key is not None
+    if others and not is_chosen:
+        keys = [_to_key(prefix, [best, *others]) for prefix in (best, *others)]
+        raise WeightsError(
+            f"{path}: has several sets of weights for this model: {_join(keys)}",
+            hints=[Hint("choose one, as in {weights_key}", weights_key=keys[-1])],
+        )
+    if best:
+        log.debug("%s: using the tensors under %s", path, best)
+    names = (name for name in state if name.startswith(best) and not name.startswith(tuple(others)))
+    return best, {name: state[name] for name in names}
+
+
+def check_classifier_unused(path: Path, classifier: Collection[str], problems: str) -> None:
+    """Raise WeightsError if an output depends on these submodules, which could not be loaded because of `problems`."""
+    options = _options.get()
+    is_saved = any(is_within(name, classifier) for name in options.modules)
+    is_parent_saved = any(is_within(name, options.modules) for name in classifier)
+    if options.predicts or is_saved or is_parent_saved:
+        setting = Setting("show_pred" if options.predicts else "modules")
+        raise WeightsError(
+            f"{path}: its classifier is absent or has other classes ({problems})",
+            hints=[Hint("leave {} out: the embeddings do not need it", setting)],
+        )
+    log.debug("%s: not loading the classifier (%s)", path, problems)
+
+
+def is_within(name: str, modules: Iterable[str]) -> bool:
+    """Whether a tensor or submodule is one of `modules` or a part of one."""
+    return any(f"{name}.".startswith(f"{module}.") for module in modules)
+
+
+def has_component(names: Iterable[str], component: str) -> bool:
+    """Whether any of the names contains this submodule or tensor, under whatever prefix."""
+    return any(f".{component}." in f".{name}." for name in names)
+
+
+def strip_prefix(state: Mapping[str, Any], prefix: str) -> dict[str, Any]:
+    """Return the tensors under a prefix, named without it."""
+    return {name.removeprefix(prefix): tensor for name, tensor in state.items() if name.startswith(prefix)}
+
+
+def _iter_state_dicts(
+    saved: Any, is_tensor: Callable[[Any], bool], prefix: str, visited: set[int]
+) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield each nested mapping of names to tensors, with its prefix. An optimizer's state has numbers as keys."""
+    if not isinstance(saved, Mapping) or not saved or id(saved) in visited:
+        return
+    if all(isinstance(name, str) and is_tensor(value) for name, value in saved.items()):
+        yield prefix, saved
+        return
+    visited.add(id(saved))  # a pickle may contain itself
+    for name, value in saved.items():
+        if isinstance(name, str):
+            yield from _iter_state_dicts(value, is_tensor, f"{prefix}{name}.", visited)
+
+
+def _warn_about_copies(path: Path, main_prefix: str, states: Mapping[str, Mapping[str, Any]]) -> None:
+    """Name the other copies of the main state dict, such as `model_ema` beside `model`."""
+    endings = {prefix: {tuple(name.split(".")[-2:]) for name in state} for prefix, state in states.items()}
+    main_endings = endings.pop(main_prefix)
+    copies = [prefix.removesuffix(".") for prefix in endings if endings[prefix] >= main_endings]
+    if copies:
+        hint = Hint("choose one, as in {weights_key}", weights_key=copies[0])
+        main = main_prefix.removesuffix(".")
+        log.warning(Message("{}: using {}, but it also has {}", path, main, _join(copies), hints=[hint]))
+
+
+def _find_best_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[int] | None]) -> list[str]:
+    """Return the prefixes under which the most names and shapes match, sorted."""
+    sizes: Counter[str] = Counter()
+    matches: Counter[str] = Counter()
+    for name, tensor in state.items():
+        for prefix in _list_prefixes(name):
+            sizes[prefix] += 1
+            rest = name.removeprefix(prefix)
+            if rest in shapes:
+                matches[prefix] += 2 if shapes[rest] == tensor.shape else 1
+    # A single block may match by chance: ResNet has both `bn1.weight` and `layer1.0.bn1.weight`.
+    candidates = {prefix: count for prefix, count in matches.items() if 2 * sizes[prefix] > len(shapes)}
+    most = max(candidates.values(), default=0)
+    return sorted(prefix for prefix, count in candidates.items() if count == most)
+
+
+def _list_prefixes(name: str) -> list[str]:
+    """`a.b.c` → "", `a.`, `a.b.`"""
+    return ["", *(name[: index + 1] for index, character in enumerate(name) if character == ".")]
+
+
+def _to_key(prefix: str, candidates: Sequence[str]) -> str:
+    """Return the shortest `weights_key` that selects one of the candidates: `teacher` for `teacher.backbone.`."""
+    others = [other for other in candidates if other != prefix]
+    unique = (start for start in _list_prefixes(prefix) if not any(other.startswith(start) for other in others))
+    given = (_options.get().key or "").removesuffix(".")
+    return f"{given}.{next(unique, prefix)}".strip(".") or ROOT_KEY
+
+
+def _join(keys: Sequence[str]) -> str:
+    return ", ".join(keys[:MAX_LISTED_CHOICES]) + (" …" if len(keys) > MAX_LISTED_CHOICES else "")
