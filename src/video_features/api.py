@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
 from typing import Any, Literal, overload
@@ -30,6 +30,9 @@ from .inputs.video_lists import read_list
 from .inputs.videos import VideoInputs
 from .media.video_spec import Video
 from .models import registry
+from .models.base import ModelFamily
+from .models.custom.arguments import open_models
+from .models.custom.base import CustomFeature
 from .models.loading import load_extractor, with_absolute_paths
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
@@ -90,6 +93,8 @@ __all__ = [
     "table",
 ]
 
+# The callable is a `torch.nn.Module`, which cannot be named without importing PyTorch.
+Model = str | PathLike[str] | type[ModelFamily] | Callable[..., Any]
 Checkpoints = str | PathLike[str] | Mapping[str, str | PathLike[str]]
 OutputFormat = Literal["numpy", "pickle", "safetensors", "parquet", "lance", "hdf5", "webdataset", "print"]
 
@@ -105,7 +110,7 @@ DEFAULT: Any = _Default()
 
 def extract(
     paths: VideoInputs,
-    features: str | Sequence[str] | None = None,
+    features: Model | Sequence[Model] | None = None,
     *,
     model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
@@ -156,7 +161,7 @@ def extract(
             are named `array`, and those of a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
             choose the names.
         features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". Each
-            video is decoded once for all of them. May be omitted with a `recipe`.
+            video is decoded once for all of them. May be omitted with a `recipe`. For your own model, see `load`.
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
@@ -244,14 +249,15 @@ def extract(
         overwrite=overwrite,
         show_pred=show_pred,
     )
-    job = Job(Request.from_settings(features, _rename_to_settings(settings, features), paths))
+    job = Job(_create_request(features, settings, paths))
     observer = ProgressObserver(job.total, began, job.suggest_fast) if progress else None
     return warn_if_unconsumed(job.outcomes(observer), "extract")
 
 
 def load(
-    feature: str,
+    feature: Model,
     *,
+    transform: Callable[[Any], Any] | None = DEFAULT,
     model: str = DEFAULT,
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
@@ -286,7 +292,11 @@ def load(
     A setting that is not given has the value of the recipe, or else the feature's own default.
 
     Args:
-        feature: The feature name, such as "clip".
+        feature: The feature name, such as "clip", or your own model: a Python file ("my_model.py" or
+            "my_model.py:Name"), a plug-in class, or a `torch.nn.Module`, which is copied. A module gets frames
+            (B, C, H, W), with `stack_size` clips (B, C, T, H, W), and with `sample_rate` mono audio (B, samples) of
+            `window_seconds`. Its outputs are called `name`, by default "module".
+        transform: For a module, a torchvision or Pillow transform of one frame, or a function of one window of audio.
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
@@ -350,26 +360,27 @@ def load(
         runtime=runtime,
         dtype=dtype,
     )
-    settings = _rename_to_settings(settings, feature)
+    names, settings = open_models([feature], settings | _drop_defaults(transform=transform))
+    settings = _rename_to_settings(settings, names)
     misplaced = settings.keys() & (RUN_SETTING_NAMES - {"recipe"})
     if misplaced:
         raise SettingsError(
             f"load does not take {' or '.join(sorted(misplaced))}: give source_fps to the method of the extractor, "
             "load(…).extract(video, source_fps=…), and other settings of a run to the function video_features.extract"
         )
-    request = Request.from_settings([feature], {**settings, "device": device, "show_pred": show_pred})
+    request = Request.from_settings(names, {**settings, "device": device, "show_pred": show_pred})
     # Worker processes load the files again, perhaps after the working directory has changed.
     features = {
         name: with_absolute_paths(request.get_feature(name), feature_settings)
         for name, feature_settings in request.features.items()
     }
     (extractor,) = replace(request, features=features).build_extractors()
-    return load_extractor(extractor, request.run)
+    return load_extractor(extractor, request.run, request.get_feature(extractor.name))
 
 
 def plan(
     paths: VideoInputs,
-    features: str | Sequence[str] | None = None,
+    features: Model | Sequence[Model] | None = None,
     *,
     model: str = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
@@ -438,7 +449,7 @@ def plan(
         dtype=dtype,
         source_fps=source_fps,
     )
-    return plan_videos(Request.from_settings(features, _rename_to_settings(settings, features), paths))
+    return plan_videos(_create_request(features, settings, paths))
 
 
 @overload
@@ -501,7 +512,7 @@ def embed_text(
         normalize=normalize,
         precision=precision,
     )
-    (extractor,) = Request.from_settings([feature], _rename_to_settings(settings, feature)).build_extractors()
+    (extractor,) = _create_request([feature], settings).build_extractors()
     guard = WriteGuard(checkpoint_inputs(extractor))
     if output is not None:
         guard.check(output)  # before the model is loaded
@@ -510,6 +521,13 @@ def embed_text(
     if output is not None:
         save_text_embeddings(embeddings, output, guard)
     return embeddings
+
+
+def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInputs = ()) -> Request:
+    features = None
+    if models is not None:
+        features, keywords = open_models(models, keywords)
+    return Request.from_settings(features, _rename_to_settings(keywords, features), paths)
 
 
 def _drop_defaults(**keywords: Any) -> dict[str, Any]:
@@ -533,9 +551,8 @@ def _rename_to_settings(keywords: Mapping[str, Any], features: str | Sequence[st
 
 def _has_setting(features: str | Sequence[str] | None, setting: str) -> bool:
     names = registry.split(features) if features else []
-    return any(
-        setting in get_setting_names(registry.family(name).Settings) for name in names if name in registry.names()
-    )
+    families = [registry.family(name) for name in names if isinstance(name, CustomFeature) or name in registry.names()]
+    return any(setting in get_setting_names(family.Settings) for family in families)
 
 
 def _check_argument_order(function: str, paths: object, features: object) -> None:

@@ -38,6 +38,7 @@ BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", flags=re.DOTALL | re.MULTILINE)
 # Placeholders in the docs, and the values to test them with.
 PLACEHOLDERS = {
     "FEATURE": "resnet",
+    "extract tiny.py": "extract resnet",  # test_plugin_examples.py runs the file
     "extract …": "extract resnet a.mp4",
     "extract siglip videos/": "extract clip videos/",  # offline; test_search_real_siglip.py has the real model
     # These two need their configuration from the Hub.
@@ -79,6 +80,8 @@ def _words(line: str) -> list[str]:
     for placeholder, example in PLACEHOLDERS.items():
         line = line.replace(placeholder, example)
     words = shlex.split(line, comments=True)
+    if words[:1] == ["video-features"] and reference.is_reference_syntax(words[1:]):
+        return ["main.py", *words[1:]]
     for start in ENTRY_POINTS:
         if words[: len(start)] == start:
             return words[len(start) - 1 :]
@@ -264,7 +267,7 @@ def run_examples(name: str, page: str, folder: Path, session: dict[str, Any] | N
             words = ["video-features", "extract", ",".join(read), "a.mp4", "video.mp4", "-o", root]
             assert run(words, folder) == 0
     session = {} if session is None else session
-    session |= {"__name__": "example", "frames": np.zeros((50, 64, 64, 3), np.uint8)}
+    session |= {"__name__": "example", "__file__": name, "frames": np.zeros((50, 64, 64, 3), np.uint8)}
     count = 0
     for language, text in blocks(page, "sh", "python"):
         if language == "python":

@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from support.media_files import gray_frames, write_audio, write_video
-from support.page_examples import import_example
+from support.page_examples import import_example, read_example
 from video_features import extract, load
 from video_features.models import registry
 from video_features.outputs.formats import _base as formats
@@ -17,11 +17,10 @@ ROOT = Path(__file__).parents[2]
 CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 
 
-def test_frame_model(tmp_path, monkeypatch):
-    import_example(ROOT / "docs" / "plugins.md", "A frame model", monkeypatch)
-    monkeypatch.setattr(registry, "_modules", lambda: {"tiny": "example"})
+def test_model_file(tmp_path):
+    (tmp_path / "tiny.py").write_text(read_example(ROOT / "docs" / "plugins.md", "A file"))
     torch.save({"0.weight": torch.ones(8, 3, 7, 7), "0.bias": torch.arange(8.0)}, tmp_path / "tiny.pth")
-    extractor = load("tiny", weights=tmp_path / "tiny.pth", device="cpu")
+    extractor = load(tmp_path / "tiny.py", device="cpu")
     features = extractor.extract(np.full((2, 32, 48, 3), 51, np.uint8), source_fps=25)
     np.testing.assert_allclose(features.values["tiny"], [0.2 * 3 * 7 * 7 + np.arange(8)] * 2, rtol=1e-4)
 

@@ -141,7 +141,7 @@ def test_transform_may_be_a_plain_function(monkeypatch):
     assert registry.family("misspelled").weights.licence == "mit"
 
 
-@pytest.mark.parametrize("missing", ["dimension", "transform", "weights", "build_model"])
+@pytest.mark.parametrize("missing", ["transform", "weights", "build_model"])
 def test_missing_member_is_named(missing, monkeypatch):
     register_variant(monkeypatch, without=missing)
     with pytest.raises(SettingsError, match=f"lacks `{missing}"):

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
-from ..models.registry import family
+from ..models.registry import family, names
 from ..outputs.provenance import Provenance
 from ..results.vectors import SHOTS, SPEECH
 from ..settings.validation import FRAME_SETTINGS, STEP_SETTINGS
@@ -18,8 +18,14 @@ from ..weights.resolve import verify_weights
 def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
     """Return the settings that load the same model again, including the user's local checkpoints.
 
-    Raises SettingsError if such a checkpoint has changed, and WeightsError if it is missing.
+    Raises SettingsError if the model is not installed or such a checkpoint has changed, and WeightsError if it is
+    missing.
     """
+    if provenance.feature not in names():
+        raise SettingsError(
+            f"the model {provenance.feature} is not installed, and reading an output folder never runs a model file",
+            hints=["install it as a plug-in"],
+        )
     dropped = {"configuration"}  # a hash, not a setting
     if provenance.settings.get("segments"):
         dropped |= {"segments", "per", SHOTS, SPEECH}

@@ -17,10 +17,12 @@ from typing import Any
 
 import click
 
-from .._utils.hints import render
+from .._utils.hints import render, shell_quote
 from ..errors import OutputError, SettingsError, VideoFeaturesError
-from ..messages import Message
+from ..messages import Message, to_message
 from ..models import registry
+from ..models.custom.arguments import open_features
+from ..models.custom.model_file import check_not_a_model_file, is_model_file
 from ..models.lookup import Selection, is_input_path, resolve_settings, select_all
 from ..runner.request import Request, check_setting_name, merge_settings
 from ..settings.config_files import (
@@ -68,12 +70,12 @@ def config(features: str, output: str | None) -> None:
 
     Command-line options take precedence over the file.
     """
-    selections = select_all(features)
+    selections = select_all(open_features(features))
     all_features = [selection.feature for selection in selections.values()]
     sections = {}  # titled by feature, unless several models share it
     for name, selection in selections.items():
         is_shared = all_features.count(selection.feature) > 1
-        sections[name if is_shared else selection.feature] = selection
+        sections[name if is_shared else str(selection.feature)] = selection
     classes = {name: registry.family(selection.feature).Settings for name, selection in sections.items()}
     text = render_config_template(classes, CLI_DEFAULTS, resolve_settings(sections, {}))
     if output is None:
@@ -82,7 +84,9 @@ def config(features: str, output: str | None) -> None:
     if os.path.lexists(parse_location(output)):  # probably edited by hand
         raise OutputError(f"{output}: already exists; remove it, or give another --output")
     WriteGuard().write_bytes(output, text.encode())
-    click.echo(f"{output}: edit it, then run: video-features extract {CONFIG_OPTION} {output} PATH…", err=True)
+    has_file = any(map(is_model_file, registry.split(features)))
+    command = f"extract {shell_quote(features)}" if has_file else "extract"
+    click.echo(f"{output}: edit it, then run: video-features {command} {CONFIG_OPTION} {output} PATH…", err=True)
 
 
 @dataclass(frozen=True)
@@ -181,7 +185,7 @@ def prepend_features(args: Sequence[str]) -> list[str]:
         return list(args)
     try:
         if recipe is not None:
-            return [",".join(find_recipe(recipe).features), *args]
+            return [_join_as_argument(find_recipe(recipe).features), *args]
         parsed = load_config_file(file or "")
         features = parsed.features
         recipe_in_file = parsed.settings.get("recipe")
@@ -193,7 +197,15 @@ def prepend_features(args: Sequence[str]) -> list[str]:
         raise click.UsageError(
             f"{CONFIG_OPTION} {file}: names no feature; add `feature: NAME` to it, or run `extract FEATURE …`"
         )
-    return [",".join(features), *args]
+    return [_join_as_argument(features), *args]
+
+
+def _join_as_argument(features: Sequence[str]) -> str:
+    """Return the features of a config file or recipe as if they had been typed, which a model file must really be."""
+    argument = ",".join(features)
+    for name in registry.split(argument):
+        check_not_a_model_file(name)
+    return argument
 
 
 def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> ParsedConfig:
@@ -201,7 +213,7 @@ def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> Par
 
     `features` defaults to those named in `values`. Settings of named features that are not extracted are dropped.
     """
-    named = select_all(_list_feature_names(values))
+    named = _select_named(values, features)
     extracted = select_all(features) if features else named
     rest = {key: value for key, value in values.items() if key not in (FEATURE_KEY, FEATURE_TYPE_KEY)}
     if named:
@@ -259,6 +271,8 @@ def _looks_like_features(word: str) -> bool:
         return True
     if is_input_path(word) or word.startswith("-"):
         return False
+    if any(map(is_model_file, registry.split(word))):
+        return True
     with suppress(VideoFeaturesError):
         return bool(select_all(word))
     return bool(re.fullmatch(r"\w[\w,-]*", word))
@@ -268,6 +282,22 @@ def _list_feature_names(values: Mapping[str, Any]) -> list[str]:
     """Return the features and models that raw values name."""
     names = [name for key in (FEATURE_KEY, FEATURE_TYPE_KEY) for name in to_string_tuple(key, values.get(key))]
     return registry.split(",".join(names)) if names else []
+
+
+def _select_named(values: Mapping[str, Any], features: Sequence[str]) -> dict[str, Selection]:
+    """Return what the names in raw values stand for. A model from a file must also be among the given `features`."""
+    given = {str(feature): feature for feature in features}
+    selections: dict[str, Selection] = {}
+    for name in _list_feature_names(values):
+        try:
+            selections |= select_all([given.get(name, name)])
+        except SettingsError as error:
+            has_section = any(key.startswith(f"{name}.") for key in values)  # as in a saved config
+            if is_model_file(name) or not has_section:
+                raise
+            hint = "if it is your own model, pass its file: `video-features extract FILE.py --config …`"
+            raise SettingsError(to_message(error, hints=[hint])) from error
+    return selections
 
 
 def _keep_extracted(

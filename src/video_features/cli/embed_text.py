@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from ..errors import SettingsError
+from ..models.custom.arguments import open_feature
 from ..runner.request import Request
 from ..storage.locations import display_location
 from .completion import complete_feature, model_option
@@ -53,7 +54,7 @@ def embed_text(
         raise SettingsError("TEXTS and --queries are mutually exclusive")
     if queries is not None:
         settings.pop("pool", None)  # these files always have the tokens
-        (extractor,) = Request.from_settings([feature], settings).build_extractors()
+        (extractor,) = Request.from_settings([open_feature(feature)], settings).build_extractors()
         folder = output or "texts"
         num_files = embed_queries(queries, folder, extractor)
         click.echo(f"{display_location(folder)}: {num_files} files")

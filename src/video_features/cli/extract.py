@@ -21,6 +21,7 @@ from .._utils.option_names import ALIASES, preferred_option, to_option
 from ..errors import SettingsError
 from ..messages import to_message
 from ..models import lookup, registry
+from ..models.custom.arguments import open_features
 from ..runner.request import Request
 from ..runtimes.devices import assign_gpu_processes
 from ..settings import RunSettings
@@ -69,7 +70,8 @@ class FeatureGroup(click.Group):
         if not (ctx.resilient_parsing or set(registry.split(args[0])) & set(lookup.list_names())):
             check_not_a_path(args[0])
         try:
-            return args[0], _extract_command(lookup.select_all(args[0], use_hub=not ctx.resilient_parsing)), args[1:]
+            names = args[0] if ctx.resilient_parsing else open_features(args[0])  # completion runs no file
+            return args[0], _extract_command(lookup.select_all(names, use_hub=not ctx.resilient_parsing)), args[1:]
         except SettingsError:
             if ctx.resilient_parsing:  # during shell completion
                 return None, None, []
@@ -94,7 +96,7 @@ def extract() -> None:
       video-features extract --recipe thumos14-i3d *.mp4
 
     FEATURE is one of the features below, or a model: a name from `video-features models`, a timm model, a Hugging
-    Face repository or a checkpoint folder.
+    Face repository, a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name).
 
     PATH is a video or audio file in any format that FFmpeg reads, a folder of videos or images, or a URL. With
     several comma-separated features, each video is decoded only once; --FEATURE.SETTING applies a setting to one of
@@ -273,7 +275,7 @@ def _run_extract(
     **options: Any,
 ) -> int:
     """Combine the options with the config file, run the extraction, and return the exit status."""
-    names = list(selections)
+    names = lookup.list_selected(selections)
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = drop_empty_values({key: value for key, value in options.items() if value is not None})
         list_file = settings.pop("file_with_video_paths", None)

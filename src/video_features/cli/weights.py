@@ -17,6 +17,7 @@ from .._utils.signals import raise_on_interrupt
 from .._utils.strict_json import dump_json
 from ..errors import VideoFeaturesError
 from ..models import lookup, registry
+from ..models.custom.arguments import open_feature
 from ..settings.parsing import get_model_name, get_model_setting
 from ..weights import Weights
 from ..weights.resolve import fetch_command, fetch_weights, find_local_weights, is_digest_published, verify_weights
@@ -51,7 +52,7 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
     --json adds the local path, full URL, published checksum, paper and training data.
     """
     if feature is not None:
-        feature, model_name = lookup.resolve_feature(feature, model_name)
+        feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
     published = list(_iter_published_weights(feature, model_name))
     if as_json:
         click.echo(dump_json([_as_json(name, model, spec) for name, model, spec in published], indent=2))
@@ -73,7 +74,7 @@ def weights_fetch(feature: str, model_name: str | None) -> None:
     has no choice of models. Cached files are downloaded again only if they are damaged.
     """
     raise_on_interrupt()
-    feature, model_name = lookup.resolve_feature(feature, model_name)
+    feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
     family = registry.family(feature)
     default = get_model_name(family.Settings)
     if model_name:
@@ -99,7 +100,7 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
     1 if a file is damaged, or if FEATURE has no local weights.
     """
     if feature is not None:
-        feature, model_name = lookup.resolve_feature(feature, model_name)
+        feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
     seen: set[Path] = set()
     is_damaged = False
     for name, model, spec in _iter_published_weights(feature, model_name):

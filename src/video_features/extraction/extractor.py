@@ -14,6 +14,7 @@ from typing import Any, Protocol, SupportsIndex
 import numpy as np
 
 from .._compat.decorators import legacy_fields
+from .._utils.hints import shell_quote
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
 from ..media import MediaSource, ReadOptions, Source, Track, open_source
@@ -40,7 +41,7 @@ from ..settings.parsing import get_model_name, parse_settings
 from ..settings.sampling_choices import SamplingChoices, list_unused_settings
 from ..settings.visual_settings import FirstClipSettings, get_keyframe_gaps
 from ..storage.disk_cache import code_digest
-from ..weights.resolve import check_weights_path, fetch_command
+from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
 from .batching import Batcher
 from .device_check import find_device_fault
 from .fast_mode import FastChoices
@@ -64,7 +65,7 @@ from .segment_processor import Inference
 from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
 from .stream import Stream, copy_with, flatten_streams
-from .stream_model import StreamModel, get_stream_model
+from .stream_model import StreamModel, WeightsInMemory, get_stream_model
 
 log = logging.getLogger(__name__)
 
@@ -127,6 +128,7 @@ class Extractor:
         fast_choices: What the setting `fast` changes, or would change.
         segmenter: The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
         table: The segment table, if `segments` is a file.
+        model_file: The Python file that defines the model, as the user named it, if no package does.
     """
 
     feature: str
@@ -140,6 +142,7 @@ class Extractor:
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
     segmenter: Extractor | None = field(default=None, repr=False)
     table: SegmentProvider | None = field(default=None, repr=False)
+    model_file: str = field(default="", repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -248,7 +251,8 @@ class Extractor:
     def get_runner(self, stream: Stream) -> StreamModel:
         """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
         runner = get_stream_model(stream)
-        runner.fetch_command = fetch_command(self.feature, get_model_name(self.settings))
+        argument = shell_quote(self.model_file or self.feature)
+        runner.fetch_command = fetch_command(argument, get_model_name(self.settings))
         return runner
 
     def placement(self, device: Device) -> Placement:
@@ -481,6 +485,11 @@ class Extractor:
             return ClipStepSampler(*arguments, size=size, extra=extra)
         return FrameStepSampler(sampler_class, *arguments)
 
+    def has_local_weights(self) -> bool:
+        """Return whether the models can be loaded without a download."""
+        specs = [stream.weights for stream in self.all_streams()]
+        return all(isinstance(spec, WeightsInMemory) or find_local_weights(spec) is not None for spec in specs)
+
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint path is not a file."""
         for stream in self.all_streams():
@@ -574,5 +583,9 @@ def model_cache_key(settings: FeatureSettings) -> str:
     """Return a cache key for what a model depends on besides its weights: settings, code and library versions."""
     names = {field.name for field in fields(settings) if field.metadata["changes_model"]} - {"weights"}
     values = {name: getattr(settings, name) for name in names}
-    key = [values, code_digest(type(settings).__module__), get_library_versions()]
+    try:
+        code = code_digest(type(settings).__module__)
+    except (AttributeError, KeyError, OSError):  # a notebook has no file. `Stream.configuration` covers its code
+        code = code_digest(__name__)
+    key = [values, code, get_library_versions()]
     return json.dumps(key, default=str, sort_keys=True)

@@ -38,6 +38,7 @@ WINDOW_MEMORY_FACTOR = 8
 LONG_WINDOW_FRAMES = 1024  # shorter windows fit in memory on any machine, unless the preprocessed frames are large
 PROBE_FRAME_SHAPE = (256, 256, 3)
 LARGE_EMBEDDING_SIZE = 1 << 14  # values; a long video has many thousand embeddings
+UNKNOWN_SHAPE = (-1,)  # an `embedding_shape` that `infer_shapes` replaces
 
 # Fields of earlier releases. The removed ones, here with their defaults, are now methods.
 RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "model_slot"}

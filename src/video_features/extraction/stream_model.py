@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 from collections.abc import Callable, Sequence
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import WeightsError
@@ -14,7 +16,7 @@ from ..media.timeline.windows import Window
 from ..runtimes.base import ModelSpec, Placement, iter_leaves
 from ..runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
 from ..runtimes.model_runner import ModelRunner
-from ..weights import LocalWeights
+from ..weights import LocalWeights, Weights
 from ..weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
 from .stream import Stream
 
@@ -29,6 +31,14 @@ FIRST_RUN_FRAMES = 128
 FIRST_RUN_WINDOWS = 32  # of several frames, or of audio
 USUAL_FRAME_VALUES = 3 * 256 * 256  # in a batch on a GPU, a larger frame counts as several
 MAX_DEFAULT_FLOW_BATCH = 4  # on a GPU; memory grows with the square of the frame size
+
+
+class WeightsInMemory(Weights):
+    """The weights of a model that needs no checkpoint. `sha256` is the digest of its tensors."""
+
+    @property
+    def source(self) -> str:
+        return "a module in memory"
 
 
 class StreamModel:
@@ -49,6 +59,8 @@ class StreamModel:
     def local_weights(self) -> LocalWeights:
         """The verified local weights, downloaded if missing. Raises WeightsError."""
         stream = self.stream
+        if isinstance(stream.weights, WeightsInMemory):
+            return LocalWeights(Path(os.devnull), stream.weights.sha256, stream.weights)
         return resolve_weights(
             stream.weights, model=stream.model, setting=stream.weights_setting, command=self.fetch_command
         )
@@ -128,6 +140,8 @@ class StreamModel:
     def _build_model(self) -> nn.Module:
         weights = self.local_weights
         model = self.stream.build_model(weights.path)
+        if isinstance(weights.record, WeightsInMemory):
+            return model
         if verify_weights(weights.path, weights.record) != weights.sha256:  # the metadata has this digest
             raise WeightsError(f"{weights.path}: the file changed during the run; rerun the command")
         return model

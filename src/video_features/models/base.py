@@ -27,6 +27,7 @@ from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.fast_mode import FastChoices, select_replaceable
 from ..extraction.layers.selection import ModelStructure
+from ..extraction.stream import UNKNOWN_SHAPE
 from ..media.timeline.frame_rates import as_fraction
 from ..messages import Message, Setting
 from ..runtimes.base import Array
@@ -65,8 +66,9 @@ class ModelFamily(ABC):
     """A family of models. The class describes the family, and an instance one configured model.
 
     Attributes:
-        name: The feature's name, as in `video-features extract NAME`. It must equal the name of the entry point.
-        dimension: The size of an embedding, or its shape if it is not a vector.
+        name: The feature's name, as in `video-features extract NAME`. An entry point must have the same name.
+        dimension: The size of an embedding, or its shape if it is not a vector. By default it is inferred, for which
+            even a dry run needs the weights.
         transform: Converts a frame or a window of audio to the model's input. An `ImageTransform` can run on the GPU.
             A function or method of NumPy arrays works too; it is called from several threads at once.
         weights: The published checkpoint. A mapping from model names to checkpoints adds the setting `model_name`,
@@ -87,7 +89,7 @@ class ModelFamily(ABC):
     """
 
     name: ClassVar[str]
-    dimension: int | tuple[int, ...] = _required()
+    dimension: int | tuple[int, ...] = UNKNOWN_SHAPE
     transform: Callable[[Any], Any] = _required()
     weights: ClassVar[Weights | Mapping[str, Weights]] = _required()
     selects_model: ClassVar[bool] = True
@@ -171,8 +173,7 @@ class ModelFamily(ABC):
         """Build the extractor for these settings, without loading weights."""
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
-        if "predict" not in inspect.signature(cls.__init__).parameters:
-            add_predict_keyword(cls)
+        add_predict_keyword(cls)
         faster = select_replaceable(settings, cls.fast_settings)
         model = cls(replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         if model.tolerates_bf16:  # applied on loading, since it depends on the device
@@ -236,7 +237,7 @@ class ModelFamily(ABC):
         return (self.dimension,) if isinstance(self.dimension, int) else self.dimension
 
     def _check_shape(self, embeddings: Array, input_shape: tuple[int, ...]) -> Array:
-        if embeddings.shape[1:] != self._get_shape():
+        if self._get_shape() not in (embeddings.shape[1:], UNKNOWN_SHAPE):
             raise SettingsError(
                 f"{self.name} declares `dimension = {self.dimension}`, but its model returns embeddings of shape "
                 f"{embeddings.shape[1:]}; correct the attribute or the model"

@@ -18,6 +18,8 @@ from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
 from ..extraction.extractor import Extractor, Loader
 from ..extraction.layers.selected_streams import select_outputs
+from ..extraction.shape_inference import infer_shapes
+from ..extraction.stream import Stream
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, join_messages
@@ -34,6 +36,7 @@ from ..settings.visual_settings import RENDERING_SETTINGS, VisualSettings
 from ..storage.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
 from . import registry
+from .custom.base import CustomFeature
 from .lookup import suggesting_feature
 
 log = logging.getLogger(__name__)
@@ -57,7 +60,10 @@ def build_extractors(
     for name, settings in requested.items():
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
-            built[name] = select_outputs(registry.family(feature).build(settings, predict=predict))
+            extractor = registry.family(feature).build(settings, predict=predict)
+            if isinstance(feature, CustomFeature):
+                extractor = _tie_to_code(extractor, feature)
+            built[name] = infer_shapes(select_outputs(extractor))
 
     @cache  # a segmenter is the same object for the run and for all extractors that use it
     def complete(name: str) -> Extractor:
@@ -71,6 +77,17 @@ def build_extractors(
         return extractor.changed(segmenter=complete(segmenter))
 
     return [complete(name) for name in features]
+
+
+def _tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
+    """Make outputs and converted models depend on the code of a model that has no package version."""
+
+    @cache  # several streams may share their input
+    def tie(stream: Stream) -> Stream:
+        over = None if stream.over is None else tie(stream.over)
+        return stream.changed(configuration=stream.configuration + feature.digest, over=over)
+
+    return extractor.changed(streams=[tie(stream) for stream in extractor.streams], model_file=feature.file)
 
 
 def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:
@@ -98,11 +115,14 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
     return replace(settings, **changes)
 
 
-def load_extractor(extractor: Extractor, run: RunSettings | None = None) -> Extractor:
-    """Return a copy of the extractor with its models on the device of `run`, by default the best one available."""
+def load_extractor(extractor: Extractor, run: RunSettings | None = None, feature: str | None = None) -> Extractor:
+    """Return a copy of the extractor with its models on the device of `run`, by default the best one available.
+
+    `feature` is needed for a `CustomFeature`, of which the extractor has only the name.
+    """
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
-    restore = partial(restore_extractor, extractor.feature, _pickle_settings(extractor, run))
+    restore = partial(restore_extractor, feature or extractor.feature, _pickle_settings(extractor, run))
     load = partial(_load_models, run=run)
     return load(extractor.with_loader(Loader(restore, load)))
 
@@ -238,8 +258,9 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
 
 def _rebuild(feature: str, pickled_settings: bytes) -> Extractor:
     extractor_name, values, device, show_pred, *_ = pickle.loads(pickled_settings)  # legacy: no fingerprint
-    features = {name: registry.family(name).Settings(**settings) for name, settings in values.items()}
-    extractor = build_extractors(features, predict=show_pred)[0].changed(name=extractor_name)
+    by_name = {name: feature if name == feature else name for name in values}  # keeps a `CustomFeature`
+    features = {name: registry.family(by_name[name]).Settings(**settings) for name, settings in values.items()}
+    extractor = build_extractors(features, predict=show_pred, feature_by_name=by_name)[0].changed(name=extractor_name)
     restore = partial(restore_extractor, feature, pickled_settings)
     load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
     return extractor.with_loader(Loader(restore, load))

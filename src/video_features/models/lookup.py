@@ -30,6 +30,8 @@ from ..weights import Weights
 from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
+from .custom.base import CustomFeature
+from .custom.model_file import check_not_a_model_file, is_model_file
 
 log = logging.getLogger(__name__)
 
@@ -126,9 +128,14 @@ def resolve_feature(name: str, model: str | None) -> Selection:
     return Selection(selection.feature, model)
 
 
+def list_selected(selections: Mapping[str, Selection]) -> list[str]:
+    """Return the names from which `select_all` selects the same again."""
+    return [feature if isinstance(feature, CustomFeature) else name for name, (feature, _) in selections.items()]
+
+
 def select_all(names: str | Sequence[str], *, use_hub: bool = True) -> dict[str, Selection]:
     """Return what each name stands for. A run has one extractor for each of these names."""
-    return {name: select(name, use_hub=use_hub) for name in registry.split(names)}
+    return {str(name): select(name, use_hub=use_hub) for name in registry.split(names)}
 
 
 def select(name: str, *, use_hub: bool = True) -> Selection:
@@ -138,8 +145,9 @@ def select(name: str, *, use_hub: bool = True) -> Selection:
         SettingsError: The name is neither a feature nor a supported model.
         WeightsError: The config of a Hub repository cannot be obtained.
     """
-    if name in registry.names():
+    if isinstance(name, CustomFeature) or name in registry.names():
         return Selection(name)
+    check_not_a_model_file(name)
     if selection := _find_model(name, use_hub=use_hub):
         return selection
     raise SettingsError(explain_unknown_name("feature", name, list_names(), see="video-features models"))
@@ -156,6 +164,8 @@ def explain_unknown_name(kind: str, name: str, known: Sequence[str], *, see: str
 
 def is_input_path(name: str) -> bool:
     """Return whether an argument is evidently an input, and not a model."""
+    if is_model_file(name):
+        return False
     if os.path.lexists(name):
         return not _is_checkpoint_folder(name)
     media_type = mimetypes.guess_type(name)[0] or ""

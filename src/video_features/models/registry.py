@@ -2,6 +2,7 @@
 
 A family is a file or folder in `video_features.models`, or a module that an installed package registers in the entry
 point group `video_features.families`. There is no central list, and a family is imported only when it is needed.
+A `CustomFeature` brings its own family.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_e
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, missing_dependency_error, short_repr
 from ..settings import unknown_name_message
+from .custom.base import CustomFeature
 
 if TYPE_CHECKING:
     from ..extraction import ModelCard
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
 
 ENTRY_POINT_GROUP = "video_features.families"
 # Besides modules that start with an underscore.
-NOT_FAMILIES = ("base", "loading", "lookup", "registry")
+NOT_FAMILIES = ("base", "custom", "loading", "lookup", "registry")
 NOT_INSTALLED = "(not installed)"
 
 
@@ -49,6 +51,8 @@ def names() -> list[str]:
 
 def summary(name: str) -> str:
     """Return the first line of a family's module docstring, for the help. The module is not imported."""
+    if isinstance(name, CustomFeature):
+        return f"The model {name}, from {name.file}."
     try:
         spec = importlib.util.find_spec(_modules()[name])
     except ModuleNotFoundError:  # the module's package is not installed
@@ -64,10 +68,15 @@ def split(features: str | Sequence[str]) -> list[str]:
     if isinstance(features, str):
         features = features.split(",")
     names = list(features) if isinstance(features, Iterable) else [features]
+    unique: dict[str, str] = {}
     for name in names:
         if not isinstance(name, str):
             raise SettingsError(f'expected the name of a feature or model, such as "clip", got {short_repr(name)}')
-    return list(dict.fromkeys(name.strip() for name in names))
+        feature = name if isinstance(name, CustomFeature) else name.strip()
+        first = unique.setdefault(feature, feature)
+        if getattr(first, "digest", None) != getattr(feature, "digest", None):
+            raise SettingsError(f"two models are named {name}", hints=["extract them separately, under two names"])
+    return list(unique)
 
 
 def installed() -> list[str]:
@@ -81,6 +90,8 @@ def family(name: str) -> type[ModelFamily]:
     Raises:
         SettingsError: The name is unknown, or its module cannot be imported or defines no such family.
     """
+    if isinstance(name, CustomFeature):
+        return name.family
     module_name = _get_module_name(name)
     if _builtin_modules().get(name, module_name) != module_name:
         warn_shadowed_builtin("feature", name, module_name)

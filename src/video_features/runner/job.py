@@ -64,7 +64,6 @@ from ..settings.parsing import get_model_name
 from ..storage.atomic_write import short_hash
 from ..storage.locations import URL_PREFIX, Location, display_location
 from ..storage.write_guard import warn_if_named_like_a_file
-from ..weights.resolve import find_local_weights
 from .background_conversion import start_conversion
 from .benchmark_files import get_recipe_to_write, remove_benchmark_files, write_benchmark_files
 from .dropped_tails import DroppedTails
@@ -440,8 +439,7 @@ def check_inputs_before_download(paths: VideoInputs, extractors: Sequence[Extrac
     items = [paths] if isinstance(paths, (str, os.PathLike)) else paths
     if not isinstance(items, (list, tuple)) or not items:  # an iterator may be long
         return
-    streams = (stream for extractor in extractors for stream in extractor.all_streams())
-    if any(find_local_weights(stream.weights) is None for stream in streams) and all(map(_is_missing_file, items)):
+    if not all(extractor.has_local_weights() for extractor in extractors) and all(map(_is_missing_file, items)):
         try:
             identify(items[0])
         except MediaError as error:
@@ -462,7 +460,7 @@ def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, Fe
     model = getattr(request.features[extractor.name], "model_name", None)
     if model and Path(model).expanduser().is_dir():  # the extractor's settings name the folder without its path
         settings = replace(settings, model_name=model)  # type: ignore[call-arg]
-    settings = with_absolute_paths(extractor.feature, settings)
+    settings = with_absolute_paths(request.get_feature(extractor.name), settings)
     if key != extractor.feature and key == model:
         key = str(get_model_name(settings))
     return key, settings

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
+from ..models.custom.base import CustomFeature
 from ..models.lookup import Selection, resolve_settings, select_all
 from ..models.registry import family, names
 from ..outputs.formats import normalize_format
@@ -38,7 +39,8 @@ class Request:
         features: The settings of each extractor, by its name: the feature or the model, as the user wrote it.
         videos: The inputs, in any form that `extract` accepts.
         list_file: The file that `videos` was read from, if any.
-        feature_by_name: The feature of each name that is a model, such as {"siglip": "hf_image"}.
+        feature_by_name: The feature of each name that is a model, such as {"siglip": "hf_image"}, and each
+            `CustomFeature`.
     """
 
     features: dict[str, FeatureSettings]
@@ -77,7 +79,11 @@ class Request:
         run, by_name = _split_settings(classes, settings)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
-        feature_by_name = {name: feature for name, (feature, _) in selections.items() if name != feature}
+        feature_by_name = {
+            name: feature
+            for name, (feature, _) in selections.items()
+            if name != feature or isinstance(feature, CustomFeature)
+        }
         request = cls(by_name, run, videos, recipe, feature_by_name=feature_by_name)
         request._check_distinct_models()
         return request
@@ -88,7 +94,7 @@ class Request:
     def get_stored_key(self, name: str) -> str:
         """Return an extractor's key in a `Plan` and in a saved config: its feature, unless others have the same."""
         features = [self.get_feature(other) for other in self.features]
-        return name if features.count(self.get_feature(name)) > 1 else self.get_feature(name)
+        return name if features.count(self.get_feature(name)) > 1 else str(self.get_feature(name))
 
     def with_segmenting_features(self) -> Request:
         """Add `shots` or `speech` if an extractor takes its segments from them."""

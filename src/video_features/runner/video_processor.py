@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import Any
 
 import numpy as np
 
@@ -21,6 +22,8 @@ from ..media import MediaSource
 from ..media.fingerprint import reads_most_of_file
 from ..media.timeline.segments import Segment
 from ..messages import Message
+from ..models import registry
+from ..models.custom.base import CustomFeature, PackedSettings
 from ..models.loading import build_extractors, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
 from ..outputs.sink_factory import create_sink
@@ -49,19 +52,33 @@ class WorkerConfig:
         run: The settings of the run.
         weights: Checkpoints that are already verified, by extractor name and stream key.
         has_several_videos: Whether a label file applies only to the video with the same stem.
-        feature_by_name: The feature of each name that is a model.
+        feature_by_name: The feature of each name that is a model, and each `CustomFeature`.
     """
 
-    by_feature: dict[str, FeatureSettings]
+    by_feature: Mapping[str, FeatureSettings | PackedSettings]
     run: RunSettings
     weights: dict[tuple[str, str], LocalWeights] = field(default_factory=dict)
     has_several_videos: bool = False
     feature_by_name: dict[str, str] = field(default_factory=dict)
 
+    def __getstate__(self) -> dict[str, Any]:
+        packed = dict(self.by_feature)
+        for name, settings in self.by_feature.items():
+            if isinstance(self.feature_by_name.get(name), CustomFeature) and isinstance(settings, FeatureSettings):
+                packed[name] = PackedSettings.from_settings(settings)
+        return {**vars(self), "by_feature": packed}
+
+    def _unpack_settings(self, name: str) -> FeatureSettings:
+        settings = self.by_feature[name]
+        if not isinstance(settings, PackedSettings):
+            return settings
+        unpacked: FeatureSettings = registry.family(self.feature_by_name[name]).Settings(**settings.values)
+        return unpacked
+
     @property
     def features(self) -> list[str]:
         """The feature of each extractor."""
-        return [self.feature_by_name.get(name, name) for name in self.by_feature]
+        return [str(self.feature_by_name.get(name, name)) for name in self.by_feature]
 
     @property
     def max_in_progress(self) -> int:
@@ -75,8 +92,9 @@ class WorkerConfig:
     def build(self) -> list[Extractor]:
         """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""
         run = self.run
+        settings = {name: self._unpack_settings(name) for name in self.by_feature}
         extractors = build_extractors(
-            self.by_feature, predict=run.show_pred, source_fps=run.source_fps, feature_by_name=self.feature_by_name
+            settings, predict=run.show_pred, source_fps=run.source_fps, feature_by_name=self.feature_by_name
         )
         if self.has_several_videos:
             match_labels_by_stem(extractors)

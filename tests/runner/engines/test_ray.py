@@ -23,12 +23,14 @@ import numpy as np
 import pytest
 import ray
 import s3fs
+import torch
 import yaml
 from ray.cluster_utils import Cluster
 
 from plugins import command, install
 from support.changing_archive import encode
 from support.media_files import gray_frames, write_video
+from support.page_examples import read_example
 from support.s3_server import s3
 from support.servers import Request, serving
 from support.spoken_audio import Recording, download_whisper_tiny, split_words
@@ -158,6 +160,18 @@ def check(outcomes: list[Outcome], expected: dict[str, Any]) -> None:
         np.testing.assert_allclose(outcome.features.values["trouble"], other.values["trouble"], rtol=1e-5)
         np.testing.assert_array_equal(outcome.features.start_seconds, other.start_seconds)
         np.testing.assert_array_equal(outcome.features.end_seconds, other.end_seconds)
+
+
+@pytest.mark.slow
+def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "tiny.py"
+    file.write_text(read_example(DOCS / "plugins.md", "A file"))
+    torch.save({"0.weight": torch.zeros(8, 3, 7, 7), "0.bias": torch.arange(8.0)}, tmp_path / "tiny.pth")
+    settings = {"device": "cpu", "runtime": "torch", "address": cluster.address, "cpus_per_worker": 1, "workers": 1}
+    settings |= {"transform": lambda image: torch.arange(8.0), "frame_step": 2, "isolate": True}
+    outcomes = extract(videos[:1], [file, torch.nn.ReLU()], output=tmp_path / "out", engine="ray", **settings)
+    file.unlink()
+    np.testing.assert_array_equal([outcome.features.embeddings for outcome in outcomes], [[range(8)] * 2] * 2)
 
 
 @pytest.mark.slow

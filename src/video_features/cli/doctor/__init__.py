@@ -12,6 +12,7 @@ from ..._utils.logs import log_traceback
 from ..._utils.signals import raise_on_interrupt
 from ...errors import SettingsError, error_message
 from ...models import lookup, registry
+from ...models.custom.arguments import open_features
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
 
@@ -40,7 +41,7 @@ def doctor(features: tuple[str, ...], **options: str | None) -> None:
       video-features doctor resnet raft --device cuda:0
       video-features doctor siglip facebook/dinov2-small
     """
-    names = registry.split(",".join(features)) if features else []
+    names = open_features(",".join(features)) if features else []
     selections = {name: lookup.resolve_feature(name, options["model_name"]) for name in names}
     for feature, _ in selections.values():
         registry.family(feature)  # report a missing package before any download

@@ -107,7 +107,7 @@ def _postprocess(stream: Stream, shape: tuple[int, ...], features: Array, input_
 
 def _find_outputs(extractor: Extractor, stream: Stream, selection: OutputSelection) -> dict[str, ModuleOutput]:
     spec = extractor.get_runner(stream).describe_model(model_cache_key(extractor.settings))
-    item = _preprocess_test_item(extractor, stream)
+    item = preprocess_test_item(extractor, stream)
 
     @disk_cached("torch")
     def trace_modules(model_key: str, input_shape: list[int]) -> dict[str, dict[str, Any]]:
@@ -125,7 +125,7 @@ def _find_outputs(extractor: Extractor, stream: Stream, selection: OutputSelecti
     return outputs
 
 
-def _preprocess_test_item(extractor: Extractor, stream: Stream) -> Array:
+def preprocess_test_item(extractor: Extractor, stream: Stream) -> Array:
     if stream.over is None:
         item = make_test_item(0, extractor.audio is None, extractor.count_test_samples())
     else:

@@ -135,7 +135,7 @@ def _describe_change(key: str, old: Any, new: Any) -> str:
     if setting == "weights" or "weights of " in key:
         return "other weights"
     if setting == "configuration":
-        return "another configuration of the model"
+        return "another configuration of the model, or other code"
     old_text, new_text = _describe_value(old), _describe_value(new)
     if old_text == new_text:
         return Message("{} had another table", Setting(key))

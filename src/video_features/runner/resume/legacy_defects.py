@@ -131,6 +131,8 @@ def _had_wrong_sizes(extractor: Extractor) -> bool:
     is_square = transform.crop[0] == transform.crop[1]
     if is_square and not settings.resized:
         return False
+    if extractor.feature not in registry.names():  # earlier releases ran only installed models
+        return False
     family: Any = registry.family(extractor.feature)
     is_builtin = family.__module__.startswith(f"{registry.__package__}.")
     if is_builtin and extractor.feature not in LEGACY_CLASS_FAMILIES:

@@ -21,7 +21,6 @@ from ...results import Features
 from ...settings import RunSettings
 from ...settings.parsing import get_model_name
 from ...storage.locations import Location
-from ...weights.resolve import find_local_weights
 from .known_videos import KnownVideos, list_run_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
 
@@ -51,7 +50,7 @@ class PredictedFolder:
 
     def _get_weights(self, extractor: Extractor) -> dict[str, WeightsMetadata]:
         label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()
-        if self.has_outputs and all(find_local_weights(stream.weights) for stream in extractor.all_streams()):
+        if self.has_outputs and extractor.has_local_weights():
             return extractor.describe_weights()
         return self._saved_weights.get(label, {})
 

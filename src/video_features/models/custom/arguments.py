@@ -1,0 +1,108 @@
+"""Turns the files, classes and modules among a user's arguments into features.
+
+This runs the files. Never pass it text that was read from an output folder, a config file or a recipe.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from ..._compat.plugins import add_predict_keyword
+from ..._utils.model_catalog import WELL_KNOWN
+from ...errors import SettingsError, short_repr
+from .. import registry
+from .base import CustomFeature
+from .model_file import is_model_file, open_model_file
+
+DEFAULT_MODULE_NAME = "module"
+MODULE_KEYWORDS = ("name", "transform")  # these describe a module, and are not settings
+
+
+def open_feature(argument: str) -> str:
+    """Return the feature of a model file. Any other name is returned as it is."""
+    if not is_model_file(argument):
+        return argument
+    feature = open_model_file(argument)
+    _check_name(feature, argument)
+    return feature
+
+
+def open_features(argument: str) -> list[str]:
+    """Return the features of a comma-separated argument, such as `clip,my_model.py`."""
+    return registry.split([open_feature(name) for name in registry.split(argument)])
+
+
+def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[str], dict[str, Any]]:
+    """Return the features of the Python API's argument, and the keywords that are settings."""
+    settings = dict(keywords)
+    if isinstance(models, str):
+        return open_features(models), settings
+    is_list = isinstance(models, Iterable) and not _is_module(models)  # nn.Sequential is iterable
+    items: Any = models if is_list else [models]
+    features = []
+    for model in items:
+        if _is_module(model):
+            feature = _open_module(model, keywords)
+            settings = {key: value for key, value in settings.items() if key not in MODULE_KEYWORDS}
+        elif isinstance(model, type):
+            feature = _open_class(model)
+        elif isinstance(model, str | os.PathLike) and is_model_file(os.fspath(model)):
+            feature = open_feature(os.fspath(model))
+        else:
+            feature = model
+        if isinstance(feature, CustomFeature) and not feature.file and "runtime" not in settings:
+            # A model in memory changes too often for a conversion to pay off, and may not be traceable.
+            settings = {f"{feature}.runtime": "torch", **settings}
+        features.append(feature)
+    return registry.split(features), settings
+
+
+def _is_module(value: object) -> bool:
+    module_class = getattr(sys.modules.get("torch.nn"), "Module", None)  # whoever has a module has imported PyTorch
+    return module_class is not None and isinstance(value, module_class)
+
+
+def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
+    from .torch_module import wrap_module
+
+    name = keywords.get("name", DEFAULT_MODULE_NAME)
+    _check_name(name, type(module).__name__)
+    section = keywords.get(name)
+    settings = {key.removeprefix(f"{name}."): value for key, value in keywords.items()}
+    if isinstance(section, Mapping):
+        settings.update(section)
+    takes_clips = settings.get("stack_size") is not None
+    takes_audio = settings.get("sample_rate") is not None
+    return wrap_module(module, name, keywords.get("transform"), takes_clips=takes_clips, takes_audio=takes_audio)
+
+
+def _open_class(cls: type) -> str:
+    from ..base import ModelFamily  # keeps --help fast
+    from .object_digest import hash_object
+
+    if not issubclass(cls, ModelFamily):
+        raise SettingsError(
+            f"{cls.__name__} is not a subclass of FrameModel, ClipModel or AudioModel",
+            hints=["for a PyTorch module, pass an instance"],
+        )
+    name = getattr(cls, "name", "")
+    if name in registry.names() and registry.family(name) is cls:
+        return name
+    _check_name(name, cls.__name__)
+    add_predict_keyword(cls)  # changes the class, so it comes before the digest
+    return CustomFeature(name, lambda: cls, hash_object(cls)[:16])
+
+
+def _check_name(name: object, model: str) -> None:
+    """The name becomes a folder and an array's key, and tells readers which model embeds their queries."""
+    from ...extraction.layers.selected_streams import RESERVED_KEYS  # keeps --help fast
+
+    if not isinstance(name, str) or not re.fullmatch(r"\w[\w-]*", name):
+        found = f", got {short_repr(name)}" if name else ""
+        raise SettingsError(f'{model} needs a `name` of letters, digits, _ and -, such as name = "my_model"{found}')
+    if name.casefold() in (*registry.names(), *WELL_KNOWN, *RESERVED_KEYS):
+        raise SettingsError(f"{model}: the name {name} is taken", hints=[f'choose another, as in name = "my_{name}"'])

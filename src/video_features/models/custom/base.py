@@ -1,0 +1,92 @@
+"""`CustomFeature`: the name of a feature, together with the model that it stands for."""
+
+from __future__ import annotations
+
+import pickle
+import site
+import sysconfig
+from collections.abc import Callable
+from dataclasses import dataclass, fields
+from functools import cache, cached_property, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ...errors import SettingsError, format_exception
+from ...messages import Hint
+from ...settings import FeatureSettings
+
+if TYPE_CHECKING:
+    from ..base import ModelFamily
+
+FamilyLoader = Callable[[], "type[ModelFamily]"]
+
+
+class CustomFeature(str):
+    """A feature name that brings its own family. Nothing is registered, so two models may have the same name.
+
+    Attributes:
+        load_family: Returns the family. A worker calls it on first use, when it can report an error.
+        digest: Changes with the model's code. It is saved with the outputs, and identifies converted models.
+        file: The argument that named the model's file, such as `models.py:Small`, or "" for a model in memory.
+    """
+
+    load_family: FamilyLoader
+    digest: str
+    file: str
+
+    def __new__(cls, name: str, load_family: FamilyLoader, digest: str, file: str = "") -> CustomFeature:
+        feature = super().__new__(cls, name)
+        feature.load_family = load_family
+        feature.digest = digest
+        feature.file = file
+        return feature
+
+    @cached_property
+    def family(self) -> type[ModelFamily]:
+        return self.load_family()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        from .pickling import pickle_model  # keeps --help fast
+
+        try:
+            pickled = pickle_model(self.load_family)
+        except Exception as error:  # raised by the user's objects
+            raise SettingsError(
+                f"{self} cannot be sent to another process ({format_exception(error)})",
+                hints=[Hint("define it in a file and pass that path, or do not use {devices} and {isolate}")],
+            ) from error
+        return CustomFeature, (str(self), partial(_unpickle_family, pickled), self.digest, self.file)
+
+
+def _unpickle_family(pickled_loader: bytes) -> type[ModelFamily]:
+    load_family: FamilyLoader = pickle.loads(pickled_loader)
+    return load_family()
+
+
+@dataclass(frozen=True)
+class PackedSettings:
+    """The settings of a custom feature on their way to a worker, which cannot import their class."""
+
+    values: dict[str, Any]
+
+    @classmethod
+    def from_settings(cls, settings: FeatureSettings) -> PackedSettings:
+        return cls({field.name: getattr(settings, field.name) for field in fields(settings)})
+
+    @property
+    def batch_size(self) -> int | None:
+        return self.values.get("batch_size")
+
+
+def is_library_path(path: str | Path) -> bool:
+    """Return whether a path belongs to Python, an installed package or this one, as opposed to the user's own code."""
+    resolved = Path(path).resolve()
+    return "site-packages" in resolved.parts or any(map(resolved.is_relative_to, _list_library_folders()))
+
+
+@cache
+def _list_library_folders() -> list[Path]:
+    package = str(Path(__file__).parents[2])
+    # On Windows, the list also has the environment's root, which may hold the user's code.
+    installed = [folder for folder in site.getsitepackages() if folder.endswith("-packages")]
+    return [Path(folder).resolve() for folder in (sysconfig.get_path("stdlib"), *installed, package)]

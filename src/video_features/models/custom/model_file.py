@@ -1,0 +1,211 @@
+"""Takes a model family from a Python file: `my_model.py`, or `my_model.py:Name` if it defines several."""
+
+from __future__ import annotations
+
+import ast
+import hashlib
+import inspect
+import logging
+import os
+import re
+import sys
+import traceback
+from abc import ABCMeta
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from types import ModuleType
+from typing import TYPE_CHECKING
+
+from ..._utils.hints import shell_quote
+from ..._utils.signals import signals_blocked
+from ...errors import SettingsError, format_exception
+from ...storage.atomic_write import short_hash
+from .base import CustomFeature, is_library_path
+
+if TYPE_CHECKING:
+    from ..base import ModelFamily
+
+log = logging.getLogger(__name__)
+
+FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
+
+# Python imports a module once, so this process keeps running the version of a file that it saw first.
+_imported_digests: dict[Path, str] = {}
+
+
+def is_model_file(name: str) -> bool:
+    return FILE_ARGUMENT.fullmatch(name) is not None and not os.path.isdir(name)  # noqa: PTH112
+
+
+def check_not_a_model_file(name: str) -> None:
+    """Raise SettingsError if a name that is not the user's own argument asks for a Python file to be run."""
+    if is_model_file(name):
+        raise SettingsError(
+            f"{name} is not run, because a config file or recipe cannot choose a Python file",
+            hints=[
+                "write the model's `name` there",
+                f"if you trust the file, pass it yourself: `video-features extract {shell_quote(name)} …`",
+            ],
+        )
+
+
+def open_model_file(argument: str) -> CustomFeature:
+    """Run a file, and return its feature. Raises SettingsError if that fails, or if it is unclear which is meant."""
+    match = FILE_ARGUMENT.fullmatch(argument)
+    assert match is not None
+    path = Path(os.path.realpath(os.path.expanduser(match["path"])))  # noqa: PTH111  # keeps an unknown `~user`
+    try:
+        source = path.read_bytes()
+    except OSError as error:
+        raise SettingsError(f"{match['path']}: the model file cannot be read ({error.strerror})") from error
+    module, folders = _run_file(path, source)
+    class_name = _choose_class(module, match["path"], match["class_name"])
+    file = ModelFile(path, source, class_name, _hash_imports(path, source, folders))
+    digest = short_hash(repr((source, class_name, file.imports)), 16)
+    return CustomFeature(getattr(vars(module)[class_name], "name", ""), file.load_family, digest, argument)
+
+
+@dataclass(frozen=True)
+class ModelFile:
+    """A file as it was when the run began. Workers run this source, even if the file is edited or out of their reach.
+
+    Attributes:
+        imports: The digests of the user's own modules that the file imports.
+    """
+
+    path: Path
+    source: bytes
+    class_name: str
+    imports: list[str]
+
+    def load_family(self) -> type[ModelFamily]:
+        module, folders = _run_file(self.path, self.source)
+        if not set(self.imports) <= set(_hash_imports(self.path, self.source, folders)):
+            raise SettingsError(
+                f"{self.path}: a module that it imports has changed during the run, or is missing on this machine",
+                hints=["start again, with the same code in this folder on all machines"],
+            )
+        family: type[ModelFamily] = getattr(module, self.class_name)
+        return family
+
+
+@cache
+def _run_file(path: Path, source: bytes) -> tuple[ModuleType, list[Path]]:
+    """Return the module, and the folders from which it may import the user's own code."""
+    if _find_imports(path, source, [path.parent]):
+        sys.path.insert(0, str(path.parent))  # as for a script. It stays, because methods may import later
+    module = ModuleType(f"_model_file_{short_hash(repr((str(path), source)))}")
+    module.__file__ = str(path)
+    sys.modules[module.__name__] = module  # dataclasses look their module up
+    try:
+        with signals_blocked():  # an interrupt while PyTorch is being imported aborts the process
+            exec(compile(source, path, "exec", dont_inherit=True), vars(module))
+    except (Exception, SystemExit) as error:
+        del sys.modules[module.__name__]
+        lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
+        where = f"{path}, line {lines[-1]}" if lines else path
+        raise SettingsError(f"{where}: {format_exception(error)}") from error
+    return module, _list_user_folders()
+
+
+def _list_user_folders() -> list[Path]:
+    return [Path(folder).resolve() for folder in sys.path if not is_library_path(folder)]
+
+
+def hash_module_files(name: str) -> list[str]:
+    """Return the digests of the user's own files that importing a module runs. A library has none."""
+    files = _find_imports(None, f"import {name}".encode(), _list_user_folders())
+    return sorted(map(_hash_file, files.values()))
+
+
+def _hash_file(file: Path) -> str:
+    return hashlib.sha256(file.read_bytes()).hexdigest()
+
+
+def _choose_class(module: ModuleType, file: str, requested: str | None) -> str:
+    """Return the name of the family's class. `requested` is that of a class or of its feature."""
+    from ..base import ModelFamily  # keeps --help fast
+
+    classes = {name: value for name, value in vars(module).items() if isinstance(value, ABCMeta)}
+    families = {name: cls for name, cls in classes.items() if issubclass(cls, ModelFamily)}
+    if requested is not None and requested in families:
+        return requested
+    defined = [name for name, cls in families.items() if cls.__module__ == module.__name__]
+    if not defined:
+        raise SettingsError(f"{file} defines no model", hints=["add a subclass of FrameModel, ClipModel or AudioModel"])
+    # The others are shared base classes. If there are only such, later errors say what they lack.
+    complete = [name for name in defined if hasattr(families[name], "name") and not inspect.isabstract(families[name])]
+    candidates = complete or defined
+    matches = [name for name in candidates if requested in (None, getattr(families[name], "name", None))]
+    if len(matches) == 1:
+        return matches[0]
+    cause = f"{file} defines several models" if matches else f"{file} has no model {requested}"
+    choices = " or ".join(f"{file}:{name}" for name in candidates)
+    raise SettingsError(cause, hints=[f"write {choices}"])
+
+
+def _hash_imports(path: Path, source: bytes, folders: Sequence[Path]) -> list[str]:
+    """Return the digests of a file's imports. Raises SettingsError if this process would run other code instead."""
+    digests = []
+    for name, file in _find_imports(path, source, folders).items():
+        digest = _hash_file(file)
+        imported = getattr(sys.modules.get(name), "__file__", None)
+        if imported is None:
+            _imported_digests[file] = digest
+        elif is_library_path(imported):
+            log.debug("%s is hidden by %s", file, imported)
+        elif Path(imported).resolve() != file.resolve():
+            cause = f"{path} imports {file}, but {imported} is already imported as {name}"
+            raise SettingsError(cause, hints=["rename one of them, or use separate processes"])
+        elif _imported_digests.setdefault(file, digest) != digest:
+            raise SettingsError(f"{file} has changed since it was imported", hints=["restart Python"])
+        digests.append(digest)
+    return sorted(digests)
+
+
+def _find_imports(path: Path | None, source: bytes, folders: Sequence[Path]) -> dict[str, Path]:
+    """Return the modules in `folders` that a file imports, directly or not, by name.
+
+    This reads the import statements, because those in `build_model` do not run once the model is converted.
+    """
+    found: dict[str, Path] = {}
+    seen = set()
+    pending = list(_iter_imported_names(source, package=""))
+    while pending:
+        name = pending.pop()
+        if not name or name in seen:
+            continue
+        seen.add(name)
+        parent = name.rpartition(".")[0]
+        pending.append(parent)
+        file = _find_module(name, folders)
+        if file is not None and file != path and not is_library_path(file):
+            found[name] = file
+            pending += _iter_imported_names(file.read_bytes(), name if file.name == "__init__.py" else parent)
+    return found
+
+
+def _find_module(name: str, folders: Sequence[Path]) -> Path | None:
+    for folder in folders:
+        stem = folder.joinpath(*name.split("."))
+        for file in (stem / "__init__.py", stem.with_suffix(".py")):
+            if os.path.isfile(file):  # noqa: PTH113  # `Path.is_file` raises in an unreadable folder
+                return file
+    return None
+
+
+def _iter_imported_names(source: bytes, package: str) -> Iterator[str]:
+    """Yield `a.b` for `import a.b` and for `from a import b`. Relative imports start from `package`."""
+    try:
+        tree = ast.parse(source)
+    except (SyntaxError, ValueError):  # reported if the module is run
+        return
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            base = package.rsplit(".", node.level - 1)[0] if node.level else ""
+            for alias in node.names:
+                yield ".".join(part for part in (base, node.module, alias.name) if part)

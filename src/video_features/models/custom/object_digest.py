@@ -1,0 +1,137 @@
+"""A digest of the code and data of a Python object, which is the same in every process.
+
+A pickle would not do: it has memory addresses of tensors and the numbers of notebook cells, but no code.
+"""
+
+from __future__ import annotations
+
+import dis
+import hashlib
+import inspect
+import logging
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import cached_property
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+import numpy as np
+
+from .base import is_library_path
+from .model_file import hash_module_files
+
+log = logging.getLogger(__name__)
+
+PICKLE_PROTOCOL = 4
+
+
+def hash_object(value: object) -> str:
+    """Return a SHA-256 in hex. It covers the user's functions and the globals that they use, and libraries by name."""
+    return _ObjectHasher().hash(value).hex()
+
+
+class _ObjectHasher:
+    def __init__(self) -> None:
+        self._seen: dict[int, tuple[object, bytes]] = {}  # holds the objects, so that no id is used again
+
+    def hash(self, value: Any) -> bytes:
+        if value is None or isinstance(value, int | float | complex | str | bytes):
+            return hashlib.sha256(repr(value).encode()).digest()
+        if id(value) not in self._seen:
+            self._seen[id(value)] = value, b"cycle"
+            digest = hashlib.sha256()
+            for part in self._list_parts(value):
+                digest.update(self.hash(part))
+            self._seen[id(value)] = value, digest.digest()
+        return self._seen[id(value)][1]
+
+    def _list_parts(self, value: Any) -> list[Any]:
+        if isinstance(value, list | tuple):
+            return list(value)
+        if isinstance(value, set | frozenset):
+            return sorted(map(self.hash, value))
+        if isinstance(value, dict):
+            return list(value.items())
+        if isinstance(value, ModuleType):
+            return [value.__name__, hash_module_files(value.__name__)]
+        if isinstance(value, type):
+            return _list_class_parts(value)
+        if isinstance(value, FunctionType):
+            return _list_function_parts(value)
+        if isinstance(value, CodeType):
+            return [value.co_code, value.co_consts, value.co_names]
+        if isinstance(value, MethodType):
+            return [value.__func__, value.__self__]
+        if isinstance(value, staticmethod | classmethod):
+            return [value.__func__]
+        if isinstance(value, property):
+            return [value.fget]
+        if isinstance(value, cached_property):
+            return [value.func]
+        return _list_instance_parts(value)
+
+
+def _list_class_parts(cls: type) -> list[Any]:
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+    is_installed = file is not None and is_library_path(file) and cls.__module__ != "__main__"  # may be a launcher
+    if is_installed or cls.__module__ == "builtins":
+        return [cls.__qualname__]
+    # Python adds attributes such as `__slotnames__` when a class is used.
+    members = {name: item for name, item in vars(cls).items() if not name.startswith("__") or inspect.isfunction(item)}
+    return [cls.__bases__, sorted(members.items())]
+
+
+def _list_function_parts(function: FunctionType) -> list[Any]:
+    captured = []
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # not assigned yet
+            captured.append(cell.cell_contents)
+    code = function.__code__
+    if is_library_path(code.co_filename):
+        return [function.__qualname__, captured]
+    used = []
+    for instruction in _iter_instructions(code):
+        if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
+            used.append(function.__globals__.get(instruction.argval))
+        elif instruction.opname == "IMPORT_NAME":
+            used.append(hash_module_files(instruction.argval))
+    return [code, function.__defaults__, function.__kwdefaults__, captured, used]
+
+
+def _iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    yield from dis.get_instructions(code)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _iter_instructions(constant)
+
+
+def _list_instance_parts(value: Any) -> list[Any]:
+    torch = sys.modules.get("torch")
+    if torch is not None and isinstance(value, torch.Tensor):
+        dense = value.dequantize() if value.is_quantized else value.detach().to_dense()
+        data = dense.cpu().contiguous().reshape(-1).view(torch.uint8).numpy()
+        return [str(value.dtype), tuple(value.shape), hashlib.sha256(data).digest()]
+    if torch is not None and isinstance(value, torch.jit.ScriptModule):
+        return [getattr(value, "code", ""), value.state_dict(), list(value.children())]
+    if torch is not None and isinstance(value, torch.nn.Module):
+        return [type(value), _get_module_state(vars(value))]
+    if isinstance(value, np.ndarray) and not value.dtype.hasobject:
+        return [str(value.dtype), value.shape, hashlib.sha256(value.tobytes()).digest()]
+    try:
+        reduced = value.__reduce_ex__(PICKLE_PROTOCOL)
+    except Exception as error:  # such as a lock or an open file
+        log.debug("Only the type of a %s identifies the model: %s", type(value).__name__, error)
+        return [type(value)]
+    return [type(value), reduced, getattr(value, "__wrapped__", None)]  # `functools.cache` reduces to a name
+
+
+def _get_module_state(attributes: Mapping[str, Any]) -> dict[str, Any]:
+    """Leave out PyTorch's bookkeeping: hooks are keyed by a counter of the process, and its versions add tables."""
+    state = {}
+    for name, value in attributes.items():
+        if name in ("_forward_hooks", "_forward_pre_hooks"):
+            state[name] = list(value.values())
+        elif name != "training" and not (name.startswith("_") and "_hook" in name):
+            state[name] = value
+    return state
