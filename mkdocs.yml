@@ -11,6 +11,7 @@ nav:
       - Installation: install.md
       - Tutorial: tutorial.md
       - Concepts: concepts.md
+      - Coming from v-iashin/video_features: migration.md
   - Guides:
       - Use the features: results.md
       - Many videos and clusters: runs.md
@@ -38,7 +39,7 @@ nav:
       - Analysis commands: commands.md
       - Python API: python.md
   - About:
-      - Migration and parity: parity.md
+      - Parity: parity.md
       - Alternatives: alternatives.md
       - Measurements: measurements.md
       - Architecture: architecture.md

@@ -26,7 +26,7 @@ RESNET = ["feature_type=resnet", "video_paths=a.mp4"]
         ("--on-extraction=save_numpy", "on_extraction=save_numpy"),
         ("--show_pred --extraction-fps 5", "show_pred=true extraction_fps=5"),
         ("--show_pred feature_type=resnet", "show_pred=true feature_type=resnet"),
-        ("--feature_type i3d --video_paths a.mp4 b.mp4", "feature_type=i3d 'video_paths=[a.mp4, b.mp4]'"),
+        ("--feature_type s3d --video_paths a.mp4 b.mp4", "feature_type=s3d 'video_paths=[a.mp4, b.mp4]'"),
     ],
 )
 def test_dashed_options_get_the_corrected_command(words: str, corrected: str) -> None:

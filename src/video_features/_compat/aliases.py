@@ -12,6 +12,8 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
+from .reference_imports import SINGLE_FILE_FAMILIES, check_not_from_reference
+
 PACKAGE = "video_features"
 PLACEHOLDER = "_compat.pickles:Placeholder"
 
@@ -285,9 +287,10 @@ class LegacyModuleFinder:
         package, _, relative = name.partition(".")
         if package != PACKAGE:
             return None
-        is_listed = relative in ALIASES or relative in MOVED_MODULES or relative in ADAPTERS
+        is_listed = any(relative in table for table in (ALIASES, MOVED_MODULES, ADAPTERS, SINGLE_FILE_FAMILIES))
         is_package = any(module.startswith(f"{relative}.") for module in (*ALIASES, *MOVED_MODULES))
         if not is_listed and not is_package:
+            check_not_from_reference(name)
             return None
         for finder in sys.meta_path:
             if isinstance(finder, LegacyModuleFinder) or not hasattr(finder, "find_spec"):
@@ -319,6 +322,8 @@ class _AdaptingLoader:
             vars(module)["__all__"] = list(ALIASES.get(relative, ()))
         else:
             self._loader.exec_module(module)
+        if relative in SINGLE_FILE_FAMILIES:
+            vars(module).setdefault("__path__", [])
         if relative in ADAPTERS:
             adapters, _, function = ADAPTERS[relative].partition(":")
             getattr(importlib.import_module(f"{PACKAGE}._compat.{adapters}"), function)(module)

@@ -16,7 +16,7 @@ from ..errors import SettingsError
 from ..settings.parsing import check_not_empty
 from ..settings.recipes import describe_recipe, find_recipe, list_recipes
 from ..storage.locations import parse_location
-from . import completion
+from . import completion, reference
 from .cache import cache
 from .classify import classify
 from .compare import compare
@@ -38,7 +38,15 @@ from .weights import weights
 PROGRAM = "video-features"
 
 
-@click.group(cls=RootGroup, context_settings=CONTEXT_SETTINGS)
+class _Program(RootGroup):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Also accept the arguments of `main.py`, which only a clone has."""
+        if reference.is_reference_syntax(args) and not ctx.resilient_parsing:
+            sys.exit(reference.main(args))
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=_Program, context_settings=CONTEXT_SETTINGS)
 @click.version_option(__version__, prog_name=PROGRAM)
 def cli() -> None:
     """Extract timestamped embeddings and optical flow from video and audio with pretrained models.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import difflib
 import logging
+import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -20,6 +21,8 @@ from .._utils.hints import shell_quote
 from .._utils.signals import exit_on_interrupt
 from ..errors import SettingsError
 from ..models import registry
+from ..models.custom.arguments import open_feature
+from ..models.custom.base import CustomFeature
 from ..models.lookup import resolve_settings, select
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
@@ -52,6 +55,7 @@ python main.py feature_type=FEATURE video_paths=PATH [key=value …]
   python main.py config=resnet.yml video_paths=a.mp4
 
 config=FILE reads the same keys from a YAML file. Keys on the command line take precedence. --verbose adds tracebacks.
+`video-features feature_type=…` is the same command, and needs no clone.
 This is the syntax of the reference tool. See `video-features --help` for the native syntax and all settings.
 feature_type is one of: """
 
@@ -59,6 +63,22 @@ REFERENCE_DEFAULTS = {**CLI_DEFAULTS, "on_extraction": "print"}
 TMP_PATH = "./tmp"  # the reference tool's default
 HELP_FLAGS = ("-h", "--help")
 CONFIG_KEY = "config"
+# Until December 2021, the reference tool took `--key value`. These arguments have been renamed since.
+RENAMED_ARGUMENTS = {
+    "feature_type=r21d_rgb": "feature_type=r21d",
+    "keep_frames=true": "keep_tmp_files=true",
+    "resize_to_larger_edge=true": "resize_to_smaller_edge=false",
+    "show_kinetics_pred=true": "show_pred=true",
+}
+PWC_ADVICE = "I3D used PWC-Net with this syntax; for BMT, run `video-features extract --recipe activitynet-bmt PATH…`"
+
+
+def is_reference_syntax(words: Sequence[str]) -> bool:
+    """Return whether the arguments of `video-features` are those of `main.py`."""
+    words = [word for word in words if word not in VERBOSE_FLAGS]
+    if not words or not re.match(r"--|[\w.]+=", words[0]):
+        return False
+    return any(word.startswith((f"{FEATURE_TYPE_KEY}=", f"--{FEATURE_TYPE_KEY}", f"{CONFIG_KEY}=")) for word in words)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -82,13 +102,15 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     """Parse the arguments, on top of the values in `config=FILE`. For `--key value`, the error shows the fix."""
     option = next((word for word in words if word.startswith("-")), None)
     if option is not None:
-        raise SettingsError(f"expected key=value, found {option!r}: write {shell_quote(*_to_dotlist_syntax(words))}")
+        raise _explain_options(option, words)
     values: dict[str, Any] = {}
     for key, value in map(_split_pair, words):
         if key in values:
             log.warning("%s is given more than once; %s=%s is used", key, key, value)
         values[key] = _parse_value(value)
     values = drop_empty_values(values)
+    if values.get(FEATURE_TYPE_KEY):  # before the config file is merged, which must not choose a file to run
+        values[FEATURE_TYPE_KEY] = open_feature(values[FEATURE_TYPE_KEY])
     file = values.pop(CONFIG_KEY, None)
     if file is None:
         return values
@@ -106,7 +128,10 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
             raise SettingsError(unknown_name_message("key", misspelled[0], [FEATURE_TYPE_KEY]))
     if len(names) != 1 or "," in names[0]:
         raise SettingsError(f"feature_type=… is missing; available: {', '.join(registry.names())}")
-    name = names[0].strip()
+    given = values.get(FEATURE_TYPE_KEY)
+    name = given if isinstance(given, CustomFeature) else names[0].strip()
+    if "device_ids" in values and _has_default_flow(values):
+        log.warning("I3D uses RAFT, but the versions that had device_ids used PWC-Net; for that, add flow_type=pwc")
     selection = select(name)
     values = resolve_settings({name: selection}, values)
     config = parse_config({**values, FEATURE_TYPE_KEY: name}, [name])
@@ -116,6 +141,22 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     if not request.videos and not request.run.retry_failed:
         raise SettingsError("no videos: give video_paths=PATH or file_with_video_paths=FILE")
     return request
+
+
+def _explain_options(option: str, words: Sequence[str]) -> SettingsError:
+    """Return the error for `--key value`, with the arguments that give the features of that time."""
+    pairs = [RENAMED_ARGUMENTS.get(pair, pair) for pair in _to_dotlist_syntax(words)]
+    is_old_command = any(word.startswith(f"--{FEATURE_TYPE_KEY}") for word in words)
+    hints = []
+    if is_old_command and _has_default_flow(dict(pair.split("=", 1) for pair in pairs if "=" in pair)):
+        pairs.append("flow_type=pwc")
+        hints.append(PWC_ADVICE)
+    return SettingsError(f"expected key=value, found {option!r}: write {shell_quote(*pairs)}", hints=hints)
+
+
+def _has_default_flow(values: Mapping[str, Any]) -> bool:
+    is_chosen = "flow_type" in values or "recipe" in values
+    return values.get(FEATURE_TYPE_KEY) == "i3d" and values.get("streams") != "rgb" and not is_chosen
 
 
 def _check_folders(output_path: Any, tmp_path: Any) -> None:

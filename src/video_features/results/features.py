@@ -34,6 +34,16 @@ SCALE_SUFFIX = "_scale"  # the int8 scales of `clip` are saved as `clip_scale`
 TEXTS_KEY = "texts"  # the key under which `Features.texts` is saved
 NOT_APPLICABLE: Final = "not applicable"  # an `Outcome.status`
 Change = Literal["", "new", "moved", "changed"]
+DICT_HINT = "features.arrays() returns a dictionary that also has fps and timestamps_ms"
+
+
+class _DictMethod:
+    """A method that `Features` lacks, but that users of v-iashin/video_features call on its results."""
+
+    def __get__(self, instance: object, owner: type) -> _DictMethod:
+        if instance is not None:
+            raise AttributeError(f"Features is not a dictionary; {DICT_HINT}")
+        return self
 
 
 @dataclass(frozen=True, eq=False)
@@ -105,12 +115,18 @@ class Features:
     def __getitem__(self, index: Any) -> Features | npt.NDArray[Any]:
         """Return the `Features` of a slice, a list of steps or a mask, one step's embedding, or an array by its key."""
         if isinstance(index, str):
+            if index not in self.values:
+                raise KeyError(f"{index} is not among the feature arrays ({', '.join(self.values)}); {DICT_HINT}")
             return self.values[index]
         if isinstance(index, tuple):
             return self.embeddings[index]
         steps = np.arange(len(self))[index]
         features = self._take(list(self.values), steps.reshape(-1))
         return features if steps.ndim else features.embeddings[0]
+
+    items = _DictMethod()
+    keys = _DictMethod()
+    get = _DictMethod()
 
     def __contains__(self, key: object) -> bool:
         """Return whether `values` has an array with this key."""

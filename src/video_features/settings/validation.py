@@ -212,6 +212,8 @@ def find_close_names(given: str, names: Sequence[str]) -> list[str]:
     word = given.casefold().lstrip("-")
     if word in by_spelling:
         return [by_spelling[word]]
+    if f"{word}s" in by_spelling:  # streams for stream, rather than video_stream
+        return [by_spelling[f"{word}s"]]
     close = [name for name in by_spelling if word and word in re.split(r"[-_./]", name)]  # --batch-size for --batch
     close = close or [name for name in by_spelling if len(word) >= 3 and name.startswith(word)]
     if not close:

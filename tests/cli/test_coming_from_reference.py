@@ -1,0 +1,61 @@
+"""What a user of v-iashin/video_features tries first either works, or names its replacement."""
+
+import importlib
+import shlex
+
+import numpy as np
+import pytest
+from click.testing import CliRunner
+
+from support.media_files import gray_frames, write_video
+from video_features import Features, SettingsError
+from video_features.cli.main import cli
+from video_features.cli.reference import dotlist_to_request, is_reference_syntax, parse_dotlist
+from video_features.messages import to_message
+
+
+@pytest.mark.parametrize("feature", ["clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d", "timm", "vggish"])
+def test_import_of_a_class_points_to_load(feature):
+    with pytest.raises(ModuleNotFoundError, match=rf'load\("{feature}"'):
+        importlib.import_module(f"video_features.models.{feature}.extract_{feature}")
+
+
+def test_result_used_as_a_dictionary_points_to_arrays():
+    features = Features({"rgb": np.ones((1, 2))}, np.zeros(1), np.ones(1), fps=25)
+    with pytest.raises(AttributeError, match=r"arrays\(\)"):
+        features.items()
+    with pytest.raises(KeyError, match=r"arrays\(\)"):
+        features["fps"]
+    assert not hasattr(features, "keys")  # by which libraries recognize a mapping
+
+
+def test_installed_command_takes_key_value_arguments(tmp_path):
+    video = write_video(tmp_path / "a.mp4", gray_frames(16))
+    result = CliRunner().invoke(cli, [f"video_paths={video}", "feature_type=r21d", "dry_run=true"])
+    assert result.exit_code == 0
+    assert "(1, 512)" in result.output
+    assert not is_reference_syntax(["extract", "r21d", "feature_type=a.mp4"])
+
+
+def follow_advice(options):
+    with pytest.raises(SettingsError) as raised:
+        parse_dotlist([*options.split(), "--video_paths", "a.mp4"])
+    advice = to_message(raised.value).cause.partition(": write ")[2]
+    return dotlist_to_request(parse_dotlist(shlex.split(advice))).features
+
+
+def test_advice_for_old_options_keeps_their_meaning():
+    assert follow_advice("--feature_type i3d --device_ids 0 --extraction_fps 25")["i3d"].flow_type == "pwc"
+    assert follow_advice("--feature_type i3d --flow_type raft")["i3d"].flow_type == "raft"
+    assert list(follow_advice("--feature_type r21d_rgb")) == ["r21d"]
+    assert not follow_advice("--feature_type raft --resize_to_larger_edge")["raft"].resize_to_smaller_edge
+
+
+def test_device_ids_warns_about_the_changed_default_flow(caplog):
+    dotlist_to_request(parse_dotlist(["feature_type=i3d", "device_ids=0", "video_paths=a.mp4"]))
+    assert "flow_type=pwc" in caplog.text
+
+
+def test_singular_suggests_the_plural():
+    with pytest.raises(SettingsError, match="did you mean streams"):
+        dotlist_to_request(parse_dotlist(["feature_type=i3d", "stream=rgb"]))
