@@ -163,5 +163,5 @@ def test_large_dropped_tails_are_reported_once(
 ) -> None:
     videos = [FRAMES[: 10 * seconds], FRAMES[1 : 10 * seconds + 1]]
     assert len(list(extract(videos, "levels", source_fps=10, runtime="torch", **settings))) == 2
-    warnings = [message for message in caplog.messages if "--tail pad" in message]
+    warnings = [message for message in caplog.messages if 'tail="pad"' in message]
     assert [message.split()[1] for message in warnings] == ([share] if share else [])

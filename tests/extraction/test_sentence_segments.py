@@ -81,7 +81,7 @@ def test_video_without_speech_has_no_sentences(settings: dict[str, str], tmp_pat
 
 def test_video_without_audio_fails_with_the_cause(tmp_path: Path) -> None:
     outcome = run(write_video(tmp_path / "mute.mp4", FRAMES[:5]), "colour", segments="sentences")["colour"]
-    assert outcome.status == "failed" and "audio" in outcome.reason and "segments=sentences" in outcome.reason
+    assert outcome.status == "failed" and "audio" in outcome.reason and 'segments="sentences"' in outcome.reason
 
 
 def test_conflicting_requests_are_refused(talk: Path, tmp_path: Path) -> None:

@@ -165,7 +165,7 @@ def test_suggested_memory_limit_allows_one_pass(
 def test_failed_detection_fails_the_feature(film: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ColorCodedDetector, "forward", lambda self, frames: frames[:, :, 0, 0] * torch.nan)
     detected, outcome = extract(film, "colour", segments="shots", batch_size=16)
-    assert detected.status == outcome.status == "failed" and outcome.reason.endswith('(for segments="shots")')
+    assert detected.status == outcome.status == "failed" and '(for segments="shots")' in outcome.reason
 
 
 @pytest.mark.parametrize("drop", [False, True])

@@ -134,7 +134,7 @@ def test_only_keyframes_are_decoded(
         ("wmv2.wmv", {}, "container format asf"),
         ("wmv2.avi", {}, "codec wmv2"),
         ("regular.mp4", {"deinterlace": True}, "with deinterlace"),
-        ("regular.mp4", {"damaged": "fail"}, "with damaged=fail"),
+        ("regular.mp4", {"damaged": "fail"}, 'with damaged="fail"'),
     ],
 )
 def test_reason_for_decoding_all_frames_is_logged_once(

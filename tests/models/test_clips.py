@@ -69,7 +69,7 @@ def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_c
     assert outcome.reason == (
         f"{video}: too short for r21d: 10 frames, and one embedding needs at least 16 frames; "
         'tail="pad" repeats the last frame to fill the window; '
-        "r21d.extraction_total=16, in place of a frame rate, gives one clip"
+        'r21d={"extraction_total": 16}, in place of a frame rate, gives one clip'
     )
     assert not list((tmp_path / "out").rglob("*.npy"))
     (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), extraction_fps=10, stack_size=13)

@@ -160,7 +160,7 @@ def test_missing_i3d_weights_error_names_the_setting(
     weights |= {key: synthetic_checkpoint(key, key) for key in ("raft", "pwc")}
     del weights[part]
     flow_type = "pwc" if part == "pwc" else "raft"
-    with pytest.raises(WeightsError, match=rf"or give weights\.{part}=PATH \(--weights\.{part} PATH\)"):
+    with pytest.raises(WeightsError, match=rf'or give weights={{"{part}": "PATH"}}'):
         load("i3d", flow_type=flow_type, weights=weights)
 
 
@@ -505,7 +505,7 @@ def test_tail_pad_is_suggested_only_if_it_helps(synthetic_checkpoint: Standin) -
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
     extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, weights=weights, device="cpu")
     with pytest.raises(
-        MediaError, match=r"1 frame, and one embedding needs at least 11 frames; extraction_total=11 [^;]*$"
+        MediaError, match=r'1 frame, and one embedding needs at least 11 frames; i3d={"extraction_total": 11}, [^;]*$'
     ):
         extractor.extract(moving_pattern(1), source_fps=25)
     with pytest.raises(MediaError, match='2 frames, and one embedding needs at least 11 frames; tail="pad"'):

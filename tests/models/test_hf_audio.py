@@ -317,7 +317,7 @@ def test_hop_seconds_sets_the_window_stride(
 
 
 def test_hop_seconds_is_rejected_for_per_step_models(checkpoint: Callable[[str], Path]) -> None:
-    with pytest.raises(SettingsError, match="hop_seconds and tail=all are for CLAP and AST"):
+    with pytest.raises(SettingsError, match='hop_seconds and tail="all" are for CLAP and AST'):
         load("hf_audio", model_name=str(checkpoint("wavlm")), hop_seconds=1)
 
 

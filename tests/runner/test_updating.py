@@ -911,7 +911,7 @@ def test_dry_run_prints_each_action_with_its_reason() -> None:
         f"would copy: same as {os.path.realpath('v/a.avi')}",
     ]
     refused = command("extract colour v/a.avi -o out --fps 5 --dry-run")
-    assert refused.exit_code == 1 and "extraction_fps was not set and is 5" in refused.output
+    assert refused.exit_code == 1 and "--fps was not set and is 5" in refused.output
 
 
 def test_dry_run_predicts_the_summary(caplog: pytest.LogCaptureFixture) -> None:
@@ -944,9 +944,7 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
     run(extraction_fps=25)
     before = look()
     refused = command("extract colour v -o out --fps 12.5 --device cpu")
-    assert "v/a.avi: was extracted with other settings (extraction_fps was 25 and is 12.5); " in portable(
-        refused.output
-    )
+    assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in portable(refused.output)
     assert look() == before and before[0][0][:2] == (2, 1)
 
 

@@ -91,12 +91,12 @@ def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
     if may_have_decoding_defect(probe.task, metadata):
         defect = _find_decoding_defect(probe, metadata)
         if defect:
-            return Message("an older release read this file incorrectly ({})", defect)
+            return f"an older release read this file incorrectly ({defect})"
     for correction in list_missing_corrections(probe.extractor, metadata):
         # A check that fails is no evidence of a defect.
         with log_and_ignore(Exception, log, "Cannot check whether %s", correction.defect):
             if correction.changes(probe, features):
-                return f"outdated: an older release computed these features incorrectly ({correction.defect})"
+                return Message("outdated: an older release computed these features incorrectly ({})", correction.defect)
     return None
 
 
