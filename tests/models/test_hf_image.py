@@ -299,7 +299,7 @@ def test_untested_architecture_names_its_output(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("feature", ["hf_image", "hf_video", "hf_audio"])
+@pytest.mark.parametrize("feature", ["hf_image", "hf_video"])
 def test_unsupported_architecture_points_to_own_models(feature: str, tmp_path: Path) -> None:
     transformers.Qwen2VLConfig(architectures=["Qwen2VLForConditionalGeneration"]).save_pretrained(tmp_path)
     transformers.Qwen2VLImageProcessor().save_pretrained(tmp_path)

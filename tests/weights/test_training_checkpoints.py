@@ -151,6 +151,8 @@ def test_adapter_is_refused_with_the_code_that_merges_it(tmp_path):
     torch.save({}, tmp_path / "adapter_model.bin")
     with pytest.raises(WeightsError, match=r"(?s)'a/b'.*merge_and_unload"):
         load("hf_video", model=str(tmp_path))
+    with pytest.raises(WeightsError, match="merge_and_unload"):
+        load(str(tmp_path))
     for weights in (tmp_path, tmp_path / "adapter_model.bin"):
         with pytest.raises(WeightsError, match="merge_and_unload"):
             load("sscd", weights=weights)

@@ -36,12 +36,13 @@ from ..runtimes.devices import CPU, Device, is_out_of_memory
 from ..runtimes.model_runner import resolve_runtime, starts_in_pytorch
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
-from ..settings.feature_settings import get_segmentation_settings, is_fast
+from ..settings.feature_settings import get_segmentation_settings, get_weights_key, is_fast, is_output_setting
 from ..settings.parsing import get_model_name, parse_settings
 from ..settings.sampling_choices import SamplingChoices, list_unused_settings
 from ..settings.visual_settings import FirstClipSettings, get_keyframe_gaps
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
+from ..weights.selection import LoadOptions
 from .batching import Batcher
 from .device_check import find_device_fault
 from .fast_mode import FastChoices
@@ -253,7 +254,18 @@ class Extractor:
         runner = get_stream_model(stream)
         argument = shell_quote(self.model_file or self.feature)
         runner.fetch_command = fetch_command(argument, get_model_name(self.settings))
+        runner.load_options = self._get_load_options(stream)
         return runner
+
+    def _get_load_options(self, stream: Stream) -> LoadOptions:
+        # If the user replaces only some of a feature's checkpoints, the key is meant for those.
+        keeps_published = bool(self.settings.weights) and stream.weights.path is None
+        modules = vars(self.settings)["modules"] if is_output_setting(self.settings, "modules") else None
+        return LoadOptions(
+            key=None if keeps_published else get_weights_key(self.settings),
+            predicts=stream.labels is not None,
+            modules=modules or (),
+        )
 
     def placement(self, device: Device) -> Placement:
         """Return the device, runtime and precision. Raises SettingsError if `device` does not support them."""

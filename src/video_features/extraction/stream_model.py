@@ -18,6 +18,7 @@ from ..runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
 from ..runtimes.model_runner import ModelRunner
 from ..weights import LocalWeights, Weights
 from ..weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
+from ..weights.selection import LoadOptions
 from .stream import Stream
 
 if TYPE_CHECKING:
@@ -46,6 +47,7 @@ class StreamModel:
 
     model: ModelRunner  # set by `load`
     device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
+    load_options = LoadOptions()
     chunk_size = 4  # items per preprocessing task; more gain little, and wait in memory at full size
     audio_seconds = 0.0  # the length of an item, if it is an audio excerpt
 
@@ -77,7 +79,7 @@ class StreamModel:
         if stream.encodes:  # windows hold outputs of the model's `encode`, which the next runtime could not use
             first_run_inputs = 0  # convert at once
         usual_length = stream.get_usual_length()
-        return ModelSpec(stream.model, self._build_model, key, passes_are_long, usual_length, first_run_inputs)
+        return ModelSpec(stream.model, self.build_model, key, passes_are_long, usual_length, first_run_inputs)
 
     def load(self, placement: Placement, cache_key: str) -> None:
         """Load the model. See `describe_model` for `cache_key`."""
@@ -137,9 +139,11 @@ class StreamModel:
         size = max(1, int(frames_per_batch / (stream.window.size * frames_per_item)))
         return min(size, MAX_DEFAULT_FLOW_BATCH) if stream.is_frame_sized else size
 
-    def _build_model(self) -> nn.Module:
+    def build_model(self) -> nn.Module:
+        """Build the model in PyTorch, and load its weights."""
         weights = self.local_weights
-        model = self.stream.build_model(weights.path)
+        with self.load_options.apply():
+            model = self.stream.build_model(weights.path)
         if isinstance(weights.record, WeightsInMemory):
             return model
         if verify_weights(weights.path, weights.record) != weights.sha256:  # the metadata has this digest

@@ -27,9 +27,11 @@ from ..settings.config_files import split_setting_name
 from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names
 from ..settings.validation import find_close_names, unknown_name_message
 from ..weights import Weights
+from ..weights.adapters import ADAPTER_CONFIG, check_not_adapter
 from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
+from ._transformers import OWN_MODEL_HINT, UnsupportedArchitectureError
 from .custom.base import CustomFeature
 from .custom.model_file import check_not_a_model_file, is_model_file
 
@@ -148,6 +150,8 @@ def select(name: str, *, use_hub: bool = True) -> Selection:
     if isinstance(name, CustomFeature) or name in registry.names():
         return Selection(name)
     check_not_a_model_file(name)
+    if name and not _is_checkpoint_folder(name) and name not in list_names():
+        check_not_adapter(Path(name))
     if selection := _find_model(name, use_hub=use_hub):
         return selection
     raise SettingsError(explain_unknown_name("feature", name, list_names(), see="video-features models"))
@@ -167,7 +171,7 @@ def is_input_path(name: str) -> bool:
     if is_model_file(name):
         return False
     if os.path.lexists(name):
-        return not _is_checkpoint_folder(name)
+        return not _is_checkpoint_folder(name) and not _read_config(Path(name, ADAPTER_CONFIG))
     media_type = mimetypes.guess_type(name)[0] or ""
     return "://" in name or media_type.startswith(("video/", "audio/", "image/"))
 
@@ -177,6 +181,8 @@ def suggesting_feature(feature: str, model: str | None, command: str = "extract"
     """If the block fails because `model` is misspelled or belongs to another feature, raise an error that says so."""
     try:
         yield
+    except UnsupportedArchitectureError:
+        raise
     except (SettingsError, WeightsError) as error:
         intended = _find_other_feature(feature, model, is_unknown=isinstance(error, SettingsError))
         if intended is None:
@@ -352,6 +358,6 @@ def _feature_for_config(name: str, config: Mapping[str, Any]) -> str:
     if IMAGE_CONFIG_KEYS & config.keys():
         return "hf_image"
     raise SettingsError(
-        f"{name} has the model type {model_type}, which is not a supported image, video or audio encoder; "
-        "see `video-features models`"
+        f"{name} has the model type {model_type}, which is not a supported image, video or audio encoder",
+        hints=["see `video-features models`", OWN_MODEL_HINT],
     )

@@ -29,7 +29,7 @@ STEP_SETTINGS = ("every", "steps", "window", "anchor")
 SAMPLING_SETTINGS = (*FRAME_SETTINGS, *PIXEL_SETTINGS, *STEP_SETTINGS)
 OUTPUT_SETTINGS = ("pool", "layer", "layers", "modules", "token_grid")
 # Plug-ins may be older than these settings of the base classes, and use their names for other things.
-ADDED_SETTINGS = (*SAMPLING_SETTINGS, *OUTPUT_SETTINGS)
+ADDED_SETTINGS = (*SAMPLING_SETTINGS, *OUTPUT_SETTINGS, "weights_key")
 # A plug-in that redeclares one of these as `str` has choices of its own, or means something else by the name.
 REDEFINABLE_SETTINGS = ("per", "tail", "tone_map", *ADDED_SETTINGS)
 MAX_LISTED_NAMES = 12

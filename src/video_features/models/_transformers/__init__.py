@@ -3,10 +3,16 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from ...errors import SettingsError
+
 OWN_MODEL_HINT = (
     "to run it with your own code, pass a Python file to `video-features extract`, or a module to "
     '`video_features.load`: see "Add a model" in the manual'
 )
+
+
+class UnsupportedArchitectureError(SettingsError):
+    """No feature can run a checkpoint, so none should be suggested instead."""
 
 
 class EncoderOutput(NamedTuple):

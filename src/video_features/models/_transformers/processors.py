@@ -18,12 +18,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import SettingsError, one_line_message
+from ...errors import one_line_message
 from ...extraction import RGB, ImageTransform
 from ...runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 from ...settings import ResizeSettings
 from .._library_transforms import PROBE_SIZES, build_image_transform
-from . import OWN_MODEL_HINT
+from . import OWN_MODEL_HINT, UnsupportedArchitectureError
 
 VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
 LEVELS = 256  # of a uint8 pixel
@@ -51,7 +51,7 @@ def inspect_image_processor(processor: Any) -> dict[str, Any]:
         cause = (
             f"this architecture is not supported: its {type(processor).__name__} does not return one image per frame"
         )
-        raise SettingsError(cause, hints=[OWN_MODEL_HINT]) from error
+        raise UnsupportedArchitectureError(cause, hints=[OWN_MODEL_HINT]) from error
     return {"size": [height, width], "transform": describe_image_processor(processor)}
 
 
