@@ -327,7 +327,7 @@ def test_training_checkpoint(
     if name == "siglip":
         save_tokenizer(folder)
         np.testing.assert_allclose(
-            embed_text(["rain"], "hf_image", **tuned), embed_text(["rain"], "hf_image", **plain), atol=1e-5
+            embed_text("hf_image", ["rain"], **tuned), embed_text("hf_image", ["rain"], **plain), atol=1e-5
         )
     if name == "vit":
         with pytest.raises(WeightsError, match="other classes"):

@@ -11,12 +11,14 @@ import numpy as np
 import pytest
 import torch
 import yaml
+from click.testing import CliRunner
 from timm.layers.padding import get_same_padding
 from torch import Tensor
 from torch.nn import functional
 
 from support.media_files import gray_frames, write_video
 from video_features import compare, extract, load
+from video_features.cli.main import cli
 from video_features.models.i3d import modeling_i3d
 from video_features.weights import read_checkpoint
 
@@ -147,3 +149,7 @@ def test_legacy_features_of_pytorch_i3d_are_reported_once(
     for has_warning in (is_outdated, False):
         (outcome,) = extract(video, "i3d", **settings, **given)
         assert (outcome.status, bool(outcome.warnings)) == ("skipped", has_warning)
+
+
+def test_config_template_has_the_default_epsilon() -> None:
+    assert "#epsilon: 1.0e-05" in CliRunner().invoke(cli, ["config", "i3d"]).output

@@ -164,6 +164,8 @@ def _template_lines(
 def _to_inline_yaml(value: Any) -> str:
     import yaml
 
+    if isinstance(value, CheckpointDefault):
+        value = float(value)
     return yaml.safe_dump(value, default_flow_style=True, width=float("inf")).removesuffix("...\n").strip()
 
 

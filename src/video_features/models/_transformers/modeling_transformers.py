@@ -77,7 +77,8 @@ def load_component(class_name: str, folder: Path) -> Any:
             return getattr(transformers, class_name).from_pretrained(folder, trust_remote_code=False)
         except (ValueError, OSError, KeyError) as error:
             raise WeightsError(
-                f"{folder}: not a checkpoint that transformers can read without remote code ({one_line_message(error)})",
+                f"{folder}: not a checkpoint that transformers can read without remote code "
+                f"({one_line_message(error)})",
                 hints=[OWN_MODEL_HINT],
             ) from error
 

@@ -228,7 +228,7 @@ class I3D(ClipModel):
                 chosen = Setting("streams", settings.streams or "null"), Setting("flow_type", settings.flow_type)
                 log.warning(Message("i3d does not use {} with {} and {}", Setting(f"weights.{part}"), *chosen))
         if settings.epsilon == DEFAULT_EPSILON and not isinstance(settings.epsilon, CheckpointDefault):
-            # The metadata and the model cache cannot tell this value from the default, but here it changes the model.
+            # In the metadata and the model cache this looks like the default, which gives these streams 0.001.
             overridden = list_pytorch_i3d_streams(settings, streams)
             note = f"epsilon={settings.epsilon}"
             return [stream.changed(configuration=note) if stream in overridden else stream for stream in streams]

@@ -52,7 +52,7 @@ STEPS_PER_SECOND = 5
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(VisualSettings, without=SAMPLING_SETTINGS):
+class Settings(VisualSettings, without=(*SAMPLING_SETTINGS, "weights_key")):
     is_small = True
     audio_stream: str | None = setting(
         None,
