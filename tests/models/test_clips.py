@@ -255,7 +255,7 @@ def test_mismatched_key_is_reported_by_its_published_name(
     tmp_path: Path, feature: str, settings: dict[str, Any], checkpoint: str, change: str
 ) -> None:
     state = synthetic_weights.state_dict(feature, checkpoint)
-    key = next(name for name, tensor in reversed(state.items()) if tensor.ndim == 5)
+    key = next(name for name, tensor in state.items() if tensor.ndim == 5)
     if change == "missing":
         del state[key]
         message = f"missing: {key}"

@@ -192,7 +192,7 @@ def test_detector_is_rejected_by_class_name(tmp_path: Path) -> None:
         transformers.YolosConfig(num_detection_tokens=3, **{**VISION, "image_size": [32, 32]})
     )
     folder = save_random(tmp_path, model, transformers.YolosImageProcessor(size=SIZE))
-    with pytest.raises(SettingsError, match=r"is a YolosForObjectDetection, not an image encoder; .*dinov2-base$"):
+    with pytest.raises(SettingsError, match=r"is a YolosForObjectDetection, not an image encoder; .*dinov2-base;"):
         load("hf_image", model_name=str(folder), device="cpu")
 
 

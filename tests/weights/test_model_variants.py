@@ -146,6 +146,6 @@ def test_timm(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_checkpoint_that_fits_no_variant(monkeypatch: pytest.MonkeyPatch) -> None:
     state = published("resnet", "resnet50")
-    del state["fc.bias"]
+    del state["bn1.bias"]
     error = load_error(monkeypatch, torchvision_modeling, state, partial(build_model, resnet.ResNet), "resnet50")
-    assert error == "mine.pth: not the weights of this model; missing: fc.bias"
+    assert error == "mine.pth: not the weights of this model; missing: bn1.bias"
