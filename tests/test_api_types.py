@@ -59,7 +59,7 @@ print(next(extract("a.mp4", "clip")).status == "error")  # wrong
 def list_keywords(function: Callable[..., Any]) -> list[str]:
     current = function.__annotations__  # without the released names
     parameters = [item for item in inspect.signature(function).parameters.values() if item.name in current]
-    not_settings = ("progress", "output") if function is embed_text else ("progress",)
+    not_settings = ("progress", "output") if function is embed_text else ("progress", "transform")
     return [item.name for item in parameters if item.kind is item.KEYWORD_ONLY and item.name not in not_settings]
 
 

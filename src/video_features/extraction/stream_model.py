@@ -140,7 +140,7 @@ class StreamModel:
     def _build_model(self) -> nn.Module:
         weights = self.local_weights
         model = self.stream.build_model(weights.path)
-        if isinstance(weights.record, WeightsInMemory):
+        if isinstance(self.stream.weights, WeightsInMemory):
             return model
         if verify_weights(weights.path, weights.record) != weights.sha256:  # the metadata has this digest
             raise WeightsError(f"{weights.path}: the file changed during the run; rerun the command")

@@ -168,7 +168,7 @@ def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], clust
     file.write_text(read_example(DOCS / "plugins.md", "A file"))
     torch.save({"0.weight": torch.zeros(8, 3, 7, 7), "0.bias": torch.arange(8.0)}, tmp_path / "tiny.pth")
     settings = {"device": "cpu", "runtime": "torch", "address": cluster.address, "cpus_per_worker": 1, "workers": 1}
-    settings |= {"transform": lambda image: torch.arange(8.0), "frame_step": 2, "isolate": True}
+    settings |= {"transform": lambda image: torch.arange(8.0), "frame_step": 2}
     outcomes = extract(videos[:1], [file, torch.nn.ReLU()], output=tmp_path / "out", engine="ray", **settings)
     file.unlink()
     np.testing.assert_array_equal([outcome.features.embeddings for outcome in outcomes], [[range(8)] * 2] * 2)
