@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 
 from .._utils.signals import POLL_SECONDS, raise_on_interrupt
 from ..errors import SettingsError, missing_extra_message
-from .catalog import Catalog
+from ..messages import Hint
+from .folder_contents import FolderContents
 from .payloads import ViewerApi
 from .transcoding import PreviewTranscoder
 
@@ -67,7 +68,7 @@ def prepare_server(
         raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     limit = None if segments else INITIAL_OUTPUTS  # the paths in a table are checked against all videos
-    api = ViewerApi(Catalog(folder, limit=limit), segments)
+    api = ViewerApi(FolderContents(folder, limit=limit), segments)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):
@@ -97,4 +98,6 @@ def _listen(host: str, port: int | None) -> socket.socket:
         except OSError as error:
             listener.close()
             cause = error.strerror or error
-    raise SettingsError(f"cannot listen on {host}:{candidate} ({cause}); choose another port with --port")
+    raise SettingsError(
+        f"cannot listen on {host}:{candidate} ({cause})", hints=[Hint("choose another port with {port}")]
+    )

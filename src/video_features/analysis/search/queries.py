@@ -30,12 +30,14 @@ from ...errors import (
     escape_unprintable,
     one_line_message,
     pluralize,
+    strip_location,
 )
 from ...media import RGB, iter_samples, open_source
 from ...media.formats.stills import render_image
 from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings
 from ...media.video_spec import Video
+from ...messages import Hint, Message, either, name_choices, to_message
 from ...models.registry import family
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
@@ -45,8 +47,8 @@ from ...settings.parsing import drop_empty_values, get_setting_names, parse_sett
 from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
 from ...storage.disk_cache import CacheMissError, cached_only
 from ...storage.locations import Location, display_location, is_remote, split_location, to_local_path, why_not_a_file
-from ..saved_model import restore_model_settings
-from .catalog_items import CatalogFeatures, CatalogItems, SpaceItems
+from ..saved_model import drop_timing_settings, restore_model_settings
+from .folder_items import FeatureItem, FolderItems, SpaceItems
 from .indexed_output import CHUNK_ROWS, get_step_times
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 
@@ -80,7 +82,7 @@ class _ModelKey:
     fingerprint: str
 
     @classmethod
-    def from_output(cls, saved: CatalogFeatures, settings: dict[str, Any] | None = None) -> _ModelKey:
+    def from_output(cls, saved: FeatureItem, settings: dict[str, Any] | None = None) -> _ModelKey:
         """Use the output's own settings unless others are given."""
         if settings is None:
             settings = _model_settings(saved)
@@ -88,7 +90,7 @@ class _ModelKey:
         return cls(saved.output.feature, json.dumps(settings), fingerprint)
 
 
-def check_outputs(items: CatalogItems) -> None:
+def check_outputs(items: FolderItems) -> None:
     """Warn about the outputs without metadata. Raises OutputError if there are no others."""
     outputs = items.index.listing.outputs
     without_metadata = sum(not output.entry.kind_text for output in outputs)
@@ -102,7 +104,7 @@ def check_outputs(items: CatalogItems) -> None:
         )
 
 
-def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
+def select_transcripts(items: FolderItems) -> list[FeatureItem]:
     if items.transcripts:
         items.index.warn_about_other_settings(saved.model for saved in items.transcripts)
         return items.transcripts
@@ -111,7 +113,7 @@ def select_transcripts(items: CatalogItems) -> list[CatalogFeatures]:
     raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
 
 
-def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
+def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
     """Return the outputs of the one embedding space that `feature` names, or else that fits all the queries."""
     root = items.index.root
     spaces = items.list_spaces()
@@ -132,14 +134,16 @@ def select_embeddings(items: CatalogItems, queries: Sequence[Query], feature: st
         advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
         raise SettingsError(f"{folder}: none of its models ({', '.join(models)}) can embed {needs}; {advice}")
     if len(models) > 1:
-        choices = " or ".join(f'--feature "{model}"' for model in models)
-        raise SettingsError(f"{folder} has several features that fit the query; choose one with {choices}")
+        choices = name_choices("feature", models)
+        raise SettingsError(
+            f"{folder} has several features that fit the query", hints=[Hint("choose one with {}", choices)]
+        )
     folders = " or ".join(display_location(split_location(group.first.output.files[0])[0]) for group in fitting)
     raise SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
 
 
 @lru_cache(maxsize=256)
-def supports_text_search(saved: CatalogFeatures) -> bool:
+def supports_text_search(saved: FeatureItem) -> bool:
     """Return whether the model has a text encoder. No weights are loaded."""
     feature = saved.output.feature
     try:
@@ -153,7 +157,7 @@ def supports_text_search(saved: CatalogFeatures) -> bool:
     return extractor.streams[0].load_text_encoder is not None
 
 
-def compute_query_vectors(index: OutputIndex, saved: CatalogFeatures, queries: Sequence[Query]) -> Vectors:
+def compute_query_vectors(index: OutputIndex, saved: FeatureItem, queries: Sequence[Query]) -> Vectors:
     """Return one vector per query, (Q, D), in the embedding space of an output."""
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
@@ -169,16 +173,16 @@ def compute_query_vectors(index: OutputIndex, saved: CatalogFeatures, queries: S
                 vectors[query] = _embed_moment(index, saved, query.video)
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
-            raise SettingsError(f"{escape_unprintable(query.label)}: {error}") from error
+            raise SettingsError(Message("{}: {}", escape_unprintable(query.label), error)) from error
     return np.stack([vectors[query] for query in queries])
 
 
-def check_query_vector(saved: CatalogFeatures, vector: Vectors) -> None:
+def check_query_vector(saved: FeatureItem, vector: Vectors) -> None:
     if len(vector) != saved.dim:
         raise SettingsError(f"the embeddings have {saved.dim} dimensions, but the query has {len(vector)}")
 
 
-def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float] | None:
+def load_probability_function(saved: FeatureItem) -> Callable[[float], float] | None:
     """Return the function from a text's cosine similarity to its probability of matching, if the model has one."""
     calibration = _text_encoder(_ModelKey.from_output(saved)).calibration
     if calibration is None or calibration.bias is None or not calibration.is_cosine:
@@ -187,7 +191,7 @@ def load_probability_function(saved: CatalogFeatures) -> Callable[[float], float
     return lambda cosine: float(np.exp(-np.logaddexp(0, -(scale * cosine + bias))))  # a sigmoid that cannot overflow
 
 
-def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
+def embed_text_queries(saved: FeatureItem, texts: Sequence[str]) -> Vectors:
     from .text_embeddings import TEXT_BATCH_SIZE
 
     encode = _text_encoder(_ModelKey.from_output(saved))
@@ -196,12 +200,12 @@ def embed_text_queries(saved: CatalogFeatures, texts: Sequence[str]) -> Vectors:
     return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
 
 
-def describe_truncation(saved: CatalogFeatures, text: str) -> str | None:
+def describe_truncation(saved: FeatureItem, text: str) -> str | None:
     """Return the warning that `embed_text_queries` logs if a text is too long."""
     return _text_encoder(_ModelKey.from_output(saved)).describe_truncation([text])
 
 
-def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
+def embed_image_query(saved: FeatureItem, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
     """Return the embedding of an image, and the warnings about it. See `_read_query_image`.
 
     This fails for models that need a clip of several frames.
@@ -210,6 +214,7 @@ def embed_image_query(saved: CatalogFeatures, image: str | bytes | Image.Image) 
         raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
     settings = {name: value for name, value in _model_settings(saved).items() if name not in VIDEO_SETTINGS}
     feature = saved.output.feature
+    settings = drop_timing_settings(feature, settings)
     parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=feature)
     frame, warnings = _read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved, settings))
@@ -242,7 +247,7 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
     return l2_normalize(total)
 
 
-def _embed_moment(index: OutputIndex, saved: CatalogFeatures, video: Video) -> Vectors:
+def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vectors:
     """Use the saved embeddings if the video has some of this model, and else run the model on it."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
@@ -264,14 +269,14 @@ def _embed_moment(index: OutputIndex, saved: CatalogFeatures, video: Video) -> V
     return embed_span_query([extractor.extract(video)], 0, math.inf)
 
 
-def _model_settings(saved: CatalogFeatures) -> dict[str, Any]:
+def _model_settings(saved: FeatureItem) -> dict[str, Any]:
     if saved.metadata is None:
         raise SettingsError(f"{saved.title}: the features have no metadata that names their model")
     return restore_model_settings(saved.metadata.provenance)
 
 
 @lru_cache(maxsize=16)  # warn once
-def _warn_if_weights_changed(saved: CatalogFeatures) -> None:
+def _warn_if_weights_changed(saved: FeatureItem) -> None:
     """A model's name may now refer to a newer checkpoint than the one that computed the features."""
     recorded = saved.metadata.provenance.weights if saved.metadata else {}
     if not recorded:
@@ -326,7 +331,7 @@ def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) ->
     else:
         frame, warnings = _read_file(_find_file(image), options)
     warnings.finish()
-    return frame, [f"{text.partition('; ')[0]}; {IMAGE_ADVICE}" for text in warnings.texts()]
+    return frame, [f"{to_message(text).cause}; {IMAGE_ADVICE}" for text in warnings.texts()]
 
 
 def _find_file(location: str) -> Path:
@@ -355,11 +360,13 @@ def _read_file(path: Path, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
             source.warnings.is_quiet = True
             track = source.frame_track(options)
             if not (is_known_format or track.is_picture):
-                raise SettingsError("this is a video, not an image; to search with it, pass it as --like")
+                raise SettingsError(
+                    "this is a video, not an image", hints=[Hint("to search with it, pass it as {like}")]
+                )
             return next(iter_samples(source, track)).rgb, source.warnings
     except MediaError as error:
-        reason = str(error).partition(f"{path.name}: ")[2] or str(error)
-        raise SettingsError(f"the image cannot be read ({reason})") from error
+        reason = strip_location(to_message(error), display_location(path))
+        raise SettingsError(Message("the image cannot be read ({})", reason)) from error
 
 
 def _check_header(file: Path | IO[bytes]) -> str | None:
@@ -388,7 +395,7 @@ def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, So
         raise SettingsError(one_line_message(error)) from error
 
 
-def _can_embed(saved: CatalogFeatures, queries: Sequence[Query]) -> bool:
+def _can_embed(saved: FeatureItem, queries: Sequence[Query]) -> bool:
     kinds = set(map(type, queries))
     if ImageQuery in kinds and not saved.is_frame_wise:
         return False
@@ -399,12 +406,12 @@ def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems]
     root, folder = index.root, index.name
     models = list(dict.fromkeys(space.first.model for space in spaces))
     if models:
-        choices = " or ".join(f'--feature "{model}"' for model in models)
-        return f"{folder} has no embeddings of {feature!r}; use {choices}"
+        choices = name_choices("feature", models)
+        return Message("{} has no embeddings of {!r}", folder, feature, hints=[Hint("use {}", choices)])
     features = sorted({output.feature for output in index.listing.outputs if output.entry.kind_text})
-    spoken = "use --said to find spoken words, or " if SPEECH in features else ""
+    spoken = [Hint("use {said} to find spoken words", said="WORDS")] if SPEECH in features else []
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-    return f"{folder} has no embeddings, only {' and '.join(features)}; {spoken}{advice}"
+    return Message("{} has no embeddings, only {}", folder, " and ".join(features), hints=[either(*spoken, advice)])
 
 
 def _suggest_extraction(root: Location, command: str) -> str:

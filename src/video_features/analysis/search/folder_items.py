@@ -16,6 +16,7 @@ from ...outputs.readers.saved_videos import SavedVideo, drop_copies
 from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title
+from ...results.time_ranges import starts_with_frame
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
 from ...settings.validation import OUTPUT_SETTINGS
 from ...storage.atomic_write import short_hash
@@ -46,7 +47,7 @@ class EmbeddingSpace:
 
 
 @dataclass(eq=False)
-class CatalogFeatures:
+class FeatureItem:
     """One finished output of a video. The viewer reuses the object across rescans until the output is rewritten.
 
     Attributes:
@@ -59,7 +60,7 @@ class CatalogFeatures:
     version: str
     output: SavedOutput
     metadata: OutputMetadata | None
-    video: CatalogVideo
+    video: VideoItem
     space: str
     dim: int
     is_searchable: bool
@@ -114,8 +115,10 @@ class CatalogFeatures:
         step until the next frame that is kept, so its frame comes first.
         """
         settings = self.metadata.provenance.settings if self.metadata else {}
-        if (settings.get("keyframes") or settings.get("min_change")) and not settings.get("per"):
-            fps = None if settings.get("keyframes") else settings.get("extraction_fps")
+        if starts_with_frame(settings):
+            end = start
+        elif settings.get("min_change") and not settings.get("per"):
+            fps = settings.get("extraction_fps")
             end = min(end, start + 1 / fps) if fps else start
         middle = (start + end) / 2
         return middle if middle < self.video.seconds else (start + self.video.limit_end(start, end)) / 2
@@ -127,14 +130,14 @@ class CatalogFeatures:
 
 
 @dataclass(eq=False)
-class CatalogVideo:
+class VideoItem:
     """A video with its finished, failed and pending features."""
 
     name: str  # in the viewer, the file name with as many parent folders as make it unique
     location: str  # the current path or URL; empty without metadata
     is_missing: bool = False
     id: int = 0  # in the viewer
-    features: list[CatalogFeatures] = field(default_factory=list)
+    features: list[FeatureItem] = field(default_factory=list)
     failures: dict[str, str] = field(default_factory=dict)  # the last error, by model
     unfinished: dict[str, str] = field(default_factory=dict)  # the process working on it or "", by title
 
@@ -171,7 +174,7 @@ class CatalogVideo:
         return min(end, self.seconds) if start < self.seconds else end
 
 
-class CatalogItems:
+class FolderItems:
     """The content of an index. The separately extracted time ranges of a file are features of one video.
 
     Args:
@@ -184,14 +187,14 @@ class CatalogItems:
 
     def __init__(self, index: OutputIndex, *, is_lazy: bool = False) -> None:
         self.index = index
-        self.videos: dict[Hashable, CatalogVideo] = {}
-        self.features: list[CatalogFeatures] = []
-        self._by_position: dict[int, CatalogFeatures] = {}  # in the index's listing
+        self.videos: dict[Hashable, VideoItem] = {}
+        self.features: list[FeatureItem] = []
+        self._by_position: dict[int, FeatureItem] = {}  # in the index's listing
         self._spaces: dict[Hashable, EmbeddingSpace] = {}
         if not is_lazy:
             self._add_all(index.outputs)
 
-    def get(self, position: int) -> CatalogFeatures:
+    def get(self, position: int) -> FeatureItem:
         """Return the item of a chosen output, by its position in the listing."""
         if position not in self._by_position:
             videos = self.index.listing.list_videos([position])
@@ -199,7 +202,7 @@ class CatalogItems:
         return self._by_position[position]
 
     @cached_property
-    def transcripts(self) -> list[CatalogFeatures]:
+    def transcripts(self) -> list[FeatureItem]:
         return [self.get(position) for position, output in self._iter_chosen() if output.feature == SPEECH]
 
     def list_spaces(self) -> list[SpaceItems]:
@@ -223,15 +226,15 @@ class CatalogItems:
             if is_new and (is_chosen or output in drop_copies(saved_video.all_outputs)):
                 self._add(output, self._get_or_add_video(saved_video), is_chosen)
 
-    def _get_or_add_video(self, video: SavedVideo) -> CatalogVideo:
+    def _get_or_add_video(self, video: SavedVideo) -> VideoItem:
         key = video.file_key
         if key not in self.videos:
-            self.videos[key] = CatalogVideo(video.name, video.path if video.sources else "", video.is_missing)
+            self.videos[key] = VideoItem(video.name, video.path if video.sources else "", video.is_missing)
         return self.videos[key]
 
-    def _add(self, output: SavedOutput, video: CatalogVideo, is_chosen: bool) -> None:
+    def _add(self, output: SavedOutput, video: VideoItem, is_chosen: bool) -> None:
         space = self._get_space(output)
-        saved = CatalogFeatures(
+        saved = FeatureItem(
             get_index_key(output),
             output,
             output.stored_metadata,
@@ -259,11 +262,11 @@ class CatalogItems:
 class SpaceItems:
     """The outputs of one embedding space, by their positions in the listing."""
 
-    items: CatalogItems
+    items: FolderItems
     positions: list[int]
 
     @property
-    def first(self) -> CatalogFeatures:
+    def first(self) -> FeatureItem:
         return self.items.get(self.positions[0])
 
 
