@@ -24,6 +24,7 @@ nav:
       - Find duplicates: duplicates.md
       - Train a classifier: classify.md
       - Recipes: recipes.md
+      - Reproduce a paper's features: reproduce.md
       - Metrics: scores.md
       - Add a model: plugins.md
   - Features: features/index.md # docs/generator/site_hook.py lists the features here
@@ -33,6 +34,7 @@ nav:
       - Outputs: outputs.md
       - Feature settings: feature-settings.md
       - Frames and time steps: sampling.md
+      - Layers and tokens: layers.md
       - Hugging Face models: hugging-face.md
       - Run settings: settings.md
       - Analysis commands: commands.md

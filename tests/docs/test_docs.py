@@ -32,6 +32,7 @@ from tables import TABLE, refresh_tables  # noqa: E402
 README = ROOT / "README.md"
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 WITH_EXAMPLES = [page for page in PAGES if blocks(page.read_text(encoding="utf-8"), "sh", "python")]
+WITH_EXAMPLES.remove(ROOT / "docs" / "reproduce.md")  # test_reproduce.py runs them with real models
 
 
 def get_page_id(page: Path) -> str:

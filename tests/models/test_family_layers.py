@@ -12,10 +12,11 @@ import torch
 import transformers
 from click.testing import CliRunner
 from PIL import Image
+from test_real_weights import load_published
 from torch import nn
 
 from video_features import SettingsError, embed_text, load
-from video_features.cli.main import main
+from video_features.cli.main import cli
 
 pytestmark = [pytest.mark.slow, test_hf_audio.IGNORE_EMPTY_MEL_FILTER]
 
@@ -147,13 +148,15 @@ def test_torchvision_classifier_is_a_module(synthetic_checkpoint):
 
 @pytest.mark.downloads
 @pytest.mark.parametrize(
-    ("name", "padding"), [("google/siglip-base-patch16-224", "max_length"), ("microsoft/xclip-base-patch32", False)]
+    ("feature", "name", "padding"),
+    [("hf_image", "google/siglip-base-patch16-224", "max_length"), ("hf_video", "microsoft/xclip-base-patch32", False)],
 )
-def test_text_tokens_are_the_last_hidden_state_without_padding(name, padding, tmp_path):
+def test_text_tokens_are_the_last_hidden_state_without_padding(feature, name, padding, tmp_path):
+    load_published(feature, name)  # skips the test offline
     texts = ["a dog", "two people ride bicycles"]
     tokens = embed_text(name, texts, pool="tokens", output=tmp_path / "texts.npz")
     result = CliRunner().invoke(
-        main, ["embed-text", name, *texts, "--pool", "tokens", "-o", str(tmp_path / "texts.npy")]
+        cli, ["embed-text", name, *texts, "--pool", "tokens", "-o", str(tmp_path / "texts.npy")]
     )
     assert result.exit_code == 0, result.output
     tokenizer, model = transformers.AutoTokenizer.from_pretrained(name), transformers.AutoModel.from_pretrained(name)

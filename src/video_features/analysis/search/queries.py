@@ -39,6 +39,7 @@ from ...media.source import ReadOptions, SourceWarnings
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, to_message
 from ...models.registry import family
+from ...outputs.readers.feature_set import report_reduced_outputs
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
 from ...results.time_ranges import TimeRanges, find_steps
@@ -125,6 +126,7 @@ def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str
         fitting = [group for group in groups if _can_embed(group.first, queries)]
     if len(fitting) == 1:
         items.index.warn_about_other_settings([fitting[0].first.model])
+        report_reduced_outputs(fitting[0].first.output)
         return fitting[0]
     folder = display_location(root)
     models = list(dict.fromkeys(group.first.model for group in fitting or groups))

@@ -165,9 +165,9 @@ class ModelTrace:
         frames = (call.fold,) if call.fold > 1 else ()
         output = ModuleOutput(path, call.batch_axis, call.fold, channels_first, width, (*frames, *positions))
         if len(positions) == 1 and not channels_first:
-            for grid in _iter_grids(calls):
+            for grid, max_prefix in _iter_grids(calls):
                 prefix = positions[0] - math.prod(grid)
-                if 0 <= prefix <= MAX_PREFIX_TOKENS:
+                if 0 <= prefix <= max_prefix:
                     space_first = self._structure.space_first and len(grid) == 3
                     return replace(output, grid=(*frames, *grid), prefix=prefix, space_first=space_first)
         return output
@@ -219,8 +219,8 @@ def _has_channels_first(calls: Sequence[_Call]) -> bool:
     return layer.is_convolution or is_map
 
 
-def _iter_grids(calls: Sequence[_Call]) -> Iterator[tuple[int, ...]]:
-    """Yield the grids that a sequence of tokens may have: those of earlier convolutions, or merged 2 × 2 as in Swin."""
+def _iter_grids(calls: Sequence[_Call]) -> Iterator[tuple[tuple[int, ...], int]]:
+    """Yield the grids that a sequence may have, from earlier convolutions, and how many tokens may precede each."""
     fold = calls[-1].fold
     for call in reversed(calls):
         if not call.is_convolution or len(call.shape) < 3:
@@ -230,9 +230,11 @@ def _iter_grids(calls: Sequence[_Call]) -> Iterator[tuple[int, ...]]:
             continue
         if not steps and call.fold > fold:  # the frames were embedded separately
             steps = [call.fold // fold]
-        while height > 1 or width > 1:
-            yield (*steps, height, width)
+        if height * width > 1:
+            yield (*steps, height, width), MAX_PREFIX_TOKENS
+        while height > 2 and width > 2:  # Swin merges 2 × 2 patches without a convolution
             height, width = math.ceil(height / 2), math.ceil(width / 2)
+            yield (*steps, height, width), 0
 
 
 def _trace(model: nn.Module, example: Any, name: str) -> list[_Call]:

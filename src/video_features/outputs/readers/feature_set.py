@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
 from ...errors import OutputError, SettingsError
+from ...messages import Hint, Message, either
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
 from ...storage.locations import Location, display_location
 from ..provenance import Provenance
 from .base import SavedOutput
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -39,6 +43,7 @@ class FeatureSet:
         keys = [key for key in all_shapes[0] if all(key in shapes for shapes in all_shapes)]
         if not keys or requested not in (None, *keys):
             raise SettingsError(f"{display_location(self.root)}: {unknown_name_message('key', requested, keys)}")
+        report_reduced_outputs(self.videos[0], requested)
         return requested or keys[0]
 
     def get_embedding_dim(self, key: str) -> int:
@@ -52,6 +57,18 @@ class FeatureSet:
     def count_missing(self) -> int:
         """Return how many videos of the logged runs have no output, because they failed or are still pending."""
         return 0 if self.count_unfinished is None else self.count_unfinished(self.provenance.model_label)
+
+
+def report_reduced_outputs(output: SavedOutput, key: str | None = None) -> None:
+    """Say what an analysis, which takes one vector per time step, makes of several layers or modules."""
+    provenance = output.metadata.provenance
+    first, *others = output.metadata.shapes
+    layers = provenance.settings.get("layers")
+    if layers == "all" or (isinstance(layers, list) and len(layers) > 1):
+        log.info("%s: using the mean of its layers; `extract --layer` saves a single one", provenance.model_label)
+    elif key is None and others and provenance.settings.get("modules"):
+        hint = either(Hint("choose another with {key}"), "extract another one alone")
+        log.info(Message("{}: using the first of its modules, {}", provenance.model_label, first, hints=[hint]))
 
 
 def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collection[str] = ()) -> FeatureSet:
