@@ -31,6 +31,7 @@ from video_features.settings import (
     ResizeSettings,
     RunSettings,
 )
+from video_features.settings.feature_settings import OutputSettings
 from video_features.settings.visual_settings import CropSettings, SizeSettings, VisualSettings
 
 DOCS = Path(__file__).parents[1]
@@ -68,6 +69,7 @@ CHOICES = (
 # The features to which each class's settings apply.
 SHARED = {
     FeatureSettings: "All features",
+    OutputSettings: "Frame, clip and audio models",
     VisualSettings: "Visual features",
     CropSettings: "Models that crop",
     SizeSettings: "Models that crop",

@@ -19,6 +19,9 @@ from video_features.weights import Weights
 
 FRAMES = np.random.default_rng(0).integers(0, 256, (6, 16, 16, 3), np.uint8)
 PIXELS = torch.from_numpy(FRAMES).permute(0, 3, 1, 2) / 255
+RUNTIMES = pytest.mark.parametrize(
+    "runtime", ["torch", pytest.param("openvino", marks=pytest.mark.slow)], indirect=True
+)
 RUN = {"device": "cpu", "source_fps": 2}
 
 
@@ -130,8 +133,11 @@ def assert_close(actual, expected, tolerance=1e-5):
     np.testing.assert_allclose(actual, expected, atol=tolerance)
 
 
-def test_modules_are_saved_under_their_names_before_later_ones_overwrite_them():
-    values = compute("conv", modules="stage,stem.0,fc", pool="tokens", batch_size=4).values
+@RUNTIMES
+def test_modules_are_saved_under_their_names_before_later_ones_overwrite_them(runtime):
+    features = compute("conv", modules="stage,stem.0,fc", pool="tokens", batch_size=4, runtime=runtime)
+    assert features.record["runtime"]["conv"].startswith(runtime)
+    values = features.values
     assert list(values) == ["stage", "stem.0", "fc"]
     for name, maps in get_maps().items():
         assert_close(values[name], maps)
@@ -149,7 +155,7 @@ def test_layers_keep_the_given_order():
     assert_close(compute("vit", layer=2, pool="cls").embeddings, get_states(2)[:, 0, 0])
 
 
-@pytest.mark.parametrize("runtime", ["torch", pytest.param("openvino", marks=pytest.mark.slow)], indirect=True)
+@RUNTIMES
 def test_token_grid_is_adaptive_average_pooling(runtime):
     grids = get_states(1, 2)[:, :, 1:].reshape(12, 4, 4, 8).permute(0, 3, 1, 2)
     expected = adaptive_avg_pool2d(grids, 3).permute(0, 2, 3, 1).reshape(6, 2, 3, 3, 8)

@@ -128,7 +128,8 @@ class SubmoduleReader(nn.Module):
 
         def run_model() -> None:
             nonlocal logits
-            _, logits = self.model(batch)
+            _, second_output = self.model(batch)
+            logits = second_output if self._predicts else None
 
         modules = [self.model.get_submodule(output.path) for output in self._outputs]
         pooled = capture_outputs(run_model, modules, self._pool, stops_early=not self._predicts)

@@ -67,7 +67,7 @@ def report_reduced_outputs(output: SavedOutput, key: str | None = None) -> None:
     if layers == "all" or (isinstance(layers, list) and len(layers) > 1):
         log.info("%s: using the mean of its layers; `extract --layer` saves a single one", provenance.model_label)
     elif key is None and others and provenance.settings.get("modules"):
-        hint = either(Hint("choose another with {key}"), "extract another one alone")
+        hint = either(Hint("choose another with {key}"), "extract a module alone to use it instead")
         log.info(Message("{}: using the first of its modules, {}", provenance.model_label, first, hints=[hint]))
 
 
