@@ -285,7 +285,7 @@ def test_edit_of_the_same_size_is_never_accepted(moves: bool) -> None:
     else:
         assert open_index("out").videos[0].is_changed and status("out")[0].done == 0
     (outcome,) = run("w" if moves else "v")
-    assert outcome.status == "failed" and "--overwrite" in outcome.reason
+    assert outcome.status == "failed" and "overwrite=True" in outcome.reason
 
 
 def test_unchanged_video_is_not_read(bytes_read: list[int]) -> None:
@@ -952,7 +952,7 @@ def test_renamed_video_is_refused_for_other_settings_too() -> None:
     write(v__a=1)
     run()
     Path("v/a.avi").rename("v/b.avi")
-    assert "--fps was not set and is 5" in run(extraction_fps=5)[0].reason
+    assert "extraction_fps was not set and is 5" in run(extraction_fps=5)[0].reason
     assert summarize(run()) == [("done", "moved")]
 
 
