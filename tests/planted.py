@@ -475,8 +475,8 @@ FAULTS = [
     Fault(
         "a recipe overrides the user",
         "runner/request.py",
-        "return merge_settings(recipe_settings, settings, [*names(), *selections])",
-        "return merge_settings(settings, recipe_settings, [*names(), *selections])",
+        "return merge_settings(recipe_settings, settings, prefixes)",
+        "return merge_settings(settings, recipe_settings, prefixes)",
         "settings/recipes/test_recipes.py",
     ),
     Fault(

@@ -22,14 +22,14 @@ def assert_close(actual: Any, expected: Any) -> None:
 
 
 @pytest.mark.downloads
-@pytest.mark.parametrize("engine", ["torch", "openvino"])
+@pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)
 @pytest.mark.parametrize("name", ["openai/whisper-tiny", "facebook/wav2vec2-base-960h"])
-def test_audio_steps_match_transformers(name: str, engine: Any, tmp_path: Path) -> None:
+def test_audio_steps_match_transformers(name: str, runtime: Any, tmp_path: Path) -> None:
     from transformers import AutoFeatureExtractor, AutoModel
 
     audio = tones(3.3)
     try:
-        extractor = load(name, every="1.49s", device="cpu", runtime=engine)
+        extractor = load(name, every="1.49s", device="cpu", runtime=runtime)
     except WeightsError as error:
         if "could not be downloaded" not in str(error):
             raise

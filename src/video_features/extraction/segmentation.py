@@ -142,7 +142,7 @@ class MultiSegmentProcessor:
         # Time steps continue after the end of the audio, as long as the video does.
         for segment in self._segmentation.segments[self._num_started :]:
             grid = self._segmentation.create_sampler(segment).step_grid
-            if grid is None or not grid.count:
+            if grid is None or segment.start >= grid.source_end:
                 break
             self._start_next()
             self._end(self._active[-1])

@@ -143,7 +143,8 @@ def _apply_recipe(recipe: Recipe, selections: Mapping[str, Selection], settings:
     settings = resolve_settings(selections, settings, recipe_settings)
     prefixes = [*names(), *selections]
     classes = [family(feature).Settings for feature in features.values()]
-    return merge_settings(_drop_replaced(recipe_settings, settings, prefixes, classes), settings, prefixes)
+    recipe_settings = _drop_replaced(recipe_settings, settings, prefixes, classes)
+    return merge_settings(recipe_settings, settings, prefixes)
 
 
 def _drop_replaced(
