@@ -23,11 +23,11 @@ SELECTIONS: dict[str, dict[str, Any]] = {
     "`--layer 6`": {"layer": 6},
 }
 ROUNDS = 5
-FRAMES = np.random.default_rng(0).integers(0, 256, (12, 272, 640, 3), np.uint8)
+FRAMES = np.random.default_rng(0).integers(0, 256, (6, 272, 640, 3), np.uint8)
 
 
 def measure_cpu_seconds(extractor: video_features.Extractor) -> float:
-    audio = cached("noise.wav", lambda path: ffmpeg("-f", "lavfi", "-i", "anoisesrc=d=10:r=16000", path))
+    audio = cached("noise_4s.wav", lambda path: ffmpeg("-f", "lavfi", "-i", "anoisesrc=d=4:r=16000", path))
     start = time.process_time()
     extractor.extract(FRAMES if extractor.audio is None else audio, source_fps=25)
     return time.process_time() - start

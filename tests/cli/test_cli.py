@@ -109,7 +109,7 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
     [
         (["extract", "resnett", "a.mp4"], "unknown feature 'resnett': did you mean resnet"),
         (["extract", "resnet"], "no videos: give one or more paths"),
-        (["extract", "resnet", "a.mp4", "--model-name", "resnet181"], "unknown resnet model_name 'resnet181': did you"),
+        (["extract", "resnet", "a.mp4", "--model-name", "resnet181"], "unknown resnet --model 'resnet181': did you"),
         (["extract", "clip", "a.mp4", "--model-name", "vit-b/32"], "did you mean ViT-B/32"),
         (["extract", "timm", "a.mp4"], "timm needs a --model"),
         (["extract", "resnet", "a.mp4", "--batch-size", "two"], "--batch-size must be a whole number, got 'two'"),
@@ -117,7 +117,7 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnet", "a.mp4", "--extraction-fps", "1", "--extraction-total", "2"], "mutually exclusive"),
         (
             ["extract", "resnet", "a.mp4", "--on-extraction", "save"],
-            "unknown on_extraction (--format) 'save': available: print, hdf5, ",
+            "unknown --format 'save': available: print, hdf5, ",
         ),
         (["extract", "resnet", "a.mp4", "--device", "cuda:99"], "device 'cuda:99' is not available on this machine"),
         (["extract", "resnet", "a.mp4", "--device", "cpu,cpu"], "device takes one device; for several, use --devices"),

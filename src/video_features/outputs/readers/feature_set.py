@@ -78,5 +78,7 @@ def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collectio
     (label, feature_set), *others = feature_sets.items()
     if others:
         root = display_location(feature_set.root)
-        raise SettingsError(f'{root} has {" and ".join(feature_sets)}: choose one, such as --feature "{label}"')
+        raise SettingsError(
+            f"{root} has {' and '.join(feature_sets)}", hints=[Hint("choose one, such as {feature}", feature=label)]
+        )
     return feature_set
