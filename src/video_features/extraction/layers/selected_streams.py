@@ -54,8 +54,8 @@ def select_outputs(extractor: Extractor) -> Extractor:
 
 def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSelection) -> Stream:
     if stream.is_frame_sized or stream.encodes or stream.join or stream.is_autoregressive or not stream.chain():
-        cause = "{}: {} does not compute an embedding in a single forward pass"
-        raise SettingsError(Message(cause, selection.setting, extractor.name), hints=["remove this setting"])
+        cause = Message("{}: {} does not compute its embedding in one forward pass", selection.setting, extractor.name)
+        raise SettingsError(cause, hints=["remove this setting"])
     if stream.steps is not None:
         selection = selection.for_time_steps(stream.model)
     outputs = _find_outputs(extractor, stream, selection)
