@@ -174,7 +174,8 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     videos: list[ExpectedVideo] = []
     output_names: list[str] = []
     for expected in group.iter_videos(index, rerun.skips_in_place):
-        output_names += (output.name for output in expected.outputs)
+        for output in expected.outputs:
+            output_names.append(output.name)
         if expected.is_settled:
             report.videos += 1
             report.done += 1
@@ -223,6 +224,7 @@ class _Rerun:
         self._source_fps = run.source_fps
         self._fingerprints = LegacyFingerprints(sink.storage)
         self._rules = {extras: SkipRule(provenance, extras, run) for extras in map(self._get_extras, group.runs)}
+        self._rules_by_run = {id(one): self._rules[self._get_extras(one)] for one in group.runs}
 
     def skips_in_place(self, output: SavedOutput, run: RunMetadata) -> bool:
         return is_unchanged_at(output.entry.path, output.entry) and self._passes_skip_rule(output, run)
@@ -263,7 +265,7 @@ class _Rerun:
 
     def _passes_skip_rule(self, output: SavedOutput, run: RunMetadata) -> bool:
         try:
-            return self._rules[self._get_extras(run)].accepts(output.entry) and self._sink.is_intact(output)
+            return self._rules_by_run[id(run)].accepts(output.entry) and self._sink.is_intact(output)
         except OutputError:  # `decide` reports it
             return False
 

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import os
 import time
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Protocol
 
 NTFS_TICK_NS = 100
 FINE_TICK_NS = 20_000_000  # kernels date files by a clock that ticks every 16 ms at most
@@ -26,7 +28,8 @@ class FileFacts(Protocol):
     def modified_ns(self) -> int | None: ...
 
 
-class _Status(NamedTuple):
+@dataclass(slots=True)
+class _Status:
     size_bytes: int
     modified_ns: int
 
@@ -66,9 +69,8 @@ def estimate_tick_ns(time_ns: int) -> int:
     return next((tick_ns for tick_ns in FRACTIONAL_TICKS_NS if time_ns % tick_ns == 0), NTFS_TICK_NS)
 
 
-def get_version(status: os.stat_result) -> tuple[int, int, int]:
-    """Return what ties a cache entry to a file. The ctime also reveals an edit that has restored the mtime."""
-    return status.st_size, status.st_mtime_ns, status.st_ctime_ns
+# What ties a cache entry to a file's status. The ctime also reveals an edit that has restored the mtime.
+get_version = attrgetter("st_size", "st_mtime_ns", "st_ctime_ns")
 
 
 def is_racy(status: os.stat_result, fine_tick_ns: int = 0) -> bool:

@@ -100,6 +100,7 @@ def make_key(text: str) -> int:
 def hash_file_states(paths: Sequence[str]) -> int | None:
     """Return a number that changes when one of the files is modified, created or removed, or None if it might not."""
     states: list[tuple[int, ...]] = []
+    newest = None
     for path in paths:
         try:
             status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
@@ -108,7 +109,9 @@ def hash_file_states(paths: Sequence[str]) -> int | None:
             continue
         except OSError:  # opening the file reports the cause
             return None
-        if is_racy(status, FINE_TICK_NS):
-            return None
         states.append(get_version(status))
+        if newest is None or status.st_ctime_ns > newest.st_ctime_ns:
+            newest = status
+    if newest is not None and is_racy(newest, FINE_TICK_NS):
+        return None
     return hash(tuple(states))  # hashes of integers are not salted

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import islice, takewhile
+from itertools import islice, repeat, takewhile
 from pathlib import Path
 
 from ...errors import DamagedError, OutputError
@@ -140,7 +140,7 @@ def _walk_outputs(
         yield from recalled[0]
         yield from _walk_subfolders(recalled[1], seen_ids)
         return
-    has_datasets = any(name.endswith(DATASET_SUFFIXES) for name in folder.files)
+    has_datasets = any(map(str.endswith, folder.files, repeat(DATASET_SUFFIXES)))
     if has_datasets:
         outputs = list(iter_dataset_outputs(folder, seen_ids))
         seen_ids = {*seen_ids, *(output.version for output in outputs)}
@@ -218,9 +218,12 @@ def _iter_array_outputs(folder: OutputFolder, version: int | None = None) -> Ite
             yield output
     if version is not None and len(entries) == len(sidecars):  # one that is unreadable may not stay so
         _remember_listing(folder, version, finished)
+    num_known_arrays = sum(len(output.entry.kind.arrays) for output in finished)
+    if len(folder.files) == len(sidecars) + num_known_arrays:
+        return
     suffixes = tuple(format.suffix for format in formats)
     arrays = [name for name in folder.files if name.endswith(suffixes)]
-    if len(arrays) != sum(len(output.entry.kind.arrays) for output in finished):
+    if len(arrays) != num_known_arrays:
         others = set(arrays)
         for entry in entries:  # also copies in other formats, and unfinished outputs
             others -= list_possible_files(entry)

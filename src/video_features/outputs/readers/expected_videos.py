@@ -80,7 +80,8 @@ class RunGroup:
                 if video in seen:
                     continue
                 seen.add(video)
-                is_respelled = spellings.setdefault(fold_name(video.path), video.path) != video.path
+                path = video.path
+                is_respelled = spellings.setdefault(fold_name(path), path) != path
                 finished = None
                 if is_finished is not None and not is_respelled:
                     finished = _find_at_path(video, run, index, addresses, is_finished)
