@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
+from contextlib import closing
 from typing import Any
 
 from ...inputs.videos import Task
@@ -86,9 +87,9 @@ class OutcomeLog:
             self._run_log.check_can_write()
 
     def close(self) -> None:
-        self.flush()
         if self._run_log is not None:
-            self._run_log.close()
+            with closing(self._run_log):  # also if the disk is full
+                self.flush()
 
     def _append(self, task: Task, outcomes: Iterable[Outcome]) -> None:
         for outcome in outcomes:
