@@ -2,11 +2,13 @@
 
 import copy
 import json
+import logging
 import pickle
 
 import pytest
 
 from video_features._utils.hints import render
+from video_features._utils.logs import get_record_message
 from video_features.cli.error_handling import get_command_options
 from video_features.cli.main import cli
 from video_features.errors import MediaError, failure_reason
@@ -54,6 +56,18 @@ def test_hints_survive_context_copies_and_serialization() -> None:
     from_json = Message.from_json(json.loads(json.dumps(message.as_json())))
     for restored in (copy.deepcopy(message), pickle.loads(pickle.dumps(message)), from_json):
         assert render_for("convert", restored) == f"line 3: {NAME}: too short; set --overwrite; see {{docs}}"
+
+
+@pytest.mark.parametrize(
+    ("template", "arguments", "expected"),
+    [
+        ("%s is {skipped}: %s", (3, ERROR), f"3 is {{skipped}}: {NAME}: too short; set --overwrite; see {{docs}}"),
+        ("%d%%s of %s", (3, NAME), f"3%s of {NAME}"),
+    ],
+)
+def test_hints_survive_as_arguments_of_a_log_call(template: str, arguments: tuple[object, ...], expected: str) -> None:
+    record = logging.makeLogRecord({"msg": template, "args": arguments})
+    assert render_for("convert", get_record_message(record)) == expected
 
 
 def test_an_error_keeps_no_secret_of_a_url_in_any_part() -> None:

@@ -8,7 +8,7 @@ import traceback
 from types import TracebackType
 
 from ..errors import escape_unprintable, format_exception, redact_urls
-from ..messages import to_message
+from ..messages import join_messages, to_message
 
 PACKAGE = __name__.partition(".")[0]
 # HTTP clients also quote pieces of a URL, which `redact_urls` cannot recognize: `/a.mp4?token=…`, `password@host`.
@@ -20,12 +20,18 @@ def is_verbose() -> bool:
 
 
 def get_record_message(record: logging.LogRecord) -> str:
-    """Like `record.getMessage`, but keeps the hints of `log.warning(message)` and `log.warning("%s", message)`."""
+    """Like `record.getMessage`, but keeps the hints of a message or an error, also as the argument of a `%s`."""
     if not record.args:
         return to_message(record.msg)
-    if record.msg == "%s" and isinstance(record.args, tuple):
-        return to_message(record.args[0])
-    return record.getMessage()
+    template = str(record.msg)
+    has_only_strings = template.count("%") == template.count("%s") == len(record.args)
+    if not has_only_strings or not isinstance(record.args, tuple):
+        return record.getMessage()
+    first, *literals = template.split("%s")
+    pieces = [first]
+    for argument, literal in zip(record.args, literals, strict=True):
+        pieces += [to_message(argument), literal]
+    return join_messages("", pieces)
 
 
 def log_traceback(log: logging.Logger, title: str, error: BaseException) -> None:

@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from ..errors import SettingsError, one_line_message
 from ..extraction import RGB, ImageTransform, from_pil
-from ..messages import Setting
+from ..messages import Message, Setting
 from ..runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 from ..settings import ResizeSettings
 
@@ -43,7 +43,7 @@ def build_image_transform(
             value = None if settings is None else getattr(settings, name)
             if value not in (None, 1):  # the defaults
                 raise SettingsError(
-                    f"{Setting(name, value)}: the preprocessing of this model cannot be changed"
+                    Message("{}: the preprocessing of this model cannot be changed", Setting(name, value))
                 ) from error
         report_fallback(f"{error}; preprocessing with PyTorch, which takes seconds to import")
         return build_fallback()

@@ -16,6 +16,7 @@ from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
 from ..._utils.process import get_architecture
 from ...errors import MediaError
+from ...messages import Message
 from ..checks.dolby_vision import warn_about_dolby_vision
 from ..container import Container
 from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
@@ -67,7 +68,7 @@ class FrameConverter:
             self._display = (0, _read_orientation(decode_first_frame(container, stream)))
         elif alpha_stream.frames > 1:
             raise MediaError(
-                f"{container.location}: background does not support animated AVIF or HEIC",
+                Message("{}: {background} does not support animated AVIF or HEIC", container.location),
                 hints=["remove it, or save the frames as PNG files and pass their folder"],
             )
         else:

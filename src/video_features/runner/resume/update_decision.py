@@ -362,7 +362,7 @@ def _decide_on_finished(
     """Keep a matching output even with `overwrite`, so that such a run can resume, unless it has a legacy defect."""
     defect = defect_probe and find_legacy_defect(defect_probe, finished.features)
     if defect:
-        return Action(Verb.EXTRACT, f"overwriting: {defect}", match=match)
+        return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
     if match is SourceMatch.MOVED:
         return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
     if match is SourceMatch.TOUCHED:
