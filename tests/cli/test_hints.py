@@ -219,12 +219,16 @@ def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.Log
     assert done.status == "done", done.reason
 
     (record,) = (record for record in caplog.records if "transparency" in record.getMessage())
-    for warning in (done.warnings[0], get_record_message(record)):
-        assert 'background="white"' in warning
-        assert "--background white" in render(warning, EXTRACT)
+    assert 'background="white"' in done.warnings[0]
+    assert 'background="white"' in record.getMessage()
+    assert "--background white" in render(get_record_message(record), EXTRACT)
     cause = "a folder of images has no frame rate of its own"
     assert failed.reason == f"{AWKWARD_NAME}: {cause}; set source_fps, such as 25"
-    assert type(failed.as_json()["reason"]) is str
+    (state,) = video_features.status("out")
+    write_inputs("damaged")
+    (clip,) = video_features.cut("paths.csv", output="clips", progress=False)
+    texts = [failed.reason, failed.as_json()["reason"], *done.warnings, *state.failed, clip.reason]
+    assert set(map(type, texts)) == {str}  # `yaml.safe_dump` rejects a subclass
     assert f"{cause}; set --source-fps, such as 25" in run("status out")
     assert f"{cause}; set --source-fps, such as 25" in run("status out --json")
 

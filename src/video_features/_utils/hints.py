@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import Any
 
 from ..messages import Hint, Setting, to_message
 from .option_names import ALIASES
@@ -59,6 +60,24 @@ def render(source: str | BaseException, command: CommandOptions | None = None) -
     if command is None:
         return str(source)
     return to_message(source).spell(command.spell)
+
+
+def make_plain(result: object, *names: str) -> None:
+    """Replace the messages in these attributes with built-in strings, unless a command is yet to render them.
+
+    Python users save results with libraries that reject a subclass of `str`, such as PyYAML and `torch.load`.
+    """
+    if _running is None:
+        for name in names:
+            object.__setattr__(result, name, _to_plain(getattr(result, name)))  # results are frozen
+
+
+def _to_plain(value: Any) -> Any:
+    if isinstance(value, dict):
+        return type(value)({_to_plain(key): _to_plain(item) for key, item in value.items()})
+    if isinstance(value, (list, tuple)):
+        return type(value)(map(_to_plain, value))
+    return str(value) if isinstance(value, str) else value
 
 
 def can_follow(hint: Hint) -> bool:

@@ -1,21 +1,30 @@
-"""A warning for lazy results that the caller discards without iterating."""
+"""Hands lazy outcomes to the caller, with a warning if they are discarded without iterating."""
 
 from __future__ import annotations
 
 import warnings
 import weakref
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import TypeVar
+
+from .hints import make_plain
 
 T = TypeVar("T")
 
 
 def warn_if_unconsumed(items: Iterator[T], name: str) -> Iterator[T]:
-    """Wrap an iterator so that discarding it unstarted emits a RuntimeWarning about the function `name`."""
+    """Yield outcomes with plain texts. Discarding them unstarted emits a RuntimeWarning about the function `name`."""
 
     def iterate() -> Iterator[T]:
         finalizer.detach()
-        yield from items
+        try:
+            for outcome in items:
+                make_plain(outcome, "reason", "warnings")
+                yield outcome
+                del outcome  # its features may be large
+        finally:
+            if isinstance(items, Generator):
+                items.close()
 
     wrapped = iterate()
     finalizer = weakref.finalize(wrapped, _warn, name)

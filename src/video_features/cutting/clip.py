@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Literal
 
-from .._utils.hints import render
+from .._utils.hints import make_plain, render
 from ..errors import SettingsError, short_repr
 from ..media import Identity
 from ..media.source import PLAYBACK_READ_OPTIONS, ReadOptions
@@ -51,6 +51,9 @@ class Clip:
     end_seconds: float | None = None
     frames: int | None = None
     widened_seconds: tuple[float, float] = (0.0, 0.0)
+
+    def __post_init__(self) -> None:
+        make_plain(self, "reason")
 
     @property
     def seconds(self) -> float:

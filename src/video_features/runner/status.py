@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .._compat.decorators import legacy_fields, legacy_keywords
-from .._utils.hints import render
+from .._utils.hints import make_plain, render
 from ..errors import (
     LongNameError,
     MediaError,
@@ -139,6 +139,7 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
             report.done += num_missing
             report.notes.append(f"moved or deleted after extraction: {pluralize(num_missing, 'video')}")
         if report.done or not is_superseded:
+            make_plain(report, "failed", "conflicting", "notes")
             reports.append(report)
     return reports
 

@@ -44,7 +44,6 @@ from video_features import (
     plan,
     status,
 )
-from video_features._utils.hints import EXTRACT, render
 from video_features.inputs.videos import iter_tasks
 from video_features.models import registry
 from video_features.results import Outcome
@@ -200,8 +199,9 @@ def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], clu
     assert reasons.keys() == {str(killer), str(same_name)}
     assert reasons[str(killer)].startswith(f"{killer}: the worker reading it died 3 times (")
     assert f"the outputs of this name belong to another video, {videos[0]}" in reasons[str(same_name)]
-    assert "set --overwrite" in render(reasons[str(same_name)], EXTRACT)
+    assert "set overwrite=True" in reasons[str(same_name)]
     lines = [json.loads(line) for line in (tmp_path / "out" / "outcomes.jsonl").read_text().splitlines()]
+    assert any("reason_parts" in line for line in lines)  # the hints have arrived as data
     workers = {outcome.worker for outcome in outcomes if outcome.status == "done" or outcome.location == str(killer)}
     assert workers <= {f"{line['host']}:{line['process']}" for line in lines if line["process"] != os.getpid()}
     first_statuses = [outcome.status for outcome in outcomes if outcome.location == str(videos[0])]

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import numpy.typing as npt
 
-from ..._utils.hints import render
+from ..._utils.hints import make_plain, render
 from ...errors import SettingsError, escape_unprintable, missing_extra_message
 from ...outputs.segments import SegmentTable, protect_inputs
 from ...storage.locations import display_location
@@ -84,6 +84,7 @@ class Classification:
     num_held_out: int = 0
 
     def __post_init__(self) -> None:
+        make_plain(self, "warnings")
         protect_inputs(self.predictions, self._guard)
 
     @property

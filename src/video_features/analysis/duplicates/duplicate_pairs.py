@@ -6,7 +6,7 @@ from dataclasses import astuple, dataclass
 from typing import Any
 
 from ..._compat.decorators import legacy_fields
-from ..._utils.hints import render
+from ..._utils.hints import make_plain, render
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
 from ...storage import Storage
@@ -98,6 +98,9 @@ class Duplicates:
     warnings: tuple[str, ...]
     videos: tuple[int, int] = (0, 0)
     shots: int | None = None
+
+    def __post_init__(self) -> None:
+        make_plain(self, "warnings")
 
     def as_json(self) -> dict[str, Any]:
         """Return the result as a JSON-serializable dict."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from ..._utils.hints import render
+from ..._utils.hints import make_plain, render
 
 
 @dataclass(frozen=True)
@@ -59,6 +59,9 @@ class Comparison:
     warnings: tuple[str, ...]
     made_by: dict[str, Any]
     protocol: str = ""
+
+    def __post_init__(self) -> None:
+        make_plain(self, "warnings")
 
     def as_json(self) -> dict[str, Any]:
         """Return the comparison as a JSON-serializable dict."""
