@@ -228,6 +228,8 @@ def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.Log
     write_inputs("damaged")
     (clip,) = video_features.cut("paths.csv", output="clips", progress=False)
     texts = [failed.reason, failed.as_json()["reason"], *done.warnings, *state.failed, clip.reason]
+    (plan,) = video_features.plan("missing.mp4", "quality")
+    texts.append(plan.reasons["quality"])
     assert set(map(type, texts)) == {str}  # `yaml.safe_dump` rejects a subclass
     assert f"{cause}; set --source-fps, such as 25" in run("status out")
     assert f"{cause}; set --source-fps, such as 25" in run("status out --json")
