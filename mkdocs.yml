@@ -25,6 +25,7 @@ nav:
       - Find duplicates: duplicates.md
       - Train a classifier: classify.md
       - Recipes: recipes.md
+      - Reproduce a paper's features: reproduce.md
       - Metrics: scores.md
       - Load your own checkpoint: checkpoints.md
       - Add a model: plugins.md
@@ -35,6 +36,7 @@ nav:
       - Outputs: outputs.md
       - Feature settings: feature-settings.md
       - Frames and time steps: sampling.md
+      - Layers and tokens: layers.md
       - Hugging Face models: hugging-face.md
       - Run settings: settings.md
       - Analysis commands: commands.md
