@@ -252,8 +252,10 @@ class RunSummary:
 
     @property
     def has_news(self) -> bool:
-        """Whether the summary says more than the line of a single outcome."""
-        return not self.is_single or bool(self._changes["missing"] or self._changes["pruned"])
+        """Whether the summary says more than the line of a single outcome. That of a skip names no folder."""
+        return not self.is_single or bool(
+            self._counts["skipped"] or self._changes["missing"] or self._changes["pruned"]
+        )
 
     @property
     def has_failures(self) -> bool:
