@@ -245,7 +245,8 @@ class StepGrid:
         share = ANCHOR_SHARES[self._anchor]
         anchor = interval.get_point(share)
         if window.in_frames and not in_frames:
-            anchor = self.timeline.to_positions(anchor)
+            # A time range may start while a frame before its first one is displayed.
+            anchor = max(self.timeline.to_positions(anchor), self.frames.start)
         start = float(anchor - share * window.amount)
         if window.in_frames and self._anchor == "center":
             start = float(round_up(start - 0.5))  # whole frames, the earlier in a tie: 16 around k are k − 8 … k + 7
