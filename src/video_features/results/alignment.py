@@ -29,6 +29,7 @@ Method = Literal["mean", "nearest"]
 Missing = Literal["error", "drop", "nan", "nearest"]
 MIN_STEP_SECONDS = 0.001
 MAX_STEPS = 1_000_000
+MILLISECOND = NANOSECONDS // 1000
 EDGE_TOLERANCE = 2  # nanoseconds; the edges of equal cells are rounded
 
 
@@ -133,6 +134,7 @@ class _Resampler:
         starts, ends = to_nanosecond_ranges(features.start_seconds, features.end_seconds)
         self._order = np.argsort(starts, kind="stable")
         self._starts, self._ends = starts[self._order], ends[self._order]
+        self._tolerance = MILLISECOND if _are_rounded(self._starts) else EDGE_TOLERANCE
         self._cell_starts, self._cell_ends = cell_starts, cell_ends
         self._has_uneven_steps = has_uneven_steps(features.record.get("settings", {}))
         self._latest_ends = np.maximum.accumulate(self._ends)
@@ -167,7 +169,7 @@ class _Resampler:
 
     def _find_starting(self, steps: npt.NDArray[np.intp], start: float, end: float) -> npt.NDArray[np.intp]:
         """Return those of a cell's overlapping steps that start in it, or else the latest one that began before it."""
-        starts = self._starts[steps].clip(0) + EDGE_TOLERANCE
+        starts = self._starts[steps].clip(0) + self._tolerance
         inside = steps[(start <= starts) & (starts < end)]
         if len(inside):
             return inside
@@ -234,6 +236,12 @@ def _check_same_video(first: Features, other: Features) -> None:
             "`for video in videos: align(extract(video, names), …)`, or for saved features, "
             "`align([load_features(folder, video=video, feature=name) for name in names], …)`"
         )
+
+
+def _are_rounded(starts: Times) -> bool:
+    """Return whether evenly spaced times were rounded to milliseconds, as by Matroska: 0, 33, 67, 100."""
+    intervals = np.diff(starts)
+    return len(intervals) > 1 and bool(np.ptp(intervals) == MILLISECOND)
 
 
 def _resolve_like(named: dict[str, Features], like: str) -> str:
