@@ -14,6 +14,7 @@ from video_features import SettingsError, extract, load, load_features, plan, se
 from video_features.extraction import ImageTransform, WithHead
 from video_features.models import registry
 from video_features.models.base import FrameModel
+from video_features.runner.request import Request
 from video_features.settings import CropSettings, FrameSettings, setting
 from video_features.weights import Weights
 
@@ -184,6 +185,13 @@ def test_predictions_come_from_the_whole_model(video, tmp_path):
     list(extract(video, "conv", modules="stem", show_pred=True, output=tmp_path / "out", **RUN))
     predictions = load_features(tmp_path / "out", video=str(video)).predictions["stem"]
     assert [step.classes[0].logit for step in predictions] == pytest.approx(build(ConvNet)(PIXELS).amax(1), abs=1e-3)
+
+
+def test_token_grid_applies_to_the_features_that_get_the_pool():
+    features = Request.from_settings(
+        ["clip", "resnet", "s3d"], {"pool": "tokens", "token_grid": 3, "s3d.pool": "tokens"}
+    ).features
+    assert [settings.token_grid for settings in features.values()] == [3, None, 3]
 
 
 def test_own_settings_of_a_plugin_keep_their_meaning():

@@ -122,6 +122,28 @@ def test_overlapping_segments_that_start_within_a_frame(codec: str, tmp_path: Pa
         assert list_frames(run("frames", path, segments=str(table), **settings)) == [[frame] for frame in frames]
 
 
+@pytest.mark.parametrize("sampling", ["middle", "first"])
+@pytest.mark.parametrize("stride", [1, 2])
+def test_first_clip_of_a_range_that_starts_within_a_frame(video: Path, sampling: str, stride: int) -> None:
+    features = run("clips", Video(video, 2.01, 3), every="1s", frame_step=stride, sampling=sampling)
+    np.testing.assert_array_equal(features.embeddings, [51 + stride * np.arange(4)])
+
+
+@pytest.mark.parametrize(
+    ("settings", "frames", "first_clip"),
+    [
+        ({"extraction_total": 4, "sampling": "linspace"}, [0, 33, 66, 99], [0, 1, 2, 3]),
+        ({"extraction_total": 4, "sampling": "first", "clips.fps": 5}, [0, 25, 50, 75], [0, 5, 10, 15]),
+        ({"fps": 1, "clips.frame_step": 2}, [12, 37, 62, 87], [0, 2, 4, 6]),
+        ({"frame_step": 2, "frames.fps": 1}, [12, 37, 62, 87], [0, 2, 4, 6]),
+    ],
+)
+def test_features_of_one_run_choose_their_own_frames(settings: Any, frames: list[int], first_clip: list[int]) -> None:
+    per_frame, per_clip = extract(FRAMES, ["frames", "clips"], source_fps=25, **settings)
+    assert per_frame.features.embeddings.argmax(1).tolist() == frames
+    assert per_clip.features.embeddings[0].tolist() == first_clip
+
+
 def test_a_range_gets_the_step_whose_frame_it_shows() -> None:
     assert list_frames(run("frames", frame_step=25).between(0.9, 1.9, rule="midpoint")) == [[25]]
     assert list_frames(run("frames", frame_step=25).between(1.1, 2.1, rule="midpoint")) == [[50]]
@@ -231,6 +253,13 @@ def test_all_features_have_the_same_steps(
 
 def test_per_pools_the_steps() -> None:
     assert run("clips", every="1s", per="video").embeddings.tolist() == [[37.5, 38.5, 39.5, 40.5]]
+
+
+@pytest.mark.parametrize("fps", ["24", "30", "30000/1001"])
+@pytest.mark.parametrize("steps", [16, 32])
+def test_align_divides_clips_equally_despite_rounded_timestamps(fps: str, steps: int, tmp_path: Path) -> None:
+    clips = run("clips", write_video(tmp_path / "a.mkv", numbered(128), fps=Fraction(fps)))
+    np.testing.assert_allclose(align([clips], steps=steps).embeddings, np.arange(128).reshape(steps, -1, 4).mean(1))
 
 
 @pytest.mark.parametrize("steps", [1, 7, 32, 50, 130])

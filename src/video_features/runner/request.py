@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +18,7 @@ from ..settings.feature_settings import is_output_setting, keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.sampling_choices import REPLACED_SETTINGS
-from ..settings.validation import OUTPUT_SETTINGS
+from ..settings.validation import ADDED_SETTINGS, OUTPUT_SETTINGS
 from ..settings.visual_settings import has_clip_total, is_sampling_setting
 
 if TYPE_CHECKING:
@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 RUN_SETTING_NAMES = {field.name for field in fields(RunSettings)}
+# Which features get these depends on their other settings, so they are distributed last.
+DEPENDENT_SETTINGS = ("sampling", "token_grid")
+RATE_SETTINGS = {"extraction_fps", "frame_step"}
 
 
 @dataclass(frozen=True)
@@ -234,20 +237,46 @@ def _split_settings(
             raise SettingsError(unknown_name_message("feature of this run", prefix, values))
         else:
             shared[name] = value
-    for name, value in shared.items():
-        owners = [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
-        if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
-            owners = [feature for feature in owners if not has_clip_total(classes[feature])] or owners
-        # A plug-in's own `window` means something else than that of the other features.
-        owners = [feature for feature in owners if not is_sampling_setting(classes[feature], name)] or owners
-        if name in OUTPUT_SETTINGS:  # in `dinov2,r21d --pool cls`, only the family that declares it is meant
-            owners = [feature for feature in owners if not is_output_setting(classes[feature], name)] or owners
+    for name in sorted(shared, key=lambda name: name in DEPENDENT_SETTINGS):
+        owners = _find_owners(name, classes, values, shared)
         if 0 < len(owners) < len(classes):
             log.info(Message("{} applies only to {}", Setting(name), " and ".join(owners)))
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
-            values[feature].setdefault(name, value)
+            values[feature].setdefault(name, shared[name])
     by_name = {}
     for name, cls in classes.items():
         parsed = parse_settings(cls, values[name], owner=name, extra_names=RUN_SETTING_NAMES)
         by_name[name] = keep_given_settings(parsed, values[name])
     return parse_settings(RunSettings, run, owner="the run"), by_name
+
+
+def _find_owners(
+    name: str, classes: Mapping[str, type[Any]], values: Mapping[str, Mapping[str, Any]], shared: Collection[str]
+) -> list[str]:
+    """Return the features that one of the `shared` settings is meant for, given the `values` that each has so far."""
+    owners = [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
+
+    def prefer(condition: Callable[[str], bool]) -> list[str]:
+        return list(filter(condition, owners)) or owners
+
+    def has_any(feature: str, settings: Iterable[str]) -> bool:
+        return any(values[feature].get(setting) is not None for setting in settings)
+
+    def has_other_rate(feature: str) -> bool:
+        others = RATE_SETTINGS.difference(shared)
+        return is_sampling_setting(classes[feature], "frame_step") and has_any(feature, others)
+
+    # A plug-in's own `window` means something else, and in `dinov2,r21d --pool cls`, only the first family is meant.
+    is_inherited = is_output_setting if name in OUTPUT_SETTINGS else is_sampling_setting
+    declaring = [feature for feature in owners if not is_inherited(classes[feature], name)]
+    if name in ADDED_SETTINGS and declaring:
+        return declaring
+    if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
+        return prefer(lambda feature: not has_clip_total(classes[feature]))
+    if name == "sampling" and "extraction_total" in shared:
+        return prefer(lambda feature: has_any(feature, ["extraction_total", "extraction_fps", "every", "steps"]))
+    if name == "token_grid":
+        return prefer(lambda feature: values[feature].get("pool") == "tokens")
+    if name in RATE_SETTINGS:  # as in `clip,r21d --fps 1 --r21d.frame-step 2`
+        return prefer(lambda feature: not has_other_rate(feature))
+    return owners
