@@ -91,12 +91,10 @@ def expand_path(
             return _without_outputs(path, inputs, output_path) if inputs else None
         inputs = _glob(path, Glob(pattern, recursive=recursive))
         if not inputs:
-            hint = Hint(
-                "{recursive} searches subfolders, too, and {pattern} finds folders of frames",
-                recursive=True,
-                pattern="**/",
-            )
-            raise SettingsError(Message("{}: no file in it matches {pattern}", path, pattern=pattern), hints=[hint])
+            hints = [] if recursive else [Hint("{recursive} searches subfolders, too", recursive=True)]
+            if pattern != "**/":
+                hints.append(Hint("{pattern} finds folders of frames", pattern="**/"))
+            raise SettingsError(Message("{}: no file in it matches {pattern}", path, pattern=pattern), hints=hints)
         return _without_outputs(path, inputs, output_path)
     if is_glob and not os.path.lexists(path):
         folder = next((parent for parent in path.parents if parent.is_dir()), Path())

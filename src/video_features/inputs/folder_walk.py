@@ -14,6 +14,9 @@ from pathlib import Path, PurePath
 from typing import NamedTuple
 
 from ..errors import SettingsError, escape_unprintable
+from ..media.image_folders import is_series_path
+from ..media.image_series import compile_template
+from ..media.source_paths import stat_source
 from ..messages import Message
 from ..storage.locations import Location, absolute_path
 from .skip_rules import SkippedEntries, find_path_rule, find_rule
@@ -35,6 +38,7 @@ class Glob:
         parts: The pattern's folders and name.
         prefix: Its first folders, as far as they have no wildcards.
         is_for_folders: Whether it matches no files, like `*/`.
+        series: For a name such as `img_%05d.jpg`, what its images match.
     """
 
     def __init__(self, pattern: str | None, *, recursive: bool = False) -> None:
@@ -43,6 +47,8 @@ class Glob:
         if not parts or PurePath(text).anchor or any(ANY_DEPTH in part and part != ANY_DEPTH for part in parts):
             cause = "it must be a relative path, and ** a whole name in it"
             raise SettingsError(Message("{pattern}: cannot be matched in a folder ({})", cause, pattern=pattern))
+        self.series = compile_template(parts[-1]) if is_series_path(text) else None
+        recursive = recursive or (self.series is not None and len(parts) == 1)  # frames are in a folder per video
         self.parts = (ANY_DEPTH, *parts) if recursive and parts[0] != ANY_DEPTH else parts
         self.prefix = tuple(takewhile(lambda part: not glob.has_magic(part), self.parts[:-1]))
         self.is_for_folders = text.endswith("/") or parts[-1] == ANY_DEPTH
@@ -126,6 +132,10 @@ class FolderWalk:
             self.errors.append(error)
             return
         self.skipped.note_names(folder, [entry.name for entry in entries])
+        series = self._pattern.series
+        is_at_name = len(self._pattern.parts) - 1 in positions
+        if series is not None and is_at_name and any(series.fullmatch(entry.name) for entry in entries):
+            self.files.append(folder / self._pattern.parts[-1])
         for entry in entries:
             is_folder = os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()  # noqa: PTH112
             after = self._pattern.advance(positions, entry.name, is_folder=is_folder)
@@ -202,7 +212,7 @@ def get_scan_coverage(folder: Path, name: PurePath, pattern: str | None, *, recu
         path = folder.joinpath(*name.parts[:depth])
         try:
             if depth == len(name.parts):
-                path.stat()
+                stat_source(path)
             else:
                 _check_searchable(path)
                 os.scandir(path).close()

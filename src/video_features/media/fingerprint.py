@@ -15,6 +15,7 @@ from ..storage.file_versions import FileFacts, is_unchanged, may_have_kept_time
 from ..storage.locations import describe_stat_error
 from .identity import FileVersion, Identity, read_version
 from .image_folders import list_images
+from .source_paths import is_frame_folder
 
 SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
 SAMPLE_DIGITS = 16
@@ -159,7 +160,7 @@ class Fingerprint:
 
 
 def _list_files(path: Path) -> list[Path]:
-    return list_images(path, str(path)).paths if path.is_dir() else [path]
+    return list_images(path, str(path)).paths if is_frame_folder(path) else [path]
 
 
 def _hash_samples(files: list[Path]) -> str | None:

@@ -34,9 +34,10 @@ from ..storage.locations import (
     local_address,
     to_local_path,
 )
-from .image_folders import list_images
+from .image_folders import is_series_path, list_images
 from .parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from .remote_files import get_remote_size, open_remote
+from .source_paths import stat_source
 
 
 class PilImage(Protocol):
@@ -89,7 +90,7 @@ class FileVersion(NamedTuple):
 
 def read_version(path: Path, location: str = "") -> FileVersion:
     """Return the version of a file or an image folder, as it is now. Raises OSError or MediaError."""
-    status = path.stat()
+    status = stat_source(path)
     if not stat.S_ISDIR(status.st_mode):
         return FileVersion(status.st_size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns)
     images = [image.stat() for image in list_images(path, location or str(path)).paths]
@@ -172,7 +173,7 @@ def identify(
     folder, name = os.path.split(location)
     file = location if name.strip(".") and ":" not in folder else str(to_local_path(location))
     try:
-        status = os.stat(file)  # noqa: PTH116
+        status = stat_source(file)
         if stat.S_ISDIR(status.st_mode):
             return _identify_folder(Path(file), location)
         address = get_address(file)
@@ -247,6 +248,5 @@ def _is_tiff_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
 
 def _identify_folder(folder: Path, location: str) -> Identity:
     address = local_address(folder)
-    return Identity(Path(address).name, str(folder), address, is_stills=True).with_version(
-        read_version(folder, location)
-    )
+    name = Path(address).parent.name if is_series_path(folder) else Path(address).name
+    return Identity(name, str(folder), address, is_stills=True).with_version(read_version(folder, location))

@@ -15,6 +15,7 @@ from .._utils.logs import log_and_ignore
 from ..errors import MediaError, pluralize
 from ..messages import Hint, name_choices
 from ..storage.locations import describe_stat_error, is_system_file
+from .image_series import NUMBER_FIELD, compile_template
 
 log = logging.getLogger(__name__)
 
@@ -56,6 +57,14 @@ def walk_subfolders(folder: Path, exclude: Path | None = None) -> Iterator[Path]
                     yield current / entry.name
 
 
+def is_series_path(path: str | Path) -> bool:
+    """Return whether a path has the form `walk/img_%05d.jpg`. A file of that very name takes precedence."""
+    text = str(path)
+    if "%" not in text or not text.lower().endswith((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES)):
+        return False
+    return NUMBER_FIELD.search(Path(text).name) is not None
+
+
 class FolderImages(NamedTuple):
     paths: list[Path]  # in natural order: 2.jpg before 10.jpg
     empty: list[Path]  # empty files after the last image
@@ -64,10 +73,16 @@ class FolderImages(NamedTuple):
 
 
 def list_images(folder: Path, location: str) -> FolderImages:
-    """List the images of a folder. Raises MediaError if there are none, or if one is missing or unreadable."""
+    """List the images of a folder or a series. Raises MediaError if there are none, or if one is unreadable."""
+    series = None
+    if is_series_path(folder):
+        series = compile_template(folder.name)
+        folder = folder.parent
     by_suffix = defaultdict[str, list[Path]](list)
     with os.scandir(folder) as entries:  # recognizes folders without a stat call per file
         for entry in entries:
+            if series is not None and not series.fullmatch(entry.name):
+                continue
             if not is_system_file(entry.name) and not entry.is_dir():
                 path = folder / entry.name
                 by_suffix[path.suffix.lower()].append(path)
@@ -84,6 +99,8 @@ def list_images(folder: Path, location: str) -> FolderImages:
             f"{location}: Pillow cannot read {unsupported[0].name}{more}",
             hints=["convert them to PNG, in another folder"],
         )
+    if not images and series is not None:
+        raise MediaError(f"{location}: no image has such a name", hints=["%05d stands for a number of five digits"])
     if not images:
         raise MediaError(f"{location}: a folder with no images in it", hints=[_suggest_inputs(folder)])
     sizes = [_image_file_size(path) for path in images]

@@ -18,6 +18,7 @@ from .image_folders import UNSUPPORTED_IMAGE_SUFFIXES
 from .parsers.tiff_pages import is_tiff
 from .remote_files import open_remote
 from .source import MediaSource, SourceWarnings
+from .source_paths import is_frame_folder
 from .timeline.segments import Segment
 
 # {signature at the start of the file: (format, command that unpacks it)}
@@ -64,7 +65,7 @@ def open_source(
     location = os.fspath(source)
     if not is_remote(location):
         path = to_local_path(location)
-        if path.is_dir():
+        if is_frame_folder(path):
             from .formats.stills import ImageFolder
 
             return ImageFolder(identity, fps=fps, segment=segment)

@@ -37,6 +37,7 @@ from ..inputs.videos import (
 )
 from ..media import identify
 from ..media.image_folders import VIDEO_SUFFIXES
+from ..media.source_paths import source_exists
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, to_message
 from ..models.loading import (
@@ -452,7 +453,7 @@ def _is_missing_file(item: object) -> bool:
     if not isinstance(item, (str, os.PathLike)):
         return False
     path = os.fspath(item)
-    return not (URL_PREFIX.match(path) or glob.has_magic(path) or os.path.exists(path))  # noqa: PTH110
+    return not (URL_PREFIX.match(path) or glob.has_magic(path) or source_exists(path))
 
 
 def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:

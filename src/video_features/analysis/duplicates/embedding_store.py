@@ -22,6 +22,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...extraction import Extractor
 from ...inputs.skip_rules import HIDDEN, find_proxies, find_rule
+from ...media.source_paths import source_exists
 from ...models.loading import build_extractor, load_extractor
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
@@ -159,7 +160,7 @@ def _rank_by_location(
     proxies = find_proxies(list(paths.values()))
     ranks = {}
     for output, path in paths.items():
-        is_missing = not is_remote(output.source) and not os.path.exists(output.source)  # noqa: PTH110
+        is_missing = not is_remote(output.source) and not source_exists(output.source)
         # A hidden folder, such as ~/.cache, may hold a whole dataset.
         rules = {find_rule(folder, is_folder=True) for folder in path.parent.parts}
         rules.add(find_rule(path.name, is_folder=False))

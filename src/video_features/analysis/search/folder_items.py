@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path, PurePath
 
+from ...media.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...outputs.provenance import OutputMetadata
 from ...outputs.readers.base import SavedOutput
@@ -150,7 +151,7 @@ class VideoItem:
     def path(self) -> Path | None:
         """The local file, if it still exists."""
         path = Path(self.location)
-        return path if self.location and not is_remote(self.location) and path.exists() else None
+        return path if self.location and not is_remote(self.location) and source_exists(path) else None
 
     @property
     def fps(self) -> float | None:

@@ -36,6 +36,7 @@ from ...media import RGB, iter_samples, open_source
 from ...media.formats.stills import render_image
 from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings
+from ...media.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, to_message
 from ...models.registry import family
@@ -258,7 +259,7 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
         return embed_span_query((match.outputs[label].load() for match in found), start, end)
     if matches and matches[0].sources and not is_remote(matches[0].path):  # it has only other features
         video = Video(matches[0].path, video.start_seconds, video.end_seconds)
-    if not (is_array or is_remote(video.path) or to_local_path(video.path).exists()):
+    if not (is_array or is_remote(video.path) or source_exists(to_local_path(video.path))):
         example = escape_unprintable(PurePath(saved.output.source).name)
         raise MissingInputError(
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"

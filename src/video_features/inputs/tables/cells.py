@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import unicodedata
 from collections.abc import Iterator
@@ -11,6 +10,7 @@ from fractions import Fraction
 from typing import Any, NamedTuple
 
 from ...errors import SettingsError
+from ...media.source_paths import source_exists
 from ...media.timeline.frame_ranges import frame_number_to_seconds
 from ...media.timeline.timecodes import Timecode
 from ...messages import Hint, either
@@ -88,7 +88,7 @@ def looks_like_path(text: str) -> bool:
 
 
 def path_exists(path: str) -> bool:
-    return os.path.exists(path)  # noqa: PTH110  # returns False where Path.exists() would raise
+    return source_exists(path)
 
 
 def parse_cell_seconds(

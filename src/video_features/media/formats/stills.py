@@ -18,10 +18,11 @@ import numpy.typing as npt
 from PIL import Image, ImageOps
 
 from ...errors import MediaError, NotApplicableError, missing_extra_message, one_line_message, pluralize
-from ...messages import Hint, Message
+from ...messages import Hint, Message, either
 from ..checks.placeholders import describe_pointer_file
 from ..identity import Identity
 from ..image_folders import list_images
+from ..image_series import find_overlapping_series
 from ..parsers.tiff_pages import is_multipage_tiff
 from ..rendering.renderer import ColorTags, Renderer
 from ..source import (
@@ -165,6 +166,7 @@ class ImageFolder(Stills):
             if count > 1:
                 hints.append(Hint("{source_fps}, such as 25, reads the images as frames of one video"))
             raise MediaError(f"{identity.location}: {other_media} and {pluralize(count, 'image')}", hints=hints)
+        _check_one_series([image.name for image in self._images], identity.location)
         super().__init__(len(self._images), identity, fps=fps, segment=segment)
         if other_media:
             self.warnings.add(
@@ -203,6 +205,14 @@ class ImageFolder(Stills):
                 return image.height, image.width
         except Exception:  # `_picture` reports it
             return None
+
+
+def _check_one_series(names: list[str], location: str) -> None:
+    templates = find_overlapping_series(names)
+    if templates:
+        first = templates[0]
+        hint = either(f"choose one, as in {location}/{first}", Hint("for all folders with {pattern}", pattern=first))
+        raise MediaError(f"{location}: several series of images, not one video ({', '.join(templates)})", hints=[hint])
 
 
 class FrameArray(Stills):

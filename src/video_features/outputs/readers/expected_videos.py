@@ -11,6 +11,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from ...media.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
 from ...storage.locations import URL_PREFIX, LocalAddresses, is_remote, local_address, relative_parent, to_local_path
@@ -147,7 +148,7 @@ class RunGroup:
         path = to_local_path(video.path)
         if os.path.isdir(path):  # noqa: PTH112  # refused as a folder of frames, and then searched for videos
             return index.has_videos_below(path) and not _is_finished(self.get_latest_outcome(video))
-        if os.path.lexists(path):
+        if os.path.lexists(path) or source_exists(path):
             return False
         was_found = any(relative_parent(folder, video.path) is not None for folder in run.folders)
         if was_found and run is not self.runs[0]:

@@ -23,6 +23,7 @@ from pathlib import Path
 from ...errors import MediaError, is_access_error
 from ...media.fingerprint import Fingerprint, is_same_content, may_be_same_content
 from ...media.identity import identify
+from ...media.source_paths import stat_source
 from ...media.timeline.segments import Segment
 from ...storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
 from ...storage.locations import is_http_url, is_remote
@@ -152,7 +153,7 @@ def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False
     if is_unchanged_at(path, metadata):
         return FileState.PRESENT
     try:
-        Path(path).stat()  # unlike `identify`, this distinguishes a missing file from an invalid one
+        stat_source(path)  # unlike `identify`, this distinguishes a missing file from an invalid one
         is_same = _has_content(Fingerprint(identify(path)), metadata, in_full=in_full)
     except (OSError, ValueError, MediaError) as error:
         if is_access_error(error):
@@ -173,7 +174,7 @@ def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) 
     is_same = metadata.sample_digest == file.sample_digest
     if is_same and in_full:
         path = Path(file.identity.address)
-        if metadata.sha256 is None or path.is_dir():
+        if metadata.sha256 is None or not path.is_file():
             is_same = is_same_content(metadata, file)
         else:
             is_same = metadata.sha256 == get_file_digests(path, with_git_blob=False, reread=False).sha256
@@ -354,7 +355,7 @@ def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, ou
 def _exists(path: str) -> bool:
     """A path that cannot be checked, for lack of permission or of a connection, does not count as missing."""
     try:
-        os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
+        stat_source(path)
     except (OSError, ValueError) as error:
         return is_access_error(error)
     return True

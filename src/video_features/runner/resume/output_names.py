@@ -13,6 +13,8 @@ from pathlib import Path, PurePosixPath
 from ...errors import escape_unprintable
 from ...inputs.videos import Task, get_output_name
 from ...media.fingerprint import is_same_content
+from ...media.image_folders import is_series_path
+from ...media.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
 from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names
 from ...outputs.readers.saved_videos import SavedSource
@@ -137,6 +139,8 @@ class OutputNames:
     def _list_candidate_names(self, task: Task) -> list[str]:
         """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path, or [] if there is no choice."""
         assert task.identity is not None
+        if is_series_path(task.video.path) and task.identity.is_stills and self._run.input_root is None:
+            return self._list_series_names(task, Path(task.identity.address))
         if not self._run.recursive and not self._is_list:
             return []
         for folder in self._folders:
@@ -152,6 +156,15 @@ class OutputNames:
         if self._is_list and not is_http_url(task.identity.address):  # the address of such a URL lacks its query
             return list_qualified_names(task.name, task.identity.address)
         return []
+
+    def _list_series_names(self, task: Task, path: Path) -> list[str]:
+        """Return `walk`, as for the whole folder, then `walk_flow_x`, and a name that depends on the entire path."""
+        name = task.name
+        if self._run.recursive and len(self._folders) == 1:
+            parent = relative_parent(self._folders[0], str(Path(task.video.path).parent))
+            name = PurePosixPath(parent or "", name).as_posix()
+        label = NUMBER_FIELD.sub("", path.stem).strip("_-. ") or path.suffix[1:]
+        return [name, f"{name}_{label}", f"{name}_{label}-{short_hash(str(path), DIGEST_DIGITS)}"]
 
     def _is_free(self, name: str, task: Task) -> bool:
         """Return whether a task may take an output name. Letter case is ignored, as on macOS and Windows."""

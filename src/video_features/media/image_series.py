@@ -1,0 +1,85 @@
+"""Numbered series of images in one folder, and FFmpeg's notation for them.
+
+img_00001.jpg  img_00002.jpg  flow_x_00001.jpg  flow_x_00002.jpg    two videos: img_%05d.jpg and flow_x_%05d.jpg
+DSC_0001.jpg   DSC_0002.jpg   IMG_0003.jpg      IMG_0004.jpg        one video, because the numbers continue
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from itertools import combinations
+from typing import NamedTuple
+
+NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
+MAX_CAMERA_DIGITS = 2  # a longer number beside the frame number is a date or a time
+MAX_COMPARED_SERIES = 100
+
+
+class _Series(NamedTuple):
+    prefix: str
+    template: str
+    numbers: set[int]
+
+
+@lru_cache(16)
+def compile_template(template: str) -> re.Pattern[str]:
+    """Return a regular expression for the names that a template such as `img_%05d.jpg` stands for."""
+    prefix, width, suffix = NUMBER_FIELD.split(template, maxsplit=1)
+    digits = int(width or 1)
+    return re.compile(rf"{re.escape(prefix)}(\d{{{digits}}}|[1-9]\d{{{digits},}}){re.escape(suffix)}")
+
+
+def find_overlapping_series(names: Sequence[str]) -> list[str]:
+    """Return the templates of the series that run side by side, longest first, or [] if the images are one video."""
+    series = [one for one in _iter_series(names) if len(one.numbers) > 1]
+    if sum(len(one.numbers) for one in series) < len(names) / 2:  # names such as hashes form a few series by chance
+        return []
+    series.sort(key=lambda one: (-len(one.numbers), one.template))
+    templates = []
+    for longer, shorter in combinations(series[:MAX_COMPARED_SERIES], 2):
+        if _overlap(longer, shorter):
+            templates += [longer.template, shorter.template]
+    return list(dict.fromkeys(templates))
+
+
+def _overlap(longer: _Series, shorter: _Series) -> bool:
+    if longer.prefix == shorter.prefix:  # 1.jpg, 2.png, 3.jpg and 4.png are sorted into one video
+        return len(longer.numbers & shorter.numbers) > len(shorter.numbers) / 2
+    return min(longer.numbers) <= max(shorter.numbers) and min(shorter.numbers) <= max(longer.numbers)
+
+
+def _iter_series(names: Sequence[str]) -> Iterator[_Series]:
+    by_text = defaultdict[tuple[str, ...], list[list[str]]](list)
+    for name in names:
+        parts = re.split(r"(\d+)", name)  # the numbers are at the odd positions
+        by_text[tuple(parts[::2])].append(parts)
+    for similar in by_text.values():
+        position = _find_frame_number(similar)
+        if position is None:
+            continue
+        by_affixes = defaultdict[tuple[str, str], list[str]](list)
+        for parts in similar:
+            by_affixes["".join(parts[:position]), "".join(parts[position + 1 :])].append(parts[position])
+        for (prefix, suffix), numbers in by_affixes.items():
+            width = min(map(len, numbers))
+            field = f"%0{width}d" if width > 1 else "%d"
+            yield _Series(prefix, prefix + field + suffix, set(map(int, numbers)))
+
+
+def _find_frame_number(names: list[list[str]]) -> int | None:
+    """Return which part of some split names counts the frames. None if several do, as in `12-59-58.jpg`."""
+    values = {position: {parts[position] for parts in names} for position in range(1, len(names[0]), 2)}
+    digits = {position: max(map(len, numbers)) for position, numbers in values.items() if len(numbers) > 1}
+    varying = sorted(digits, key=lambda position: (digits[position], len(values[position])))
+    if len(varying) == 1:
+        return varying[0]
+    if len(varying) != 2:
+        return None
+    camera, frame = varying
+    before = names[0][camera - 1]
+    if before == "." or digits[camera] > MAX_CAMERA_DIGITS:
+        return None
+    return frame if before[-1:].isalpha() or digits[frame] > MAX_CAMERA_DIGITS else None

@@ -1,0 +1,50 @@
+"""Numbered series that overlap are separate videos."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+import PIL.Image
+import pytest
+
+from video_features import MediaError, extract, open_index
+from video_features.media import open_source
+
+
+def write_images(folder: Path, names: Iterable[str]) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    for name in names:
+        PIL.Image.new("RGB", (64, 48), (len(folder.name) * 20, 0, 0)).save(folder / name)
+
+
+@pytest.mark.parametrize(
+    "templates",
+    ["img_%05d.jpg flow_x_%05d.jpg", "%d.color.jpg %d.depth.png", "cam1_%d.png cam2_%d.png", "%03d.jpg %03d.png"],
+)
+def test_overlapping_series_must_be_chosen(templates: str, tmp_path: Path) -> None:
+    write_images(tmp_path, (template % k for template in templates.split() for k in range(11)))
+    for template in templates.split():
+        with pytest.raises(MediaError, match=template):
+            open_source(tmp_path, fps=1)
+        with open_source(tmp_path / template, fps=1) as source:
+            assert source.video.end_seconds == 11
+
+
+@pytest.mark.parametrize("stems", ["a1 a2 b3 b4", "1.0 1.5 2.0 2.5", "0101_0900 0101_1000 0102_0900 0102_1000"])
+def test_continued_numbers_and_times_are_one_video(stems: str, tmp_path: Path) -> None:
+    write_images(tmp_path, (f"{stem}.png" for stem in stems.split()))
+    with open_source(tmp_path, fps=1) as source:
+        assert source.video.end_seconds == 4
+
+
+def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:
+    for name in ("run", "walk"):
+        write_images(tmp_path / "raw" / name, ["img_1.png", "img_2.png", "flow_1.png", "flow_2.png", "flow_3.png"])
+    for pattern, status in [("img_%d.png", "done"), ("*/img_%d.png", "skipped"), ("flow_%d.png", "done")]:
+        outcomes = extract(
+            tmp_path / "raw", "quality", pattern=pattern, source_fps=1, output_path=tmp_path / "out", prune=True
+        )
+        assert [outcome.status for outcome in outcomes] == [status, status]
+    videos = open_index(tmp_path / "out").videos
+    assert {video.name for video in videos if not video.is_missing} == {"run", "walk", "run_flow", "walk_flow"}
