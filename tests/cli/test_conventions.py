@@ -47,7 +47,10 @@ WITH_JSON = ["search", "table", "classify", "compare", "duplicates", "status"]
 
 PRINTING_OPTIONS = {"--json", "--quiet", "--log-json", "--profile", "--verbose"}
 # Options that are another function in Python: `plan`, `read_list`, or the caller's own reading of a file.
-OTHER_FUNCTIONS = {"extract": {"--dry-run", "--from-list", "--video-root", "--config"}, "embed_text": {"--queries"}}
+OTHER_FUNCTIONS = {
+    "extract": {"--dry-run", "--from-list", "--video-root", "--precut", "--config"},
+    "embed_text": {"--queries"},
+}
 
 # {command: {released spelling: current spelling}}
 RELEASED_OPTIONS = {

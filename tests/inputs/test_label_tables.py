@@ -83,7 +83,7 @@ def test_boris_columns_may_be_respelled_by_r():
 
 def test_boris_files_are_measured_in_the_video_root(videos, tmp_path):
     events = read_events(export({**BORIS_7, "Media file": "/elsewhere/{file}"}), video_root=tmp_path)
-    assert events == [(f"/elsewhere/{path}", *rest) for path, *rest in IN_FILES]
+    assert events == [(str(tmp_path / path), *rest) for path, *rest in IN_FILES]
 
 
 def test_boris_observation_of_one_file_keeps_its_times(videos):

@@ -15,6 +15,7 @@ CACHE_CONTENTS = {
     "texts": "tokenizers and prompt embeddings",
     "view": "search indexes",
     "catalogs": "listings of output folders",
+    "durations": "lengths of the videos in tables",
     "facts": "model metadata",
     "digests": "checksums of checkpoints",
     "demo": "videos and weights of the demo",

@@ -13,6 +13,7 @@ from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
 from .hidden_aliases import AliasedOption
+from .option_groups import PRECUT_HELP
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
@@ -83,6 +84,7 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     "--label-column", default="label", metavar="COLUMN", show_default=True, help="The column with the classes."
 )
 @click.option("--video-root", metavar="DIR", help="The folder or pattern of the videos, if the table has IDs.")
+@click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option("--source-fps", type=float, metavar="FPS", help="The frame rate, if the table has frame numbers.")
 def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
     """Train a classifier on the features in FOLDER, cross-validate it by video, and label the other videos.

@@ -129,18 +129,23 @@ class ParsedConfig:
         video_root = settings.pop("video_root", None)
         if video_root is not None and not self.list_files:
             raise SettingsError(Message("{video_root} needs {file_with_video_paths}", file_with_video_paths="FILE"))
+        precut = coerce("precut", settings.pop("precut", None), bool | None)
+        if precut is not None and not self.list_files:
+            raise SettingsError(Message("{precut} needs {file_with_video_paths}", file_with_video_paths="FILE"))
         request = Request.from_settings(features, settings, self.paths)
         if not self.list_files:
             return request
-        from ..inputs.video_lists import iter_list
+        from ..inputs.video_lists import ListedVideos, iter_list
 
         run = request.run
-        videos = chain.from_iterable(iter_list(file, video_root, run.source_fps) for file in self.list_files)
+        videos = chain.from_iterable(
+            iter_list(file, video_root, run.source_fps, precut=precut) for file in self.list_files
+        )
         # Even of a streamed list, read one video now, to fail early if the list cannot be read.
         num_preloaded = 1 if run.streams_list else None
         preloaded = list(islice(videos, num_preloaded))
         if not self.paths and not run.streams_list:
-            return replace(request, videos=preloaded, list_file=self.list_files[0])
+            return replace(request, videos=ListedVideos(preloaded, video_root), list_file=self.list_files[0])
         return replace(request, videos=chain(self.paths, preloaded, videos))
 
 
@@ -158,7 +163,7 @@ def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
         if any(key.startswith(f"{feature}.") for key in parsed.settings):
             known[feature] = known[name]
     for name in parsed.settings:
-        check_setting_name(name, known, where, also=(*PATH_KEYS, VIDEO_LIST_KEY, "video_root", FEATURE_KEY))
+        check_setting_name(name, known, where, also=(*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY))
     return parsed
 
 

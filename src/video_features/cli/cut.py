@@ -18,6 +18,7 @@ from ..errors import escape_unprintable, pluralize
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from .hidden_aliases import AliasedOption
+from .option_groups import PRECUT_HELP
 from .report import format_duration, progress_bar_hidden
 
 if TYPE_CHECKING:
@@ -69,6 +70,7 @@ if TYPE_CHECKING:
     shell_complete=completion.complete_folder,
     help="Folder or URL that the table's paths are relative to, or the folder that the videos were moved to.",
 )
+@click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option("--source-fps", type=float, metavar="FPS", help="Frame rate of image folders and of frame numbers.")
 @click.option("-q", "--quiet", is_flag=True, help="Print only warnings and failures.")
 @click.option("--log-json", is_flag=True, help="Log to standard error as JSON, one object per line.")
@@ -78,6 +80,7 @@ def cut(
     overwrite: bool,
     prune: bool,
     video_root: str | None,
+    precut: bool | None,
     quiet: bool,
     log_json: bool,
     **options: Any,
@@ -98,7 +101,7 @@ def cut(
 
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = CutSettings(**{name: value for name, value in options.items() if value is not None})
-        job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root)
+        job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root, precut=precut)
         sys.exit(_cut_and_report(job, as_json=log_json, quiet=quiet))
 
 

@@ -32,7 +32,7 @@ from . import completion
 from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
 from .error_handling import add_verbose_option, check_not_a_path, handle_errors
 from .hidden_aliases import AliasedOption
-from .option_groups import GroupedCommand
+from .option_groups import PRECUT_HELP, GroupedCommand
 from .report import report_dry_run, run_and_report
 
 # Options can also be spelled like the settings: --batch_size as well as --batch-size.
@@ -137,6 +137,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
                 help="Folder or URL that the listed paths are relative to, or a template with column names, such as "
                 "'videos/{youtube_id}.mp4' or 'videos/{youtube_id}_{time_start:06d}.mp4'.",
             ),
+            click.Option(["--precut/--no-precut"], default=None, help=PRECUT_HELP),
             click.Option(
                 [CONFIG_OPTION],
                 metavar="FILE",

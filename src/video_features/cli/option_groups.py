@@ -16,7 +16,7 @@ GROUPS = {
     "Sampling and preprocessing": "extraction_total keyframes min_gap_seconds max_gap_seconds min_change stack_size "
     "step_size hop_seconds tail first_clip segments per resize crop_size crops side_size resize_to_smaller_edge "
     "preprocessing",
-    "Input": "pattern video_root source_fps config recipe",
+    "Input": "pattern video_root precut source_fps config recipe",
     "Output": "dtype flow_dtype preview layout input_root verify quiet verbose log_json profile",
     "Devices and speed": "devices batch_size precision tf32 runtime decoder batch_across_videos memory_limit",
     "Large runs and clusters": "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds engine "
@@ -26,6 +26,7 @@ GROUPS = {
 }
 POSITIONS = {name: (title, index) for title, names in GROUPS.items() for index, name in enumerate(names.split())}
 SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
+PRECUT_HELP = "The listed files are already cut to their rows: read each whole.  [default: decided by their lengths]"
 
 
 class GroupedCommand(click.Command):

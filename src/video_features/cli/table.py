@@ -12,6 +12,7 @@ from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
 from .hidden_aliases import AliasedOption
+from .option_groups import PRECUT_HELP
 from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ MAX_TEXT_LENGTH = 30
 @click.option("--json", "as_json", is_flag=True, help="Print the summary as JSON.")
 @click.option("--feature", metavar="NAME", help="The feature for steps, predictions and --text, if several could be.")
 @click.option("--duplicates", metavar="FILE", help="A table of pairs.  [default: the one in FOLDER/duplicates]")
+@click.option("--precut/--no-precut", default=None, help=PRECUT_HELP)
 @click.option("--source-fps", type=float, metavar="FPS", help="Frame rate, if --segments has frame numbers.")
 @click.option("--video-root", metavar="DIR", help="Folder or URL that the paths in --segments are relative to.")
 def table(as_json: bool, **options: Any) -> None:

@@ -23,7 +23,9 @@ from typing import Any
 
 from .._utils.signals import signals_blocked
 from ..errors import pluralize
+from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
 from ..media import Identity
+from ..media.source_paths import source_exists
 from ..outputs.segments import SEGMENT_COLUMNS, parse_cell
 from ..outputs.segments.csv import escape_formula
 from ..storage.atomic_write import (
@@ -44,7 +46,7 @@ from .clip import ClipTask
 
 log = logging.getLogger(__name__)
 
-JOURNAL_NAME, LOCK_NAME = ".cut.jsonl", ".cut.lock"
+JOURNAL_NAME, LOCK_NAME = CUT_JOURNAL_NAME, ".cut.lock"
 SOURCE_VERSION = "version of the source"  # the key of [size, modification time] in `FileEntry.inputs`
 
 METADATA_NAME = "metadata.csv"
@@ -137,7 +139,7 @@ class ClipFolder:
             old, *times = entry.origin
             size_bytes, _ = entry.inputs[SOURCE_VERSION]
             matches = addresses[Path(old).name, size_bytes]
-            if len(matches) == 1 and not is_remote(old) and not os.path.lexists(old):
+            if len(matches) == 1 and not is_remote(old) and not (os.path.lexists(old) or source_exists(old)):
                 self.clips[key] = replace(entry, origin=[*matches, *times])
 
     def move_to_end(self, name: str) -> None:

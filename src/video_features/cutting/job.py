@@ -66,6 +66,7 @@ def cut(
     prune: bool = False,
     source_fps: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
+    precut: bool | None = None,
     progress: bool = True,
 ) -> list[Clip]:
     """Write a file for each row of a segment table, and a `metadata.csv` that lists the files with the other columns.
@@ -96,6 +97,7 @@ def cut(
             Without it, a warning counts them.
         source_fps: The frame rate of image folders, and of a table that has frame numbers but no `fps` column.
         video_root: The folder or URL that relative paths start at. Videos that were moved are found in the folder too.
+        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
         progress: Show a progress bar on standard error.
 
     Returns:
@@ -119,7 +121,7 @@ def cut(
         deinterlace=deinterlace,
         background=background,
     )
-    job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root)
+    job = CutJob(table, output, settings, overwrite=overwrite, prune=prune, video_root=video_root, precut=precut)
     observer = ProgressObserver(job.num_sources) if progress else Observer()
     clips = dict(job.run(observer))
     failed = [clip for clip in clips.values() if clip.status == "failed"]
@@ -145,6 +147,7 @@ class CutJob:
         overwrite: bool = False,
         prune: bool = False,
         video_root: str | os.PathLike[str] | None = None,
+        precut: bool | None = None,
     ) -> None:
         check_not_empty(Setting("output"), os.fspath(output))
         folder = parse_location(output)
@@ -154,7 +157,7 @@ class CutJob:
                 hints=["upload the clips afterward"],
             )
         self.folder = folder
-        self.rows = read_rows(table, settings.source_fps, video_root)
+        self.rows = read_rows(table, settings.source_fps, video_root, precut)
         self._settings = settings
         self._overwrite, self._prune = overwrite, prune
         self.removed: list[Path] = []

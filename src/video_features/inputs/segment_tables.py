@@ -37,6 +37,7 @@ from .tables.cells import TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems
 from .tables.path_resolution import decode_cp1252
+from .tables.precut import get_duration, is_precut
 from .video_lists import iter_annotated_videos, read_segments
 
 log = logging.getLogger(__name__)
@@ -50,6 +51,7 @@ def read_segment_table(
     video_root: str | os.PathLike[str] | None = None,
     *,
     allow_names: bool = False,
+    precut: bool | None = None,
 ) -> SegmentTable:
     """Read a table of time ranges with its further columns: CSV, JSON, Parquet, .xlsx, EDL, subtitles or labels.
 
@@ -62,11 +64,12 @@ def read_segment_table(
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         video_root: The folder or URL that contains the videos, or a pattern such as `videos/{youtube_id}.mp4`.
         allow_names: Accept the names or IDs of videos as paths, even if there are no such files.
+        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
 
     Raises:
         SettingsError: The table cannot be read or is ambiguous. The message names the line.
     """
-    entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names))
+    entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names, precut))
     is_untyped = any(row.separator for _, row in entries)  # CSV or .xlsx
     records = [row.cells for _, row in entries]
     spellings: list[dict[str, str]] = [{} for _ in records]  # of cells that would be written differently, as 0.10
@@ -260,7 +263,7 @@ class SegmentFile:
         if foreign:
             log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {foreign[0]}"))
         if names:
-            return [segment for name in names for segment in self._segments[name]]
+            return [_fit_to_clip(segment, source) for name in names for segment in self._segments[name]]
         raise MediaError(
             Message(
                 "{}: {segments} has no row with its path, the end of its path or its name",
@@ -269,6 +272,13 @@ class SegmentFile:
             ),
             hints=["add one, or leave the video out"],
         )
+
+
+def _fit_to_clip(segment: Segment, source: MediaSource) -> Segment:
+    if not is_precut(segment, get_duration(source)):
+        return segment
+    source.warnings.add("already cut: it is as long as its range, which passes its end, so it is read whole")
+    return Segment()
 
 
 def _get_folder_name(path: str) -> str:

@@ -13,6 +13,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from decimal import Decimal
 from io import BufferedReader, BytesIO
 from itertools import chain, groupby, islice
@@ -64,7 +65,9 @@ from .tables.columns import (
     unpack_ranges,
 )
 from .tables.label_files import CONVERT_HINT, video_stems
+from .tables.lerobot import convert_episodes
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
+from .tables.precut import PrecutDetector
 from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbook_rows
 
 log = logging.getLogger(__name__)
@@ -72,6 +75,10 @@ log = logging.getLogger(__name__)
 TIME_ROLES = {"start", "end", "length"}
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
 ASSUMED_DURATION_SECONDS = 12 * 3600  # of a video that declares none: half of the range of timecodes
+PRECUT_MESSAGE = Message(
+    "some files are already cut: they are as long as their ranges, which pass their ends, so each is read whole",
+    hints=[Hint("{precut} states this for all rows", precut=True)],
+)
 UNSUPPORTED_SIGNATURES = {
     b"\xd0\xcf\x11\xe0": "an old or encrypted Excel workbook: save it as .xlsx or CSV",
     b"\x1f\x8b": "compressed: unpack it with gunzip",
@@ -84,8 +91,20 @@ class _Entry(NamedTuple):
     columns: dict[str, str]  # {role: column}
 
 
+class ListedVideos(list[Video]):
+    """The videos of a list, with the `video_root` that was searched for them."""
+
+    def __init__(self, videos: Iterable[Video], root: str | None) -> None:
+        super().__init__(videos)
+        self.root = root
+
+
 def read_list(
-    file: str | os.PathLike[str], video_root: str | os.PathLike[str] | None = None, source_fps: float | None = None
+    file: str | os.PathLike[str],
+    video_root: str | os.PathLike[str] | None = None,
+    source_fps: float | None = None,
+    *,
+    precut: bool | None = None,
 ) -> list[Video]:
     """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
@@ -96,33 +115,42 @@ def read_list(
         video_root: The folder or URL that contains the videos, or a pattern with column names, such as
             `videos/{youtube_id}.mp4`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
+        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
 
     Raises:
         SettingsError: The list cannot be read or is ambiguous. The message names the line.
     """
-    return list(iter_list(file, video_root, source_fps))
+    return list(iter_list(file, video_root, source_fps, precut=precut))
 
 
 def iter_list(
-    file: str | os.PathLike[str], video_root: str | os.PathLike[str] | None = None, source_fps: float | None = None
+    file: str | os.PathLike[str],
+    video_root: str | os.PathLike[str] | None = None,
+    source_fps: float | None = None,
+    *,
+    precut: bool | None = None,
 ) -> Iterator[Video]:
     """Like `read_list`, but yield the videos while the file is being read."""
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(Message("{file_with_video_paths}: {}", EMPTY_PATH_MESSAGE))
     where = "standard input" if name == "-" else display_location(name)
-    entries = _read_entries(name, _ListReader(name, video_root, source_fps), where)
+    entries = _read_entries(name, _ListReader(name, video_root, source_fps, precut=precut), where)
     yield from (entry.video for entry in entries)
 
 
 def iter_annotated_videos(
-    file: str | os.PathLike[str], video_root: str | os.PathLike[str] | None, source_fps: float | None, allow_names: bool
+    file: str | os.PathLike[str],
+    video_root: str | os.PathLike[str] | None,
+    source_fps: float | None,
+    allow_names: bool,
+    precut: bool | None = None,
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times."""
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
-    reader = _ListReader(name, video_root, source_fps, allow_names=allow_names)
+    reader = _ListReader(name, video_root, source_fps, allow_names=allow_names, precut=precut)
     for video, row, columns in _read_entries(name, reader, display_location(name)):
         used = {*SEGMENT_COLUMNS, "", *(columns.get(role) for role in ("path", "start", "end", "id"))}
         cells = {column: cell for column, cell in row.cells.items() if column not in used}
@@ -133,7 +161,7 @@ def iter_annotated_videos(
 
 def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
     """Return the rows of a `segments` file, and whether it is a label file. Tables with unusable times are rejected."""
-    reader = _ListReader(file, None, source_fps, needs_times=True, allow_names=True)
+    reader = _ListReader(file, None, source_fps, needs_times=True, allow_names=True, precut=False)
     where = Message("{segments}", segments=display_location(file))
     videos = [entry.video for entry in _read_entries(file, reader, where)]
     return videos, reader.is_label_file
@@ -145,10 +173,15 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
     if not videos or any(URL_PREFIX.match(path) or is_absolute_anywhere(path) or path_exists(path) for path in paths):
         return
     first = videos[0].path
+    cause = f"{file}: no such file as {first}, nor any other in the list"
+    if isinstance(videos, ListedVideos) and videos.root is not None:
+        raise MediaError(
+            cause, hints=[f"no single file at any depth of {videos.root} fits; compare it with their names"]
+        )
     folder = Path(file).expanduser().parent
     root = folder if path_exists(str(folder / first)) else "DIR"
     raise MediaError(
-        f"{file}: no such file as {first}, nor any other in the list",
+        cause,
         hints=[
             "relative paths start at the working directory",
             Hint("give the folder of the videos with {video_root}", video_root=root),
@@ -160,7 +193,7 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
     """Open a list and yield its entries. Any problem becomes a SettingsError whose message starts with `where`."""
     try:
         with _open(name) as opened:
-            yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader.is_name))
+            yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader.is_name, reader.fields))
     except (SettingsError, OutputError) as error:
         raise SettingsError(Message("{}: {}", where, error)) from None
     except UnicodeError as error:
@@ -182,19 +215,19 @@ def _open(name: str) -> contextlib.AbstractContextManager[Any]:
     return Path(name).expanduser().open("rb")
 
 
-def _read_rows(opened: Any, is_name: Callable[[str], bool]) -> Iterable[TableRow]:
+def _read_rows(opened: Any, is_name: Callable[[str], bool], fields: Sequence[str]) -> Iterable[TableRow]:
     """Choose the reader by the file's first bytes. `is_name` checks whether a text names an existing file."""
     if not isinstance(opened, BufferedReader):  # sys.stdin was replaced by a text stream
-        return read_text_rows(opened, is_name)
+        return read_text_rows(opened, is_name, fields=fields)
     start = opened.peek(8)
     if start.startswith(b"PK\x03\x04"):  # a ZIP archive
-        return read_workbook_rows(BytesIO(opened.read()), is_name)
+        return read_workbook_rows(BytesIO(opened.read()), is_name, fields)
     if start.startswith(b"PAR1\x15"):  # a Thrift field follows the signature
         return read_parquet_rows(opened.read())
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if start.startswith(signature):
             raise SettingsError(message)
-    return read_text_rows(open_as_text(opened), is_name)
+    return read_text_rows(open_as_text(opened), is_name, fields=fields)
 
 
 class _ListReader:
@@ -213,6 +246,7 @@ class _ListReader:
         *,
         needs_times: bool = False,
         allow_names: bool = False,
+        precut: bool | None = None,
     ) -> None:
         self._file = file
         self._needs_times = needs_times
@@ -221,6 +255,8 @@ class _ListReader:
         self._reported_roles: set[str] = set()  # time roles whose absence has been reported
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
+        self.fields = [] if self._root is None else self._root.fields
+        self._precut = precut
         self._fps = parse_cell_fps(source_fps)
         if source_fps is not None and self._fps is None:
             raise SettingsError(
@@ -230,6 +266,7 @@ class _ListReader:
         where = escape_unprintable(file)
         self._warn = functools.cache(lambda text: log.warning(Message("{}: {}", where, text)))  # once each
         self._origins = _TimecodeOrigins(self._warn)
+        self._detector = PrecutDetector(display_location(file), float(self._fps) if self._fps else None)
 
     @property
     def is_label_file(self) -> bool:
@@ -244,8 +281,36 @@ class _ListReader:
         return False
 
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
-        """Yield each row with its video. The roles of the columns are inferred from the first rows."""
-        boris = BorisConverter(lambda row, column: self._resolve_path({"path": column}, row.cells), self._warn)
+        """Yield each row with its video."""
+        for entry in self._follow_moves(self._parse_rows(rows)):
+            video = entry.video
+            if self._precut or self._is_detected_clip(entry):
+                video = Video(video.path, id=video.id)
+            yield _Entry(video, entry.row, entry.columns)
+        self._detector.save()
+
+    def _is_detected_clip(self, entry: _Entry) -> bool:
+        if self._precut is not None or not self._detector.is_clip(entry.video.path, entry.video.segment):
+            return False
+        self._warn(PRECUT_MESSAGE)
+        return True
+
+    def _follow_moves(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
+        """Stream the entries, until one needs the entire table to find its video."""
+        for entry in entries:
+            if self._root is None or not self._root.may_have_moved(entry.video.path):
+                yield entry
+                continue
+            remaining = [entry, *entries]
+            moved = self._root.find_moved()
+            for video, row, columns in remaining:
+                yield _Entry(replace(video, source=moved.get(video.path, video.path)), row, columns)
+
+    def _parse_rows(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
+        """The roles of the columns are inferred from the first rows."""
+        if not self.fields:
+            rows = convert_episodes(rows, self._file, None if self._root is None else self._root.text)
+        boris = BorisConverter(lambda row, column: self._find_path({"path": column}, row.cells), self._warn)
         rows = unpack_ranges(boris.convert(self._skip_repeated_headers(rows)), self._warn)
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
@@ -281,7 +346,7 @@ class _ListReader:
         stems = video_stems(self._file)
         remedy = ""
         if is_label_table(names):
-            if self._needs_times or (self._root is not None and self._root.fields):
+            if self._needs_times or self.fields:
                 return stems[-1]
             if self._root is not None and has_media_suffix(self._root.text) and not Path(self._root.text).is_dir():
                 return self._root.text
@@ -302,8 +367,8 @@ class _ListReader:
 
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
         """Return {role: column}, warning if more of each video will be read than the user may expect."""
-        columns = assign_columns(rows, has_root=self._root is not None)
-        fields = [] if self._root is None else self._root.fields
+        fields = self.fields
+        columns = assign_columns(rows, has_root=self._root is not None, fields=fields)
         if "path" not in columns and (not fields or is_label_table(rows[0])):
             self._labeled_video = self._labeled_video or self._find_labeled_video(rows[0])
         path = columns.get("path", "path")
@@ -315,7 +380,7 @@ class _ListReader:
                 f"{folder!r} may be the folder of {path!r}",
                 hints=[either(Hint("give {} as {video_root}", pattern), "remove it")],
             )
-        if TIME_ROLES & set(map(column_role, fields)):
+        if TIME_ROLES & set(map(column_role, fields)) and self._precut is not False:
             self._warn(Message("{video_root} names one file per segment, so each file is read in full"))
             return {role: name for role, name in columns.items() if role in ("path", "id")}
         if "start" in columns and {"end", "length"} & columns.keys():
@@ -330,7 +395,7 @@ class _ListReader:
         return columns
 
     def _to_video(self, columns: dict[str, str], row: TableRow) -> Video:
-        path = self._resolve_path(columns, row.cells)
+        path = self._find_path(columns, row.cells)
         name = _read_id(row, columns["id"], path) if "id" in columns else ""
         if not (path + name).isascii():
             original = path + name
@@ -342,7 +407,16 @@ class _ListReader:
             start, end = self._parse_times(columns, row, path)
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", path, error)) from None
-        return Video(path, start, end, name or None)
+        clip = None if self._root is None else self._root.find_clip(path, start, end)
+        if clip is not None and self._precut is not False:
+            if self._precut is None:
+                self._warn("files that are named after their time ranges are already cut, so each is read whole")
+            start = end = None
+        return Video(clip or path, start, end, name or None)
+
+    def _find_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
+        path = self._resolve_path(columns, cells)
+        return path if self._root is None else self._root.find(path)
 
     def _resolve_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
         """Return the path of a row's video, with `video_root` applied. `columns` is {role: column}."""

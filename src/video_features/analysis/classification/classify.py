@@ -78,6 +78,7 @@ def classify(
     predict: Literal["unlabeled", "all"] = "unlabeled",
     smooth_seconds: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
+    precut: bool | None = None,
     source_fps: float | None = None,
     output: str | os.PathLike[str] | None = None,
     figure: str | os.PathLike[str] | None = None,
@@ -113,6 +114,7 @@ def classify(
         smooth_seconds: The width of the moving average over the probabilities. By default, the 10th percentile of the
             labeled durations, at most 5 s.
         video_root: As for `read_list`, for a table that has video IDs in place of paths.
+        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         output: Path or URL of a table to save the predictions in, as `SegmentTable.save` does.
         figure: Path or URL of a PNG, SVG or PDF file for the confusion matrix and the ranking.
@@ -151,7 +153,13 @@ def classify(
     known = Labels(index)
     if labels is not None:
         known = read_labels(
-            labels, index, label_column=label_column, group_column=group, video_root=video_root, source_fps=source_fps
+            labels,
+            index,
+            label_column=label_column,
+            group_column=group,
+            video_root=video_root,
+            precut=precut,
+            source_fps=source_fps,
         )
 
     if classifier is None:

@@ -146,6 +146,7 @@ def read_labels(
     label_column: str,
     group_column: str | None,
     video_root: str | os.PathLike[str] | None,
+    precut: bool | None = None,
     source_fps: float | None,
 ) -> Labels:
     """Read segment tables, or the names of a folder's subfolders. Raises SettingsError if no output gets a label."""
@@ -164,7 +165,7 @@ def read_labels(
             _add_folder_names(labels, parse_location(source))
             folder_names.add(PurePath(source).name.lower())
         else:
-            table = read_segment_table(source, source_fps, video_root, allow_names=True)
+            table = read_segment_table(source, source_fps, video_root, allow_names=True, precut=precut)
             _add_table(labels, table, display_location(os.fspath(source)), label_column, group_column)
     if {TRAIN_SPLIT, HELD_OUT_SPLITS[0]} <= folder_names:
         labels.warnings.append("the folders train and test are pooled; to hold test out, pass only their parent folder")

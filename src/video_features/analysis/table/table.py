@@ -56,6 +56,7 @@ def table(
     output: PathLike | None = None,
     source_fps: float | None = None,
     video_root: PathLike | None = None,
+    precut: bool | None = None,
     progress: bool = False,
 ) -> SegmentTable:
     """Tabulate saved features: one row per video, shot, segment or time step, for `cut`, pandas or a spreadsheet.
@@ -79,6 +80,7 @@ def table(
         output: Path or URL of a file to save the rows in, in the format of its suffix.
         source_fps: The frame rate, if the file `segments` has frame numbers and no `fps` column.
         video_root: The folder or URL that the paths in the file `segments` are relative to.
+        precut: Whether the files are already cut to their rows, and are read whole. By default, their lengths decide.
         progress: Show a progress bar on a terminal.
 
     Returns:
@@ -99,6 +101,7 @@ def table(
         output=output,
         source_fps=source_fps,
         video_root=video_root,
+        precut=precut,
         progress=progress,
     ) as (rows, columns, guard):
         return protect_inputs(SegmentTable(rows, columns), guard)
@@ -117,6 +120,7 @@ def open_table(
     output: PathLike | None = None,
     source_fps: float | None = None,
     video_root: PathLike | None = None,
+    precut: bool | None = None,
     progress: bool = False,
 ) -> Iterator[OpenTable]:
     """Like `table`, but in bounded memory: the rows stay in temporary files until the block ends."""
@@ -128,7 +132,7 @@ def open_table(
     texts = [text] if isinstance(text, str) else list(text)
     _check_arguments(folder, per, segments, texts, where)
     if isinstance(segments, str | os.PathLike):
-        segments = read_segment_table(segments, source_fps, video_root, allow_names=True)
+        segments = read_segment_table(segments, source_fps, video_root, allow_names=True, precut=precut)
     elif segments is not None and not isinstance(segments, SegmentTable):
         segments = SegmentTable(segments)
     pairs_file = None if duplicates is None else os.fspath(duplicates)

@@ -161,18 +161,19 @@ def is_header(cells: Iterable[str], *, is_first: bool) -> bool:
     return is_first or len(roles) > 1 or "file" in roles or any(map(NON_TIME_COLUMN.search, named))
 
 
-def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict[str, str]:
+def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields: Sequence[str] = ()) -> dict[str, str]:
     """Return {role: column} for whichever of path, start, end, length, fps and id (the output name) are present.
 
     Args:
         rows: The first rows, whose values help to classify the columns.
         has_root: Whether `video_root` is set. If so, URL columns are treated as provenance and ignored.
+        fields: The columns that a `video_root` pattern names.
 
     Raises:
         SettingsError: A column is ambiguous.
     """
     try:
-        return _infer_columns(rows, has_root=has_root)
+        return _infer_columns(rows, has_root=has_root, fields=fields)
     except SettingsError:
         if tuple(rows[0])[:3] != SEGMENT_COLUMNS:
             raise
@@ -181,7 +182,7 @@ def assign_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict
     return columns | {name: name for name in ("id", "fps") if name in rows[0]}
 
 
-def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict[str, str]:
+def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool, fields: Sequence[str]) -> dict[str, str]:
     by_role: dict[str, list[str]] = {}
     names = list(rows[0])
     # PySceneDetect repeats each time in seconds as a frame number, which counts from 1.
@@ -211,7 +212,10 @@ def _infer_columns(rows: Sequence[Mapping[str, Any]], *, has_root: bool) -> dict
     if end and length and not start:
         meanings = f"the length of a segment that ends at {end!r}, or of the entire video"
         raise _ambiguity_error(length, meanings, "video_duration")
-    columns = {"path": _find_path_column(by_role, rows[0], has_root=has_root), "fps": by_role.get("fps", [""])[0]}
+    columns = {
+        "path": _find_path_column(by_role, rows[0], fields, has_root=has_root),
+        "fps": by_role.get("fps", [""])[0],
+    }
     columns |= {"start": start, "end": end}
     if start:  # otherwise it is the video's length
         columns["length"] = length
@@ -272,7 +276,9 @@ def is_label_table(names: Iterable[str]) -> bool:
     )
 
 
-def _find_path_column(by_role: Mapping[str, list[str]], row: Mapping[str, Any], *, has_root: bool) -> str:
+def _find_path_column(
+    by_role: Mapping[str, list[str]], row: Mapping[str, Any], fields: Sequence[str], *, has_root: bool
+) -> str:
     """Return the column that identifies the videos, or ""."""
     roles = [role for role in PATH_ROLES if role in by_role and not (has_root and role == "link")] or ["link"]
     candidates = by_role.get(roles[0], [])
@@ -281,6 +287,8 @@ def _find_path_column(by_role: Mapping[str, list[str]], row: Mapping[str, Any], 
         texts = {name: cell_text(cell) for name, cell in row.items() if has_media_suffix(cell_text(cell))} or texts
     longest = max(texts, key=lambda name: len(texts[name]), default="")  # a path rather than the name that it contains
     other = next((name for name, text in texts.items() if text not in texts[longest]), None)
+    if other and fields:
+        return next((field for field in fields if field in texts), longest)
     if other:
         raise SettingsError(f"{longest!r} and {other!r} name different files; rename or remove one column")
     return longest

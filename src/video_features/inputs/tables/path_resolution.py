@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import string
@@ -10,11 +11,14 @@ from collections.abc import Callable, Sequence
 from itertools import product
 from pathlib import Path
 
-from ...errors import SettingsError
+from ...errors import SettingsError, escape_unprintable
 from ...media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
-from ...messages import Hint, Message
+from ...messages import Hint, Message, to_message
 from ...storage.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
 from .cells import has_media_suffix, path_exists
+from .root_listing import RootListing
+
+log = logging.getLogger(__name__)
 
 # Tried when a table lists names without extensions.
 IMPLIED_SUFFIXES = (".mp4", ".mkv", ".webm", ".avi", ".mov", ".MP4", ".AVI", ".MOV", ".wav", ".flac", ".mp3", ".m4a")
@@ -43,7 +47,10 @@ def match_spelling_on_disk(path: str) -> str:
 
 
 class VideoRoot:
-    """The `video_root` setting: a folder, a URL, or a pattern such as `videos/{youtube_id}_{time_start:06d}.mp4`."""
+    """The `video_root` setting: a folder, a URL, or a pattern such as `videos/{youtube_id}_{time_start:06d}.mp4`.
+
+    `fill` or `join` gives a row's direct match. If there is no such file, the `find` methods search the folder.
+    """
 
     def __init__(self, value: str) -> None:
         if not value.strip():
@@ -56,6 +63,12 @@ class VideoRoot:
                 Message("{video_root}: not a pattern ({})", error, video_root=value), hints=["write {{ for a brace"]
             ) from None
         self.fields = [field for _, field, _, _ in self._parts if field is not None]  # empty unless it is a pattern
+        self._prefix = f"{self.text.rstrip('/')}/"
+        if self.fields:
+            self._prefix = re.sub(r"[^/\\]*$", "", self._parts[0][0])  # the folders before the first field
+        self._listing = RootListing(self._prefix or ".")
+        self._found: dict[str, str | None] = {}  # by direct match; None if there is no unique file
+        self._has_reported_tie = False
 
     def fill(self, get_cell: Callable[[str], str]) -> str:
         """Fill in the pattern, using `get_cell` to look up each field."""
@@ -85,6 +98,45 @@ class VideoRoot:
         if others:
             raise SettingsError(f"{path} may be {first} or {others[0]}; give a pattern, such as videos/{{id}}.mp4")
         return first
+
+    def find(self, path: str) -> str:
+        """Return a direct match if it exists, or else the only file that fits at any depth, with any video suffix."""
+        if URL_PREFIX.match(path) or URL_PREFIX.match(self.text):
+            return path
+        if path not in self._found:
+            if path_exists(match_spelling_on_disk(path)):
+                self._found[path] = path
+            else:
+                name = self._get_name(path)
+                self._found[path] = self._choose(name, self._listing.find(name)) if name else None
+        return self._found[path] or path
+
+    def find_clip(self, path: str, start: float | None, end: float | None) -> str | None:
+        """For a path that `find` has not found, return the file that is named `ID_START_END`."""
+        name = self._get_name(path) if self._is_missing(path) else ""
+        return self._choose(name, self._listing.find_clips(name, start, end)) if name else None
+
+    def may_have_moved(self, path: str) -> bool:
+        return self._is_missing(path) and not self.fields and self._listing.has_namesake(path)
+
+    def find_moved(self) -> dict[str, str]:
+        """Match the missing paths whose folders differ. They may rule each other out, so `find` must have seen all."""
+        return self._listing.find_moved([found or path for path, found in self._found.items()])
+
+    def _is_missing(self, path: str) -> bool:
+        return path in self._found and self._found[path] is None
+
+    def _get_name(self, path: str) -> str:
+        """Return the part of a direct match below the folder, or "" if it is elsewhere."""
+        name = path.removeprefix(self._prefix)
+        return "" if is_absolute_anywhere(name) else name
+
+    def _choose(self, name: str, files: list[str]) -> str | None:
+        if len(files) > 1 and not self._has_reported_tie:
+            self._has_reported_tie = True
+            cause = escape_unprintable(f"{name} may be {files[0]} or {files[1]}, so neither is used")
+            log.warning(to_message(cause, hints=["list such videos with their folders and suffixes"]))
+        return files[0] if len(files) == 1 else None
 
 
 def find_video_by_stem(stems: Sequence[str], folder: str) -> str | None:

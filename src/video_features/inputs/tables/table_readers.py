@@ -9,7 +9,8 @@ import json
 import logging
 import re
 import zipfile
-from collections.abc import Callable, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat
 from typing import IO, Any
 
@@ -37,7 +38,7 @@ HEADERLESS_FORMATS = {
 
 
 def read_text_rows(
-    lines: Iterable[str], is_name: Callable[[str], bool], separators: str = ",;\t|"
+    lines: Iterable[str], is_name: Callable[[str], bool], separators: str = ",;\t|", fields: Sequence[str] = ()
 ) -> Iterable[TableRow]:
     """Detect the format of a text file from its first lines, and return its rows lazily.
 
@@ -46,6 +47,7 @@ def read_text_rows(
 
     Args:
         is_name: Checks whether a file with this name exists. Such a line is never a header, even if it looks like one.
+        fields: The columns that a `video_root` pattern names. A line that has them all is the header.
     """
     numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
     preamble: list[tuple[int, str]] = []
@@ -78,7 +80,7 @@ def read_text_rows(
         is_comment = text.startswith("#") and not looks_like_path(text)
         is_first = not names and all(line.lstrip().startswith("#") for _, line in preamble)
         candidate = text.lstrip("# ") if is_comment else line.strip(" \r\n")
-        header = _parse_header(candidate, separators, is_first=is_first)
+        header = _parse_header(candidate, separators, fields, is_first=is_first)
         if header and is_comment:
             if len(header[0]) > 1:
                 names, separator = header
@@ -97,13 +99,35 @@ def read_text_rows(
                     return _read_headerless_rows(pattern, rest)
             _check_is_path(f"line {number}", text, separators)
             if looks_like_path(text):
+                _check_has_no_labels([(number, line)], separators, is_name)
                 return _read_list_rows(chain(preamble, rest), is_name)
         preamble.append((number, line))
         if len(preamble) == MAX_PREAMBLE_LINES:
             break
     if not (preamble or names):
         raise SettingsError("the list is empty")
+    if not names:
+        _check_has_no_labels(preamble, separators, is_name)
     return _read_list_rows(chain(preamble, numbered), is_name)
+
+
+def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name: Callable[[str], bool]) -> None:
+    """Raise SettingsError if the first lines, which name no files, all have several cells: `34001;Swiping Left`."""
+    texts = [line.strip() for _, line in lines if not line.startswith("#")]
+    if not texts or any(map(has_media_suffix, texts)):
+        return
+    for separator in (*separators, " "):
+        rows = [_split_cells(text, separator) for text in texts]
+        if any(len(cells) < 2 for cells in rows):
+            continue
+        may_be_one_name = separator in ", " or looks_like_path(texts[0])
+        if not may_be_one_name or any(is_name(cells[0]) for cells in rows):
+            others = [f"column_{number}" for number in range(2, len(rows[0]))]
+            header = separator.join(["path", *others, "label"])
+            raise SettingsError(
+                f"{short_repr(texts[0])} is no file, but may be a name and a label",
+                hints=[f"name the columns in a line above, such as {header}"],
+            )
 
 
 def _split_cells(line: str, separator: str) -> list[str]:
@@ -113,10 +137,12 @@ def _split_cells(line: str, separator: str) -> list[str]:
         return [line]
 
 
-def _parse_header(text: str, separators: str, *, is_first: bool) -> tuple[list[str], str] | None:
+def _parse_header(text: str, separators: str, fields: Sequence[str], *, is_first: bool) -> tuple[list[str], str] | None:
     """Return (column names, separator) if the line is a header."""
     separator = max(separators, key=lambda candidate: len(_split_cells(text, candidate)))
     names = _split_cells(text, separator)
+    if fields and set(fields) <= set(names):
+        return names, separator
     if len(names) == 1:  # `path start end` or `path label`, but not a title such as `Start of the film`
         words = _split_cells(text, " ")
         roles = {column_role(word) for word in words}
@@ -291,7 +317,26 @@ def _find_video_items(value: Any) -> list[Any]:
     items = [*chain(*columns)] if are_lists and not any(map(column_role, value)) else []
     if items and all(isinstance(item, str) for item in items):
         return items  # {split: [videos or IDs]}
-    return [row for member in members for row in _find_video_items(member)]
+    return _join_lists([_find_video_items(member) for member in members])
+
+
+def _join_lists(lists: list[list[Any]]) -> list[Any]:
+    """Concatenate the lists of one document. MSR-VTT's `sentences` take the times of their entry in `videos`."""
+    ranges = defaultdict[str, list[dict[str, Any]]](list)
+    untimed = []
+    for items in lists:
+        rows = [item for item in items if isinstance(item, dict) and "video_id" in item]
+        times = [{name: row[name] for name in row if column_role(name) in ("start", "end")} for row in rows]
+        if not any(times):
+            untimed += rows
+            continue
+        for row, cells in zip(rows, times, strict=True):
+            ranges[cell_text(row["video_id"])].append(cells)
+    for row in untimed:
+        candidates = ranges[cell_text(row["video_id"])]
+        if len(candidates) == 1 and row.keys() & {"caption", "sentence"}:
+            row.update(candidates[0])
+    return list(chain.from_iterable(lists))
 
 
 def _names_video(item: Any) -> bool:
@@ -316,7 +361,9 @@ def read_parquet_rows(content: bytes) -> Iterator[TableRow]:
         raise SettingsError(f"a damaged Parquet file ({one_line_message(error)})") from None
 
 
-def read_workbook_rows(file: IO[bytes], is_name: Callable[[str], bool]) -> Iterable[TableRow]:
+def read_workbook_rows(
+    file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str] = ()
+) -> Iterable[TableRow]:
     """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
     try:
         import openpyxl
@@ -345,7 +392,7 @@ def read_workbook_rows(file: IO[bytes], is_name: Callable[[str], bool]) -> Itera
     text = io.StringIO()
     csv.writer(text, delimiter="\t", lineterminator="\n").writerows(tables[titles[0]])
     text.seek(0)
-    return read_text_rows(text, is_name, separators="\t")
+    return read_text_rows(text, is_name, separators="\t", fields=fields)
 
 
 def _excel_cell_text(cell: Any) -> str:

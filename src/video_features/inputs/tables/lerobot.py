@@ -1,0 +1,73 @@
+"""Converts LeRobot's episode table to one row per episode and camera.
+
+Version 3 joins episodes in one file, and has columns such as `videos/CAMERA/from_timestamp`. Version 2 has a file for
+each. Both declare the paths in `meta/info.json`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from ...errors import SettingsError, format_exception
+from ...storage import open_storage
+from ...storage.locations import absolute_path, is_remote, parse_location
+from .cells import TableRow
+from .columns import PATH_ROLES, column_role
+
+CAMERA_COLUMN = re.compile(r"videos/(.+)/from_timestamp")
+DEFAULT_TEMPLATE = "videos/{video_key}/chunk-{chunk_index:03d}/file-{file_index:03d}.mp4"
+
+
+def convert_episodes(rows: Iterable[TableRow], table: str, video_root: str | None) -> Iterator[TableRow]:
+    """Yield the rows of any other table unchanged. Without `video_root`, the dataset is the one around the table."""
+    dataset = ""
+    info = None
+    for row in rows:
+        if "episode_index" not in row.cells or any(column_role(name) in PATH_ROLES for name in row.cells):
+            yield row
+            continue
+        if info is None:
+            location = table if is_remote(table) else absolute_path(parse_location(table)).as_posix()
+            dataset = location.rpartition("/meta/")[0] or video_root or "."
+            info = _read_info(dataset)
+        try:
+            videos = list(_iter_videos(row.cells, info, prefix="" if video_root else f"{dataset}/"))
+        except (LookupError, TypeError, ValueError, AttributeError, ZeroDivisionError) as error:
+            cause = f"does not fit LeRobot's meta/info.json ({format_exception(error)})"
+            raise SettingsError(f"{row.place}: {cause}") from None
+        for cells in videos or [row.cells]:
+            yield row._replace(cells=cells)
+
+
+def _read_info(dataset: str) -> dict[str, Any]:
+    try:
+        return dict(json.loads(open_storage(parse_location(dataset)).read("meta/info.json")))
+    except FileNotFoundError:
+        return {}
+    except (ValueError, TypeError) as error:
+        raise SettingsError(f"LeRobot's meta/info.json is invalid ({error})") from None
+
+
+def _iter_videos(cells: dict[str, Any], info: dict[str, Any], prefix: str) -> Iterator[dict[str, Any]]:
+    cameras = [match[1] for match in map(CAMERA_COLUMN.fullmatch, cells) if match]
+    if not cameras:
+        cameras = [name for name, feature in info.get("features", {}).items() if feature["dtype"] == "video"]
+    template = info.get("video_path") or DEFAULT_TEMPLATE
+    for camera in cameras:
+        episode = int(cells["episode_index"])
+        own = {name.removeprefix(f"videos/{camera}/"): cell for name, cell in cells.items()}
+        fields: dict[str, int] = {
+            name: int(own[name]) for name in ("chunk_index", "file_index", "episode_index") if name in own
+        }
+        fields["episode_chunk"] = episode // info.get("chunks_size", 1000)
+        yield {
+            "path": prefix + template.format(video_key=camera, **fields),
+            "start_seconds": own.get("from_timestamp"),
+            "end_seconds": own.get("to_timestamp"),
+            "id": f"episode_{episode:06d}_{camera.replace('/', '_')}",
+            "camera": camera,
+            **{name: cell for name, cell in cells.items() if "/" not in name and name != "length"},
+        }
