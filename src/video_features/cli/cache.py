@@ -15,6 +15,7 @@ CACHE_CONTENTS = {
     "texts": "tokenizers and prompt embeddings",
     "view": "search indexes",
     "catalogs": "listings of output folders",
+    "archives": "listings of archives",
     "durations": "lengths of the videos in tables",
     "facts": "model metadata",
     "digests": "checksums of checkpoints",

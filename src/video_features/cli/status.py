@@ -64,7 +64,7 @@ def _print_status(state: Status, latest: Status, *, is_verified: bool) -> None:
         click.echo(f"{state.left:8} left")
     else:
         left = f"{state.left}+" if state.left else "?"
-        click.echo(f"{left:>8} left: the total is unknown until a Ray run has processed its whole list")
+        click.echo(f"{left:>8} left: the total is unknown until a run has read its whole list and archives")
     for label, reasons in (("failed", state.failed), ("conflicting", state.conflicting)):
         click.echo(f"{reasons.total():8} {label}")
         for reason, count in reasons.most_common():

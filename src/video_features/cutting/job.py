@@ -18,6 +18,7 @@ from .._compat.decorators import legacy_keywords
 from .._utils.logs import log_traceback
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
+from ..inputs.archive_scan import sort_by_archive
 from ..inputs.videos import Task
 from ..media import Identity, identify
 from ..media.container import ffmpeg_error_text
@@ -170,7 +171,7 @@ class CutJob:
         suggest = partial(suggest_video_root, table=table, video_root=video_root)
         self._tasks, self._unreadable = _create_tasks(self.rows, suggest)
         self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
-        for task in self._tasks:
+        for task in sort_by_archive(self._tasks, lambda task: task.video.path):
             self._by_source[task.source_key].append(task)
         self._guard = WriteGuard(table, *self._by_source)
 

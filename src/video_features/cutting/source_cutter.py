@@ -197,7 +197,7 @@ class SourceCutter:
 
     def _is_worth_downloading(self) -> bool:
         size = self._identity.size_bytes
-        if size is None or size > MAX_COPY_BYTES:
+        if size is None or size > MAX_COPY_BYTES or self._identity.packed is not None:
             return False
         segments = [task.segment for task in self._tasks]
         if self._settings.copy or any(segment.end is None for segment in segments):

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, escape_unprintable, pluralize
+from ..media.formats.npy import has_frames
 from ..media.image_folders import (
     AUDIO_SUFFIXES,
     COMMON_VIDEO_SUFFIXES,
@@ -26,6 +27,7 @@ from ..media.parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ..messages import Hint, Message, to_message
 from ..outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ..storage.locations import Location, absolute_path, is_system_file
+from ..storage.member_paths import has_archive_suffix
 from .folder_walk import ANY_DEPTH, FolderWalk, Glob
 from .skip_rules import SkippedEntries, find_path_rule, find_rule, is_ordinary_video
 
@@ -34,7 +36,7 @@ log = logging.getLogger(__name__)
 FLOW_PREVIEW_ENDING = "_preview.mp4"
 ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")
 MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
-ARCHIVE_SUFFIXES = (".7z", ".bz2", ".gz", ".rar", ".tar", ".tgz", ".xz", ".zip")
+UNSUPPORTED_ARCHIVE_SUFFIXES = (".7z", ".bz2", ".gz", ".rar", ".xz", ".zst")
 SINGLE_VIDEO_SUFFIXES = frozenset((*IMAGE_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES, *PLAYLIST_SUFFIXES))
 MODULE_SUFFIX = ".mod"  # of camcorders, but also of music and of compiled Fortran
 MAX_EXAMPLES = 10  # skipped files that a warning names
@@ -90,6 +92,10 @@ def expand_path(
                 _warn_skipped_frame_folders(path, _first_subfolders(path), output_path)
             return _without_outputs(path, inputs, output_path) if inputs else None
         inputs = _glob(path, Glob(pattern, recursive=recursive))
+        if not inputs and not has_archive_suffix(pattern):  # it may be meant for the members of archives
+            files = FolderWalk(path, Glob(None, recursive=recursive), output_path, warns=False).files
+            if not any(file.suffix.lower() in MEDIA_SUFFIXES for file in files):
+                inputs = sorted(file for file in files if has_archive_suffix(file.name))
         if not inputs:
             hints = [] if recursive else [Hint("{recursive} searches subfolders, too", recursive=True)]
             if pattern != "**/":
@@ -157,8 +163,12 @@ def _scan_folder(folder: Path, output_path: Location | None) -> list[Path]:
         _warn_skipped_subfolders(folder, (*VIDEO_SUFFIXES, ".gif") if videos else AUDIO_SUFFIXES, output_path)
     elif not any(path.suffix.lower() == ".gif" for path in files):  # still GIFs are frames
         inputs = _find_frame_folders(folder, folders, output_path)
+        if not inputs:
+            inputs = _select_containers(files)
+            if inputs:
+                _warn_skipped_subfolders(folder, VIDEO_SUFFIXES, output_path)
     if inputs:
-        _warn_skipped_files(folder, set(files) - {*videos, *audio})
+        _warn_skipped_files(folder, set(files) - {*videos, *audio, *inputs})
     return sorted(inputs)
 
 
@@ -170,11 +180,18 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
     audio = walk.skipped.select_footage([path for path in files if path.suffix.lower() in AUDIO_SUFFIXES])
     walk.skipped.report(root)
     if not videos and not audio:
+        videos = _select_containers(walk.files)
+    if not videos and not audio:
         raise SettingsError(
             f"{root}: has no videos, nor have its subfolders",
             hints=[Hint("{pattern} finds folders of frames", pattern="**/")],
         )
     return _prefer_videos(root, videos, audio)
+
+
+def _select_containers(files: Iterable[Path]) -> list[Path]:
+    """Return the archives and the arrays of frames, which a scan takes only where it finds no plain videos."""
+    return sorted(path for path in files if has_archive_suffix(path.name) or has_frames(path))
 
 
 def _prefer_videos(folder: Path, videos: list[Path], audio: list[Path]) -> list[Path]:
@@ -270,7 +287,8 @@ def _warn_skipped_files(folder: Path, files: Iterable[Path]) -> None:
     names = list(examples.values())[:MAX_EXAMPLES]
     if len(skipped) > len(names):
         names.append("…")
-    suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(ARCHIVE_SUFFIXES))
+    suffixes = (examples.keys() & MEDIA_SUFFIXES) or (examples.keys() - set(UNSUPPORTED_ARCHIVE_SUFFIXES))
+    suffixes = suffixes or {suffix for suffix, name in examples.items() if has_archive_suffix(name)}
     step = Hint("to read such files, give {pattern}", pattern=f"*{max(suffixes)}") if suffixes else "unpack them"
     log.warning(Message("{}: skipped {} ({})", folder, pluralize(len(skipped), "file"), ", ".join(names), hints=[step]))
 
@@ -311,7 +329,8 @@ def _glob(folder: Path, pattern: Glob) -> list[Path]:
 
 def _without_outputs(folder: Path, files: Iterable[Path], output_path: Location | None) -> list[Path]:
     """Drop the outputs of previous runs, and all files in `output_path`. Raises SettingsError if nothing is left."""
-    files = [path for path in files if not _is_output(path)]
+    matches = list(files)
+    files = [path for path in matches if not _is_output(path)] or list(filter(has_frames, matches))
     if not files:
         raise SettingsError(f"{folder}: all matching files are outputs of previous runs")
     if not isinstance(output_path, Path):

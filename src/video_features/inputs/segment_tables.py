@@ -33,6 +33,7 @@ from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
 from ..results.vectors import SEGMENTING_FEATURES
 from ..storage.atomic_write import short_hash
 from ..storage.locations import absolute_path, canonical_location, display_location, get_address, is_remote
+from ..storage.member_paths import get_holding_file
 from .tables.cells import TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems
@@ -290,4 +291,4 @@ def _resolve_name(name: str) -> str:
     """Make the path of an existing file absolute, because workers may have another working directory."""
     if is_remote(name):
         return display_location(get_address(name))
-    return str(absolute_path(name)) if os.path.isfile(name) else name  # noqa: PTH113
+    return str(absolute_path(name)) if os.path.isfile(get_holding_file(name)) else name  # noqa: PTH113

@@ -235,6 +235,11 @@ class SkippedEntries:
             self._paths[rule].add(path)
         return rule is not None
 
+    def add_path_if_skipped(self, path: PurePath) -> bool:
+        """Return whether a file is skipped by its name, or by that of a folder in its relative path."""
+        is_in_skipped_folder = any(self.add_if_skipped(parent, is_folder=True) for parent in reversed(path.parents))
+        return is_in_skipped_folder or self.add_if_skipped(path, is_folder=False)
+
     def note_names(self, folder: PurePath, names: Sequence[str]) -> None:
         """Note the files of a folder that mark another one as unfinished."""
         for name in _find_intermediates(names):

@@ -66,6 +66,7 @@ from .tables.columns import (
 )
 from .tables.label_files import CONVERT_HINT, video_stems
 from .tables.lerobot import convert_episodes
+from .tables.parquet_videos import read_embedded_rows
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
 from .tables.precut import PrecutDetector
 from .tables.table_readers import read_parquet_rows, read_text_rows, read_workbook_rows
@@ -192,6 +193,10 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
 def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry]:
     """Open a list and yield its entries. Any problem becomes a SettingsError whose message starts with `where`."""
     try:
+        rows = read_embedded_rows(name, has_root=reader.has_root)
+        if rows is not None:
+            yield from reader.iter_entries(rows)
+            return
         with _open(name) as opened:
             yield from reader.iter_entries(_read_rows(getattr(opened, "buffer", opened), reader.is_name, reader.fields))
     except (SettingsError, OutputError) as error:
@@ -256,6 +261,7 @@ class _ListReader:
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
         self.fields = [] if self._root is None else self._root.fields
+        self.has_root = video_root is not None
         self._precut = precut
         self._fps = parse_cell_fps(source_fps)
         if source_fps is not None and self._fps is None:
@@ -368,7 +374,7 @@ class _ListReader:
     def _assign_columns(self, rows: list[dict[str, Any]]) -> dict[str, str]:
         """Return {role: column}, warning if more of each video will be read than the user may expect."""
         fields = self.fields
-        columns = assign_columns(rows, has_root=self._root is not None, fields=fields)
+        columns = assign_columns(rows, has_root=self.has_root, fields=fields)
         if "path" not in columns and (not fields or is_label_table(rows[0])):
             self._labeled_video = self._labeled_video or self._find_labeled_video(rows[0])
         path = columns.get("path", "path")

@@ -8,8 +8,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from itertools import chain, islice
+from itertools import chain, count, groupby
 from pathlib import Path, PurePosixPath
+from typing import NamedTuple
 from urllib.parse import unquote
 
 import numpy as np
@@ -25,18 +26,22 @@ from ..errors import (
     short_repr,
 )
 from ..media import Identity, MediaSource, Source, as_source, identify, open_source
+from ..media.archives.packed_video import PackedVideo
+from ..media.archives.tar import TarReader
 from ..media.fingerprint import Fingerprint
-from ..media.identity import Frames, get_stem, read_version
-from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES
+from ..media.identity import Frames, get_stem
+from ..media.image_folders import AUDIO_SUFFIXES, VIDEO_SUFFIXES, is_series_path
+from ..media.memory_sources import MemoryVideo
 from ..media.video_spec import EXPECTED_SOURCE, Video
 from ..messages import Hint, Message, either, to_message
-from ..outputs.file_names import get_colliding_names, is_too_long, shorten_stem
+from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
 from ..outputs.formats import find_format
 from ..outputs.provenance import SourceMetadata
 from ..outputs.segments import SegmentRow
 from ..outputs.sink_factory import DEFAULT_FORMAT
 from ..results import Change, Outcome
 from ..settings import RunSettings
+from ..storage.atomic_write import short_hash
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged
 from ..storage.filesystems import get_concurrency, glob_urls
@@ -55,6 +60,8 @@ from ..storage.locations import (
     relative_parent,
     to_local_path,
 )
+from ..storage.member_paths import has_archive_suffix, split_member_path, strip_archive_suffix
+from .archive_scan import ScannedArchive, expand_archive, expand_seekable, find_sequential_archive, sort_by_archive
 from .folder_scan import expand_path
 from .skip_rules import SkippedEntries
 
@@ -70,7 +77,7 @@ class Task:
     """A video with its output name, or with the error that prevents its extraction.
 
     Attributes:
-        index: The video's position in the input list.
+        index: The video's position in the input list or, in a sequential archive, a unique negative number.
         name: The output name, `name` or `folder/name`. Empty if `error` is set.
         identity: None if `error` is set.
         change: What has happened to the video since the output folder last saw it, if it needs work.
@@ -103,16 +110,20 @@ class Task:
         """Whether the video is a file or a folder, as opposed to a URL, an array or something that was not found."""
         return self.identity is not None and self.identity.modified_ns is not None
 
+    @property
+    def packed(self) -> PackedVideo | None:
+        return None if self.identity is None else self.identity.packed
+
     def identify_again(self) -> Task:
         """Return the task for the file that is at the video's path now. It may have changed in the queue."""
         if self.identity is None or not self.is_local:
             return self
         path = to_local_path(self.video.path)
         with suppress(OSError, MediaError):  # `identify` explains it
-            version = read_version(path)
+            version = self.identity.read_version(path)
             if self.fingerprint.is_same_file(path, version):
                 return self
-            if is_unchanged(self.identity, version):
+            if self.packed is None and is_unchanged(self.identity, version):
                 return replace(self, identity=self.identity.with_version(version), former_paths=())
         try:
             return replace(self, identity=identify(self.video.source), former_paths=())
@@ -152,6 +163,13 @@ class Task:
         )
 
 
+class ArchiveTasks(NamedTuple):
+    """The tasks of a sequential archive, which one job takes whole. The archive is read as they are consumed."""
+
+    location: str
+    tasks: Iterator[Task]
+
+
 def collect_videos(
     paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None, *, recursive: bool = False
 ) -> list[Video]:
@@ -175,14 +193,30 @@ def iter_videos(
     inputs = as_source(paths)
     if isinstance(inputs, Mapping):
         yield from (Video(source, id=name) for name, source in inputs.items())
-    elif isinstance(inputs, np.ndarray):
-        yield Video(inputs, id="array")
+    elif isinstance(inputs, np.ndarray | MemoryVideo):
+        yield _name_in_memory(Video(inputs), "array")
     elif not isinstance(inputs, (Video, os.PathLike, Iterable)):
         raise SettingsError(f"expected {EXPECTED_SOURCE}, or several, found {short_repr(inputs)}")
     else:
         items = [inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs
         for index, item in enumerate(items):
-            yield from _expand_input(item, index, pattern, output_path, recursive)
+            found = _expand_input(item, index, pattern, output_path, recursive)
+            if len(found) == 1 and isinstance(found[0], ScannedArchive):
+                found = [Video(found[0].source)]
+            has_videos = False
+            for video in chain.from_iterable(expand_seekable(one, pattern) for one in found):
+                has_videos = True
+                yield video
+            if found and not has_videos:  # only archives of other files: the first fails with that cause
+                yield Video(found[0].source)
+
+
+def _name_in_memory(video: Video, default: str) -> Video:
+    return replace(video, id=getattr(video.source, "name", "") or default) if video.is_in_memory else video
+
+
+def _to_scanned_video(path: str | Path) -> Video:
+    return ScannedArchive(path) if has_archive_suffix(str(path)) else Video(path)
 
 
 def _expand_input(
@@ -193,7 +227,7 @@ def _expand_input(
     if isinstance(item, SegmentRow):
         return [item.to_video()]
     if not isinstance(item, (str, os.PathLike)):
-        return [Video(item, id=f"array_{index}")]
+        return [_name_in_memory(Video(item), f"array_{index}")]
     if isinstance(item, str) and not item.strip():
         raise SettingsError(EMPTY_PATH_MESSAGE)
     location = os.fspath(item)
@@ -201,9 +235,10 @@ def _expand_input(
         return _glob_remote(location)
     if recursive and _is_remote_folder(location):
         videos = _glob_remote(f"{location.rstrip('/')}/**/{pattern or '*'}")
-        return [video for video in videos if pattern or video.path.lower().endswith(VIDEO_SUFFIXES)]
+        selected = [video for video in videos if pattern or video.path.lower().endswith(VIDEO_SUFFIXES)]
+        return selected or [video for video in videos if isinstance(video, ScannedArchive)]
     files = None if URL_PREFIX.match(location) else expand_path(Path(item), pattern, output_path, recursive=recursive)
-    return [Video(item)] if files is None else [Video(path) for path in files]
+    return [Video(item)] if files is None else list(map(_to_scanned_video, files))
 
 
 def _glob_remote(url_pattern: str) -> list[Video]:
@@ -216,14 +251,13 @@ def _glob_remote(url_pattern: str) -> list[Video]:
     for url in glob_urls(url_pattern, error=SettingsError):
         path = PurePosixPath(*PurePosixPath(url).parts[depth:])
         names_by_folder[path.parent].append(path.name)
-        is_in_skipped_folder = any(skipped.add_if_skipped(parent, is_folder=True) for parent in reversed(path.parents))
-        if not is_in_skipped_folder and not skipped.add_if_skipped(path, is_folder=False):
+        if not skipped.add_path_if_skipped(path):
             urls[path] = url
     for parent, names in names_by_folder.items():
         skipped.note_names(parent, names)
     footage = skipped.select_footage(list(urls))
     skipped.report(folder)
-    return [Video(urls[path]) for path in footage]
+    return [_to_scanned_video(urls[path]) for path in footage]
 
 
 def _is_remote_folder(location: str) -> bool:
@@ -254,6 +288,21 @@ def iter_tasks(
     choose_name: Callable[[Task], Task] | None = None,
     folders: Sequence[Location] = (),
 ) -> Iterator[Task]:
+    """Yield the tasks of `iter_task_groups` one by one."""
+    return flatten_tasks(iter_task_groups(videos, run, choose_name, folders))
+
+
+def flatten_tasks(groups: Iterable[Task | ArchiveTasks]) -> Iterator[Task]:
+    for group in groups:
+        yield from group.tasks if isinstance(group, ArchiveTasks) else [group]
+
+
+def iter_task_groups(
+    videos: Iterable[Video],
+    run: RunSettings,
+    choose_name: Callable[[Task], Task] | None = None,
+    folders: Sequence[Location] = (),
+) -> Iterator[Task | ArchiveTasks]:
     """Yield a task for each video in this run's shard. `choose_name` may give each another output name.
 
     `folders` are those among the run's inputs. A link to a folder inside them stays part of its videos' addresses.
@@ -266,39 +315,81 @@ def iter_tasks(
     outputs.
     """
     shard, num_shards = run.part
-    by_name: dict[str, Video] = {}
     tracks_names = run.writes_files and (run.overwrite or run.recursive or not run.streams_list)
-    # The files of other shards are never touched, unless their names are needed.
-    indexed: Iterator[tuple[int, Video]] = enumerate(videos)
-    if not tracks_names:
-        indexed = islice(indexed, shard, None, num_shards)
-    elif num_shards > 1 and isinstance(videos, Sequence):
-        indexed = _iter_similarly_named(videos, videos[shard::num_shards])
-    for task in _create_tasks(indexed, run, folders):
+    by_name: dict[str, Video] | None = {} if tracks_names else None
+    starts = {""}  # of the output names in this shard; "" stands for any
+    if isinstance(videos, Sequence):
+        videos = sort_by_archive(videos, lambda video: video.path)
+        if tracks_names and num_shards > 1:
+            starts = set(map(_get_name_start, select_shard(videos, run)))
+
+    def is_needed(entry: _Assignment) -> bool:
+        """The files of other shards are never touched, unless they may compete for an output name."""
+        if entry.shard == shard or not tracks_names:
+            return entry.shard == shard
+        start = _get_name_start(entry.video)
+        return not start or start in starts or "" in starts
+
+    addresses = LocalAddresses(folders)
+    member_indices = count(-1, -1)
+    for archive, group in groupby(_assign_shards(videos, num_shards), key=lambda entry: entry.archive):
+        if archive is None:
+            indexed = ((entry.position, entry.video) for entry in group if is_needed(entry))
+            for task in _name_tasks(_create_tasks(indexed, run, folders), choose_name, by_name):
+                if task.index % num_shards == shard:
+                    yield task
+            continue
+        given = [entry.video for entry in group if entry.shard == shard]
+        if given:
+            members = (member for video in given for member in expand_archive(video, run.pattern))
+            tasks = (_create_task(next(member_indices), member, run, folders, addresses) for member in members)
+            yield ArchiveTasks(archive, _name_tasks(tasks, choose_name, by_name))
+
+
+class _Assignment(NamedTuple):
+    position: int
+    video: Video
+    archive: str | None  # if it is sequential
+    shard: int
+
+
+def _assign_shards(videos: Iterable[Video], num_shards: int) -> Iterator[_Assignment]:
+    """Deal out the videos in turn, and likewise the sequential archives, each as a whole."""
+    archive_numbers: dict[str, int] = {}
+    for position, video in enumerate(videos):
+        archive = find_sequential_archive(video.path)
+        location = None if archive is None else archive.file.location
+        number = position if location is None else archive_numbers.setdefault(location, len(archive_numbers))
+        yield _Assignment(position, video, location, number % num_shards)
+
+
+def select_shard(videos: Sequence[Video], run: RunSettings) -> Sequence[Video]:
+    shard, num_shards = run.part
+    if num_shards == 1:
+        return videos
+    entries = _assign_shards(sort_by_archive(videos, lambda video: video.path), num_shards)
+    return [entry.video for entry in entries if entry.shard == shard]
+
+
+def _name_tasks(
+    tasks: Iterable[Task], choose_name: Callable[[Task], Task] | None, by_name: dict[str, Video] | None
+) -> Iterator[Task]:
+    """Give the tasks their final names, and compare them with those in `by_name`, to which they are added."""
+    for task in tasks:
         if choose_name is not None:
             task = choose_name(task)
         first = task.video
-        if tracks_names and task.error is None:
+        if by_name is not None and task.error is None:
             first = by_name.setdefault(task.name, task.video)
         if first is not task.video:
             if _is_duplicate(task, first):
                 continue
             task = _with_name_clash(task, first, "its outputs would have the same names as those")
-        elif task.name:
+        elif by_name and task.name:
             clashing = [by_name[name] for name in get_colliding_names(task.name) if name in by_name]
             if clashing:
                 task = _with_name_clash(task, clashing[0], "one of its outputs would have the same name as one")
-        if task.index % num_shards == shard:
-            yield task
-
-
-def _iter_similarly_named(videos: Sequence[Video], chosen: Sequence[Video]) -> Iterator[tuple[int, Video]]:
-    """Yield, with their indices, the videos that may compete with the chosen ones for an output name."""
-    starts = set(map(_get_name_start, chosen))
-    for index, video in enumerate(videos):
-        start = _get_name_start(video)
-        if not start or start in starts or "" in starts:
-            yield index, video
+        yield task
 
 
 def _get_name_start(video: Video) -> str:
@@ -340,14 +431,31 @@ def get_output_name(video: Video, identity: Identity, input_root: Location | Non
     """Return a video's output name. Raises MediaError if the video is not below `input_root`."""
     name = video.named(identity.name)
     if input_root is None:
-        return name
-    folder = None if isinstance(video.source, np.ndarray) else relative_parent(input_root, video.path)
+        return name if identity.packed is None or video.id else list_member_names(video, identity)[0]
+    folder = None if video.is_in_memory else relative_parent(input_root, video.path)
     if folder is None:
         root = display_location(input_root)
         raise MediaError(
             Message("{}: not below {input_root}, as {layout} requires", video.shown, input_root=root, layout="mirror")
         )
     return PurePosixPath(folder, name).as_posix()
+
+
+def list_member_names(video: Video, identity: Identity) -> list[str]:
+    """Return the output names to try for `shard.tar/clips/a.left.mp4`: `clips/a`, `clips/a.left`, `shard/clips/a.left`.
+
+    The first is WebDataset's key, which only a tar archive has.
+    """
+    member = split_member_path(identity.address)
+    assert member is not None and identity.packed is not None
+    path = PurePosixPath(member.name)
+    folder = path.parent.parent if is_series_path(member.name) else path.parent
+    has_key = identity.packed.archive.reader_type is TarReader and not identity.packed.is_frames
+    key = identity.name.partition(".")[0] if has_key else ""
+    name = (folder / video.named(identity.name)).as_posix()
+    qualified = f"{strip_archive_suffix(Path(member.archive).name).lstrip('.') or '_'}/{name}"
+    names = [(folder / video.named(key)).as_posix()] if key else []
+    return list(dict.fromkeys([*names, name, qualified, f"{qualified}-{short_hash(identity.address, DIGEST_DIGITS)}"]))
 
 
 def _is_duplicate(task: Task, other: Video) -> bool:

@@ -17,6 +17,7 @@ import av.logging
 
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError
+from .archives.packed_video import SubfileUrl
 from .audio.channel_layouts import detach_custom_layouts
 from .identity import Identity
 from .parsers.container_elements import iter_boxes
@@ -29,8 +30,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# An input for PyAV: "file:PATH", or an open binary file. If that has an `av_options` method, the method supplies extra
-# arguments for `av.open`.
+# An input for PyAV: "file:PATH", a `SubfileUrl`, or an open binary file. If that has an `av_options` method, the
+# method supplies extra arguments for `av.open`.
 AvInput = str | IO[bytes]
 
 MP4, MATROSKA = "mov,mp4,m4a,3gp,3g2,mj2", "matroska,webm"  # FFmpeg's demuxer names
@@ -139,8 +140,9 @@ class Container:
         options: Any = {} if isinstance(self._file, str) else NO_EXTERNAL_ACCESS
         if hasattr(self._file, "av_options"):
             options = self._file.av_options()
+        file = str(self._file) if isinstance(self._file, str) else self._file  # PyAV takes no subclass of str
         try:
-            return av.open(self._file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **options)
+            return av.open(file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **options)
         except (*FFMPEG_ERRORS, ValueError) as error:
             if ENCRYPTED_MP4_ENTRY.search(self.read_first_bytes(HEADER_BYTES)):
                 raise MediaError(f"{self.location}: encrypted", hints=["decrypt the file first"]) from error
@@ -167,6 +169,8 @@ def _lacks_moov(file: IO[bytes]) -> bool:
 
 def to_binary_file(file: AvInput) -> IO[bytes]:
     """Open a path, or rewind a file that is already open."""
+    if isinstance(file, SubfileUrl):
+        return file.file.open()
     if isinstance(file, str):
         return Path(file.removeprefix("file:")).open("rb")
     file.seek(0)

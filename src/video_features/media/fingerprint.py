@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
 from pathlib import Path
 from typing import Any, Protocol
 
 from ..errors import MediaError
-from ..storage.atomic_write import hash_files
+from ..storage.atomic_write import Readable, hash_files
 from ..storage.file_versions import FileFacts, is_unchanged, may_have_kept_time
 from ..storage.locations import describe_stat_error
-from .identity import FileVersion, Identity, read_version
+from .identity import FileVersion, Identity
 from .image_folders import list_images
+from .sample_digest import hash_samples
 from .source_paths import is_frame_folder
 
-SAMPLE_BYTES = 1 << 14  # read from the start, the middle and the end
-SAMPLE_DIGITS = 16
 SMALL_FILE_BYTES = 1 << 20  # FFmpeg reads about this much to open a file
 SECONDS_READ_PER_SEEK = 10  # a long distance between keyframes
-PLAYLIST_TAG = b"#EXT-X-"  # equal HLS playlists in two folders list different segments, so they get no digests
 
 
 class Content(FileFacts, Protocol):
@@ -89,6 +85,11 @@ class Fingerprint:
     digests: dict[str, str | None] = field(default_factory=dict, repr=False)
     error: Exception | None = None
 
+    def __post_init__(self) -> None:
+        packed = self.identity.packed
+        if packed is not None and self.modified_ns is not None and packed.members[0].sha256 is not None:
+            self.digests = {"sample": packed.members[0].sample_digest, "sha256": packed.members[0].sha256}
+
     @property
     def size_bytes(self) -> int | None:
         return self.identity.size_bytes
@@ -100,7 +101,7 @@ class Fingerprint:
     @property
     def sample_digest(self) -> str | None:
         """A digest of three small blocks. It distinguishes videos, but misses an edit between the blocks."""
-        return self._get_digest("sample", _hash_samples)
+        return self._get_digest("sample", hash_samples)
 
     @property
     def sha256(self) -> str | None:
@@ -122,7 +123,7 @@ class Fingerprint:
         """Raise MediaError unless what was just read from a path is the file that has `identity`."""
         location = self.identity.location
         try:
-            is_same = self.is_same_file(path, read_version(path))
+            is_same = self.is_same_file(path, self.identity.read_version(path))
         except OSError as error:
             cause = describe_stat_error(path, error)
             raise MediaError(f"{location}: became inaccessible while it was being read ({cause})") from error
@@ -138,41 +139,27 @@ class Fingerprint:
         if version.changed_ns != self.identity.changed_ns:
             return False
         sample_digest = self.digests.get("sample")
-        return sample_digest is None or sample_digest == _hash_samples(_list_files(path))
+        return sample_digest is None or sample_digest == hash_samples(self._list_files(path))
 
-    def _get_digest(self, name: str, compute: Callable[[list[Path]], str | None]) -> str | None:
+    def _list_files(self, path: Path) -> Sequence[Readable]:
+        if self.identity.packed is not None:
+            return self.identity.packed.list_files()
+        return list_images(path, str(path)).paths if is_frame_folder(path) else [path]
+
+    def _get_digest(self, name: str, compute: Callable[[Sequence[Readable]], str | None]) -> str | None:
         if name not in self.digests:
             self.digests[name] = self._compute_digest(compute)
         return self.digests[name]
 
-    def _compute_digest(self, compute: Callable[[list[Path]], str | None]) -> str | None:
+    def _compute_digest(self, compute: Callable[[Sequence[Readable]], str | None]) -> str | None:
         """Apply `compute` to the source's files. Returns None if they are unreadable or have changed."""
         if self.identity.modified_ns is None:  # not a local file
             return None
         path = Path(self.identity.address)
         try:
-            digest = compute(_list_files(path))
+            digest = compute(self._list_files(path))
             self.check_unchanged(path)
         except (OSError, MediaError) as error:
             self.error = error
             return None
         return digest
-
-
-def _list_files(path: Path) -> list[Path]:
-    return list_images(path, str(path)).paths if is_frame_folder(path) else [path]
-
-
-def _hash_samples(files: list[Path]) -> str | None:
-    """Hash a block each from the start, the middle and the end of the files. Returns None for an HLS playlist."""
-    digest = hashlib.sha256()
-    for path, shares in groupby((0, 0.5, 1), key=lambda share: files[round(share * (len(files) - 1))]):
-        with path.open("rb", buffering=0) as file:
-            size = file.seek(0, 2)
-            for share in shares:
-                file.seek(round(share * max(0, size - SAMPLE_BYTES)))
-                block = file.read(SAMPLE_BYTES)
-                if share == 0 and PLAYLIST_TAG in block:
-                    return None
-                digest.update(block)
-    return digest.hexdigest()[:SAMPLE_DIGITS]

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike
 from pathlib import Path, PurePosixPath
-from typing import IO, Any, NamedTuple, Protocol
+from typing import IO, Any, NamedTuple, Protocol, TypedDict
 
 import numpy as np
 import numpy.typing as npt
@@ -34,7 +34,12 @@ from ..storage.locations import (
     local_address,
     to_local_path,
 )
+from ..storage.member_paths import MemberPath, join_member_path, split_member_path, strip_archive_suffix
+from .archives.archive import open_archive
+from .archives.packed_video import PackedVideo
+from .formats.npy import NPY_SUFFIX
 from .image_folders import is_series_path, list_images
+from .memory_sources import MemoryVideo, convert_memory_video
 from .parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from .remote_files import get_remote_size, open_remote
 from .source_paths import stat_source
@@ -48,9 +53,20 @@ class SupportsArray(Protocol):
     def __array__(self) -> npt.NDArray[Any]: ...
 
 
-Source = str | PathLike[str] | npt.NDArray[np.uint8]
-# uint8 RGB: a tensor (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images.
-Frames = SupportsArray | PilImage | Sequence[SupportsArray | PilImage]
+class FrameDecoder(Protocol):
+    def get_frame_at(self, index: int) -> Any: ...
+
+
+class FileCell(TypedDict):
+    """How `datasets` stores a video."""
+
+    bytes: bytes | None
+    path: str | None
+
+
+Source = str | PathLike[str] | npt.NDArray[np.uint8] | MemoryVideo
+# uint8 RGB: a tensor (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images. Or an encoded video.
+Frames = SupportsArray | PilImage | Sequence[SupportsArray | PilImage] | bytes | IO[bytes] | FileCell | FrameDecoder
 
 
 @dataclass(frozen=True)
@@ -66,6 +82,7 @@ class Identity:
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. None if unknown.
         is_stills: True for an image folder, a multi-page TIFF or an array, which have no frame rate of their own.
         inode: Like `changed_ns`, the ctime, a hint that another file of equal size and time has taken the path.
+        packed: For a video in an archive, where its bytes are. It has its own size, and the archive's times.
     """
 
     name: str
@@ -76,6 +93,15 @@ class Identity:
     is_stills: bool = False
     inode: int | None = field(default=None, compare=False)
     changed_ns: int | None = field(default=None, compare=False)
+    packed: PackedVideo | None = field(default=None, compare=False, repr=False)
+
+    def read_version(self, path: Path) -> FileVersion:
+        """Return the version that is at this source's path now. Raises OSError or MediaError."""
+        if self.packed is None:
+            return read_version(path)
+        status = stat_source(path)
+        size = self.packed.size_bytes if status.st_size == self.packed.archive.size_bytes else 0  # or it is unknown
+        return FileVersion(size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns)
 
     def with_version(self, version: FileVersion) -> Identity:
         return replace(self, **version._asdict())
@@ -99,11 +125,12 @@ def read_version(path: Path, location: str = "") -> FileVersion:
 
 
 def as_source(value: Any) -> Any:
-    """Convert `Frames` to an array (T, H, W, 3). Other values pass through, such as a table column of paths.
+    """Convert `Frames` to an array (T, H, W, 3) or a `MemoryVideo`. Other values pass through, such as paths.
 
     Raises:
         MediaError: The frames of a list differ in size, or an image has more than 8 bits per channel.
     """
+    value = convert_memory_video(value)
     if _is_pil_image(value):
         if getattr(value, "n_frames", 1) > 1:
             raise MediaError("the PIL image has several frames: pass the path of its file, or a list of the frames")
@@ -159,14 +186,20 @@ def identify(
         MediaError: The source does not exist or is of an unsupported type.
     """
     if isinstance(source, np.ndarray):
-        _check_array(source, array_name)
+        check_frame_array(source, array_name)
         digest = hashlib.sha256(np.ascontiguousarray(source).data).hexdigest()
         return Identity(array_name, array_name, f"array sha256:{digest}", source.nbytes, is_stills=True)
+    if isinstance(source, MemoryVideo):
+        name = source.name if source.name and array_name == "array" else array_name
+        return Identity(name, name, f"array sha256:{source.compute_sha256()}", source.size_bytes)
     if not isinstance(source, (str, os.PathLike)):
         raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}")
     location = os.fspath(source)
     if not location.strip():
         raise MediaError(EMPTY_PATH_MESSAGE)
+    member = split_member_path(location)
+    if member is not None:
+        return _identify_member(location, member, get_address)
     if is_remote(location):
         return _identify_remote(location)
     # Building a Path takes longer than all the rest, so it is done only if it might change the string.
@@ -184,7 +217,7 @@ def identify(
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")
     name = name if file is location else Path(file).name
-    is_stills = _is_tiff_stack(name, lambda: Path(file).open("rb"))  # noqa: SIM115
+    is_stills = _is_frame_stack(name, lambda: Path(file).open("rb"))  # noqa: SIM115
     return Identity(
         get_stem(name),
         location,
@@ -203,7 +236,7 @@ def get_stem(name: str) -> str:
     return stem if stem and suffix else name
 
 
-def _check_array(rgb: npt.NDArray[Any], name: str) -> None:
+def check_frame_array(rgb: npt.NDArray[Any], name: str) -> None:
     """Raise MediaError, with a hint at the likely mistake, unless the array is uint8 (T, H, W, 3)."""
     has_frame_shape = rgb.ndim == 4 and rgb.shape[-1] == 3
     if has_frame_shape and rgb.dtype == np.uint8 and len(rgb) > 0:
@@ -215,6 +248,34 @@ def _check_array(rgb: npt.NDArray[Any], name: str) -> None:
         hint = "; put time first: frames.swapaxes(0, 1)"
     raise MediaError(
         f"{name}: expected frames as uint8 (T, H, W, 3) or (T, 3, H, W) with T ≥ 1, found {rgb.dtype} {rgb.shape}{hint}"
+    )
+
+
+def _identify_member(location: str, member: MemberPath, get_address: Callable[[str], str]) -> Identity:
+    displayed = display_location(location)
+    try:
+        try:
+            archive = open_archive(member.archive)
+        except MediaError:
+            if not is_remote(location):
+                raise
+            return _identify_remote(location)  # a remote folder may be named `a.zip`
+        packed = archive.find_video(member.name, displayed)
+        inode = None if is_remote(location) else stat_source(location).st_ino
+    except (OSError, ValueError) as error:
+        raise MediaError(f"{displayed}: {describe_stat_error(Path(member.archive), error)}") from error
+    if is_remote(location):
+        address = display_location(join_member_path(member.archive, member.name))
+    else:
+        address = str(Path(get_address(member.archive), member.name))
+    path = PurePosixPath(strip_archive_suffix(Path(display_location(member.archive)).name), member.name)
+    name = path.stem
+    if packed.is_frames:
+        name = path.parent.name if is_series_path(member.name) else path.name
+    is_stills = packed.is_frames or _is_frame_stack(path.name, lambda: packed.list_files()[0].open())
+    file = packed.archive
+    return Identity(
+        name, displayed, address, packed.size_bytes, file.modified_ns, is_stills, inode, file.changed_ns, packed
     )
 
 
@@ -231,12 +292,14 @@ def _identify_remote(url: str) -> Identity:
         path = PurePosixPath(urllib.parse.unquote(parts.path))
         # Drop the query: it may hold a signature, which is secret and changes.
         address = display_location(parts._replace(query="", fragment="").geturl())
-    is_stills = not is_redacted(url) and _is_tiff_stack(path.name, partial(open_remote, url))
+    is_stills = not is_redacted(url) and _is_frame_stack(path.name, partial(open_remote, url))
     return Identity(path.stem, display_location(url), address, size, is_stills=is_stills)
 
 
-def _is_tiff_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
-    """Return True for a multi-page TIFF. Only files with a TIFF suffix are opened."""
+def _is_frame_stack(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
+    """Return True for a NumPy file or a multi-page TIFF. Only files with a TIFF suffix are opened."""
+    if name.lower().endswith(NPY_SUFFIX):
+        return True
     if not name.lower().endswith(TIFF_SUFFIXES):
         return False
     try:

@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
@@ -72,20 +72,20 @@ class FolderImages(NamedTuple):
     hint: Hint  # how to read those instead
 
 
-def list_images(folder: Path, location: str) -> FolderImages:
-    """List the images of a folder or a series. Raises MediaError if there are none, or if one is unreadable."""
+def list_images(folder: Path, location: str, members: Mapping[Path, int] | None = None) -> FolderImages:
+    """List the images of a folder or a series. Raises MediaError if there are none, or if one is unreadable.
+
+    Args:
+        members: For a folder in an archive, its files and their sizes.
+    """
     series = None
     if is_series_path(folder):
         series = compile_template(folder.name)
         folder = folder.parent
     by_suffix = defaultdict[str, list[Path]](list)
-    with os.scandir(folder) as entries:  # recognizes folders without a stat call per file
-        for entry in entries:
-            if series is not None and not series.fullmatch(entry.name):
-                continue
-            if not is_system_file(entry.name) and not entry.is_dir():
-                path = folder / entry.name
-                by_suffix[path.suffix.lower()].append(path)
+    for path in members or _list_files(folder):
+        if not is_system_file(path.name) and (series is None or series.fullmatch(path.name)):
+            by_suffix[path.suffix.lower()].append(path)
 
     def select(suffixes: Iterable[str]) -> list[Path]:
         return sorted((path for suffix in suffixes for path in by_suffix.get(suffix, ())), key=_natural_key)
@@ -103,7 +103,7 @@ def list_images(folder: Path, location: str) -> FolderImages:
         raise MediaError(f"{location}: no image has such a name", hints=["%05d stands for a number of five digits"])
     if not images:
         raise MediaError(f"{location}: a folder with no images in it", hints=[_suggest_inputs(folder)])
-    sizes = [_image_file_size(path) for path in images]
+    sizes = [members[path] if members else _image_file_size(path) for path in images]
     count = max((k for k, size in enumerate(sizes, 1) if size), default=0)  # up to the last file that is not empty
     if 0 in sizes[:count] or not count:
         raise MediaError(
@@ -119,6 +119,11 @@ def list_images(folder: Path, location: str) -> FolderImages:
     hint = Hint("{} selects the {}s", name_choices("pattern", patterns), noun)
     other_media = pluralize(len(others), noun) if others else ""
     return FolderImages(images[:count], images[count:], other_media, hint)
+
+
+def _list_files(folder: Path) -> list[Path]:
+    with os.scandir(folder) as entries:  # recognizes folders without a stat call per file
+        return [folder / entry.name for entry in entries if not entry.is_dir()]
 
 
 def _suggest_inputs(folder: Path) -> Hint:

@@ -1,4 +1,4 @@
-"""Picks the reader for a file, a URL, an image folder or an array."""
+"""Picks the reader for a file, a URL, a member of an archive, an image folder or a video in memory."""
 
 from __future__ import annotations
 
@@ -6,17 +6,24 @@ import os
 import re
 from contextlib import suppress
 from dataclasses import replace
-from typing import IO
+from io import BytesIO
+from pathlib import Path
+from typing import IO, cast
 
 import numpy as np
 
 from ..errors import MediaError
 from ..storage.locations import is_http_url, is_remote, to_local_path
+from .archives.base import DamagedArchiveError
+from .archives.packed_video import PackedVideo
 from .checks.placeholders import describe_pointer
-from .identity import Identity, Source, as_source, identify
+from .formats.npy import load_npy
+from .identity import Identity, Source, as_source, check_frame_array, identify
 from .image_folders import UNSUPPORTED_IMAGE_SUFFIXES
+from .memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
 from .parsers.tiff_pages import is_tiff
-from .remote_files import open_remote
+from .remote_files import InterruptibleFile, open_remote
+from .sample_digest import PLAYLIST_TAG
 from .source import MediaSource, SourceWarnings
 from .source_paths import is_frame_folder
 from .timeline.segments import Segment
@@ -47,7 +54,7 @@ def open_source(
 
     Args:
         source: Path of a video, an audio file or an image folder; a URL (`file://`, or any fsspec scheme, such as
-            `https://` or `s3://`); or an RGB array, uint8 (T, H, W, 3).
+            `https://` or `s3://`); a member of an archive; an encoded video in memory; or an RGB array (T, H, W, 3).
         fps: Frame rate of an image folder, a multi-page TIFF or an array. Ignored for other sources.
         array_name: Name of an array source.
         identity: The result of `identify` for this source, if it is already known.
@@ -62,7 +69,16 @@ def open_source(
         from .formats.stills import FrameArray
 
         return FrameArray(source, identity, fps=fps, segment=segment)
+    if isinstance(source, DecoderVideo):
+        from .formats.torchcodec import DecoderFrames
+
+        return DecoderFrames(source, identity, segment)
+    if isinstance(source, MemoryVideo):
+        assert isinstance(source, EncodedVideo)
+        return _open_file(cast(IO[bytes], InterruptibleFile(BytesIO(source.content))), "", identity, fps, segment)
     location = os.fspath(source)
+    if identity.packed is not None:
+        return _open_packed(identity.packed, identity, fps, segment)
     if not is_remote(location):
         path = to_local_path(location)
         if is_frame_folder(path):
@@ -80,6 +96,30 @@ def open_source(
     except MediaError:
         file.close()
         raise
+
+
+def _open_packed(packed: PackedVideo, identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
+    try:
+        files = packed.list_files()
+    except DamagedArchiveError as error:
+        raise MediaError(f"{identity.location}: {error}") from None
+    except OSError as error:
+        raise MediaError(f"{identity.location}: cannot be decompressed ({error.strerror})") from error
+    if packed.is_frames:
+        from .formats.stills import ImageFolder
+
+        return ImageFolder(identity, fps=fps, segment=segment, members=files)
+    return _open_file(files[0].to_av_input(), packed.name, identity, fps, segment)
+
+
+def _open_npy(file: str | IO[bytes], identity: Identity, fps: float | None, segment: Segment | None) -> MediaSource:
+    from .container import to_binary_file
+    from .formats.stills import FrameArray
+
+    is_plain_file = isinstance(file, str) and identity.packed is None
+    frames = as_source(load_npy(Path(identity.address) if is_plain_file else to_binary_file(file), identity.location))
+    check_frame_array(frames, identity.location)
+    return FrameArray(frames, identity, fps=fps, segment=segment)
 
 
 def _open_file(
@@ -100,6 +140,10 @@ def _open_file(
     _check_not_archive(head, identity.location)
     if pointer := describe_pointer(head):
         raise MediaError(f"{identity.location}: {pointer}")
+    if head.startswith(np.lib.format.MAGIC_PREFIX):
+        return _open_npy(file, identity, fps, segment)
+    if PLAYLIST_TAG in head and (identity.packed is not None or not location):
+        raise MediaError(f"{identity.location}: a playlist, which is read only as a file of its own")
     is_raw = location.lower().endswith(UNSUPPORTED_IMAGE_SUFFIXES)  # camera raw formats have a TIFF header
     if is_tiff(head) and not is_raw:
         from .formats.tiff import TiffStack

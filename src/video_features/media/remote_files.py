@@ -80,7 +80,7 @@ def open_remote(url: str) -> IO[bytes]:
     if is_redacted(url):
         raise _url_error(url, "the URL had a query or credentials, which are not stored; pass the full URL again")
     fs, path = open_filesystem(url, error=MediaError)
-    file: Any = _open_http(url, fs, path) if is_http_url(url) else _InterruptibleFile(_open_object(url, fs, path))
+    file: Any = _open_http(url, fs, path) if is_http_url(url) else InterruptibleFile(_open_object(url, fs, path))
     return file
 
 
@@ -106,12 +106,12 @@ def _open_http(url: str, fs: Any, path: str) -> Any:
     if size and info.get("partial", True):
         file = fs.open(path, "rb", size=size)
         if _supports_ranges(url, file):
-            return _InterruptibleFile(file, lambda size: _with_retries(url, partial(file.read, size)))
+            return InterruptibleFile(file, lambda size: _with_retries(url, partial(file.read, size)))
         file.close()
     return _download_to_temp_file(url, fs, path, size)
 
 
-class _InterruptibleFile:
+class InterruptibleFile:
     """Wraps an fsspec file so that Ctrl+C works while FFmpeg reads it.
 
     A KeyboardInterrupt cannot propagate through FFmpeg, which would continue or treat the file as truncated. So after

@@ -5,11 +5,20 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from ..errors import MediaError
+from ..storage.member_paths import split_member_path
+from .archives.archive import open_archive
 from .image_folders import is_series_path
 
 
 def stat_source(path: str | Path) -> os.stat_result:
-    """Return the status of a file or folder or, for `walk/img_%05d.jpg`, that of its folder. Raises OSError."""
+    """Return the status of a file or folder, of a member's archive, or of a series' folder. Raises OSError.
+
+    An archive is not opened, so a member counts as present for as long as its archive is.
+    """
+    member = split_member_path(str(path))
+    if member is not None:
+        return Path(member.archive).stat()
     try:
         return os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
     except FileNotFoundError:
@@ -24,6 +33,17 @@ def source_exists(path: str | Path) -> bool:
     except (OSError, ValueError):
         return False
     return True
+
+
+def source_or_member_exists(path: str) -> bool:
+    """Like `source_exists`, but look a member up in its archive."""
+    if not source_exists(path):
+        return False
+    member = split_member_path(path)
+    try:
+        return member is None or not member.name or open_archive(member.archive).has(member.name)
+    except (OSError, MediaError):  # unknown, and reported when the video is read
+        return True
 
 
 def is_frame_folder(path: Path) -> bool:

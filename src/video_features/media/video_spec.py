@@ -13,6 +13,7 @@ from ..errors import SettingsError, short_repr
 from ..messages import Message
 from ..storage.locations import EMPTY_PATH_MESSAGE, URL_PREFIX, display_location, to_stored_location
 from .identity import Source, as_source
+from .memory_sources import MemoryVideo
 from .timeline.segments import Segment, make_segment
 
 EXPECTED_SOURCE = "the path or the URL of a video, or its frames as an array"
@@ -24,7 +25,7 @@ class Video:
     """A video, or a segment of a video, to extract features from.
 
     Attributes:
-        source: A path, a URL, an image folder, or a uint8 RGB array of shape (T, H, W, 3).
+        source: A path, a URL, an image folder, the bytes of a file, or a uint8 RGB array of shape (T, H, W, 3).
         start_seconds: Start of the segment, measured from the container's start. By default, the start of the video.
         end_seconds: End of the segment. By default, the end of the video.
         id: The output name. By default, the file's stem, followed by the time range for a segment.
@@ -43,7 +44,7 @@ class Video:
         if is_plain and (isinstance(self.source, Path) or (isinstance(self.source, str) and self.source.strip())):
             return  # nothing to check, and there may be millions
         object.__setattr__(self, "source", as_source(self.source))
-        if not isinstance(self.source, (str, os.PathLike, np.ndarray)):
+        if not isinstance(self.source, (str, os.PathLike, np.ndarray, MemoryVideo)):
             raise SettingsError(f"expected {EXPECTED_SOURCE}, found {short_repr(self.source)}")
         if isinstance(self.source, str) and not self.source.strip():
             raise SettingsError(EMPTY_PATH_MESSAGE)
@@ -59,6 +60,10 @@ class Video:
             raise SettingsError(f"{self.location}: the id is part of file names and cannot be {self.id!r}")
 
     @property
+    def is_in_memory(self) -> bool:
+        return isinstance(self.source, (np.ndarray, MemoryVideo))
+
+    @property
     def is_part(self) -> bool:
         return self.start_seconds is not None or self.end_seconds is not None
 
@@ -70,7 +75,9 @@ class Video:
     @property
     def path(self) -> str:
         """The source as given, or the name of an array."""
-        return (self.id or "array") if isinstance(self.source, np.ndarray) else os.fspath(self.source)
+        if isinstance(self.source, (str, os.PathLike)):
+            return os.fspath(self.source)
+        return self.id or getattr(self.source, "name", "") or "array"
 
     @property
     def shown(self) -> str:
@@ -94,7 +101,7 @@ class Video:
 
     def key(self) -> tuple[str, float | None, float | None, str | None]:
         """Return (absolute path, start_seconds, end_seconds, id), which is independent of the working directory."""
-        if isinstance(self.source, np.ndarray):
+        if self.is_in_memory:
             return f"array {id(self.source)}", self.start_seconds, self.end_seconds, self.id
         path = self.path
         if not URL_PREFIX.match(path):

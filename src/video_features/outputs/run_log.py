@@ -18,8 +18,6 @@ from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import numpy as np
-
 from ..errors import OutputError, WriteError, format_exception, redact_urls
 from ..media.video_spec import Video
 from ..messages import Message, to_message
@@ -51,7 +49,7 @@ VideoKey = tuple[Any, ...]
 def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str, Any]:
     """Return the line of `outcomes.jsonl` for an outcome."""
     key = dict(zip(KEY_FIELDS, video.recorded_key(), strict=True))
-    if isinstance(video.source, np.ndarray):
+    if video.is_in_memory:
         key["path"] = None  # a later run cannot locate an in-memory array
     host, _, process = outcome.worker.rpartition(":")
     reason = to_message(outcome.reason)
@@ -97,6 +95,7 @@ class RunLog:
         self._buffered: list[dict[str, Any]] = []
         self._written_at = time.monotonic()
         self._read_offset = 0
+        self._run_file = ""
         self._new_run_file: str | None = None  # None if an identical run was already registered
         self._end_file: str | None = None  # of a registered run that streams its list
         self._latest = defaultdict[tuple[str, str], dict[VideoKey, LoggedOutcome]](dict)  # by feature and model
@@ -126,7 +125,8 @@ class RunLog:
         if lines:
             self._storage.append(OUTCOMES_LOG, "".join(f"{json.dumps(line)}\n" for line in lines).encode())
 
-    def register_run(self, run: RunMetadata) -> None:
+    def register_run(self, run: RunMetadata, *, replaces: bool = False) -> None:
+        """Record a run. With `replaces`, it takes the place of the one that this object has registered before."""
         content = run.as_json()
         name = f"{RUNS_FOLDER}/{short_hash(json.dumps(content), 16)}.json"
         if run.videos is None:
@@ -135,6 +135,9 @@ class RunLog:
         self._new_run_file = None if self._exists_locally(name) else name
         content["started_at"] = datetime.now(timezone.utc).isoformat()  # copying a folder changes the files' times
         self._storage.write(name, json.dumps(content).encode())
+        if replaces and self._run_file not in ("", name):
+            self._storage.remove([self._run_file])
+        self._run_file = name
 
     def register_end(self, num_videos: int) -> None:
         """Record that the registered run has processed all videos of its streamed list."""
@@ -234,7 +237,7 @@ class RunLog:
 
     def restrict_to(self, videos: Sequence[Video]) -> None:
         """Let `read` pass over the entries of other videos, so that a small run does not pay for a long log."""
-        if len(videos) <= MAX_WANTED_VIDEOS and not any(isinstance(video.source, np.ndarray) for video in videos):
+        if len(videos) <= MAX_WANTED_VIDEOS and not any(video.is_in_memory for video in videos):
             self._wanted_paths = {json.dumps(video.recorded_key()[0]).encode() for video in videos}
 
     def read(self) -> None:
@@ -343,7 +346,7 @@ class RunMetadata:
     def as_json(self) -> dict[str, Any]:
         videos = None
         if self.videos is not None:
-            videos = [list(video.recorded_key()) for video in self.videos if not isinstance(video.source, np.ndarray)]
+            videos = [list(video.recorded_key()) for video in self.videos if not video.is_in_memory]
         has_model_names = any(
             name != provenance.feature for name, provenance in zip(self.names, self.features, strict=False)
         )

@@ -12,7 +12,7 @@ from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings
-from ..inputs.videos import Task
+from ..inputs.videos import Task, flatten_tasks
 from ..media import MediaSource, ReadOptions, iter_samples
 from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem
@@ -141,7 +141,8 @@ class DryRun:
         return self._folder.has_outputs
 
     def iter_plans(self) -> Iterator[Plan]:
-        for task in iter_named_tasks(self._videos, self._request, self._folders, self._folder.decider.known):
+        groups = iter_named_tasks(self._videos, self._request, self._folders, self._folder.decider.known)
+        for task in flatten_tasks(groups):
             if task.error is not None:
                 reasons = dict.fromkeys(self._names, task.failed_outcome("", task.error).reason)
                 plan = Plan(task.location, reasons=reasons)

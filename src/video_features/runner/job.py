@@ -11,8 +11,6 @@ from dataclasses import replace
 from itertools import takewhile, tee
 from pathlib import Path
 
-import numpy as np
-
 from .._utils.hints import can_follow
 from .._utils.signals import raise_on_interrupt
 from ..errors import (
@@ -25,15 +23,19 @@ from ..errors import (
     pluralize,
 )
 from ..extraction import Extractor
+from ..inputs.archive_scan import expand_archive, expand_listed, is_unlisted, is_whole_archive, sort_by_archive
 from ..inputs.similar_files import FileSuggester
 from ..inputs.videos import (
+    ArchiveTasks,
     Task,
     VideoInputs,
     collect_videos,
-    iter_tasks,
+    flatten_tasks,
+    iter_task_groups,
     iter_videos,
     list_given_folders,
     list_given_paths,
+    select_shard,
 )
 from ..media import identify
 from ..media.image_folders import VIDEO_SUFFIXES
@@ -64,6 +66,7 @@ from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name
 from ..storage.atomic_write import short_hash
 from ..storage.locations import URL_PREFIX, Location, display_location
+from ..storage.member_paths import get_holding_file
 from ..storage.write_guard import warn_if_named_like_a_file
 from ..weights.resolve import find_local_weights
 from .background_conversion import start_conversion
@@ -156,6 +159,7 @@ class Job:
         self._processor = VideoProcessor(self._decider, run)
         self.total: int | None = None
         self._has_outcomes = False
+        self._has_new_members = False  # of archives, which the registered lists lack
         if run.streams_list and not run.retry_failed:
             inputs = self._list_videos() if run.prune else self._request.videos
             self.videos: Iterable[Video] = _reject_arrays(
@@ -166,22 +170,26 @@ class Job:
                 self._match_labels(lookahead)
             return
         self.videos = videos = self._list_videos()
-        shard, num_shards = run.part
-        self.total = len(videos[shard::num_shards])
+        share = expand_listed(select_shard(videos, run), run.pattern)
+        if any(map(is_unlisted, share)):
+            self._has_new_members = True
+        else:
+            self.total = len(share)
         if self._run_log is not None:
-            self._run_log.restrict_to(videos[shard::num_shards])
+            if self.total is not None:
+                self._run_log.restrict_to(share)
             self._run_log.read()  # outcomes that other processes log after this point count as part of this run
-        if not self.total:
+        if not share:
             why_empty = f"shard {run.shard} is empty" if run.shard else "the list is empty"
             log.warning("no videos to extract: %s", "none has failed" if run.retry_failed else why_empty)
         if devices and not run.in_processes and self._starts_with_extraction():
             self._processor.load(devices[0])  # fail early if a checkpoint does not match its model
 
     def _starts_with_extraction(self) -> bool:
-        first = next(self._iter_tasks(warns=False), None)
+        first = next(flatten_tasks(self._iter_tasks(warns=False)), None)
         return first is not None and self._decider.decide(first).has(Verb.EXTRACT)
 
-    def _iter_tasks(self, *, warns: bool = True) -> Iterator[Task]:
+    def _iter_tasks(self, *, warns: bool = True) -> Iterator[Task | ArchiveTasks]:
         return iter_named_tasks(self.videos, self._request, self._folders, self._decider.known, warns=warns)
 
     def outcomes(self, observer: Observer | None = None) -> Iterator[Outcome]:
@@ -190,17 +198,28 @@ class Job:
         An error before the first outcome, such as weights that no worker can load, leaves no new folders behind.
         """
         try:
-            yield from self._run_videos(observer or Observer())
+            yield from self._restore_order(self._run_videos(observer or Observer()))
         except Exception:
             if self._run_log is not None and not self._has_outcomes:
                 self._run_log.unregister_run()
                 self._remove_new_folders()
             raise
 
+    def _restore_order(self, outcomes: Iterator[Outcome]) -> Iterable[Outcome]:
+        """A run without processes promises the order of its inputs, but reads a sequential archive in its own."""
+        videos = self.videos
+        if self._run.in_processes or not isinstance(videos, list):
+            return outcomes
+        if sort_by_archive(videos, lambda video: video.path) is videos:
+            return outcomes
+        finished = list(outcomes)
+        positions = {video.location: index for index, video in enumerate(expand_listed(videos, self._run.pattern))}
+        return sorted(finished, key=lambda outcome: positions.get(outcome.location, len(positions)))
+
     def _run_videos(self, observer: Observer) -> Iterator[Outcome]:
         """Register the run and schedule its videos; then pack, prune and write the files of the recipe."""
         run = self._run
-        write_error = self._register_run()
+        write_error = None if run.retry_failed else self._register_run()
         # A streamed list has a single scheduler, which assigns the videos to its workers, so it needs no claims.
         storage = None if run.streams_list else self._decider.sink.storage
         claims = None if storage is None else storage.open_claims(run.claim_seconds)
@@ -229,6 +248,8 @@ class Job:
                 packer.finish()
         if run.streams_list and not run.shard and self._run_log is not None and write_error is None:
             self._run_log.register_end(scheduler.num_ended)
+        if self._has_new_members:
+            self._register_run(replaces=True)  # now with the videos of its archives
         if self._recipe is None:  # a recipe follows its benchmark
             tails.warn()
         if run.prune:
@@ -245,11 +266,11 @@ class Job:
             except VideoFeaturesError as error:
                 log.debug("Not counting the missing videos: %s", error)
 
-    def _register_run(self) -> WriteError | None:
+    def _register_run(self, *, replaces: bool = False) -> WriteError | None:
         """Add the run to the log. If the folder is read-only, return the error: the run may have nothing to write."""
-        if self._run_log is None or self._run.retry_failed:
+        if self._run_log is None:
             return None
-        videos = None if self._run.streams_list else list(self.videos)
+        videos = expand_listed(self.videos, self._run.pattern) if isinstance(self.videos, list) else None
         provenances = list(self._decider.provenance.values())
         extras = {self._decider.provenance[one.name].model_label: one.extras for one in self._decider.extractors}
         metadata = RunMetadata(provenances, self._run, videos, folders=self._folders, names=self.names, extras=extras)
@@ -257,7 +278,7 @@ class Job:
             list_file = Video(self._request.list_file).recorded_key()[0]
             metadata = replace(metadata, list_digest=short_hash(list_file, 16))
         try:
-            self._run_log.register_run(metadata)
+            self._run_log.register_run(metadata, replaces=replaces)
         except WriteError as error:
             log.debug("The run is not logged: %s", error)
             return error
@@ -335,7 +356,21 @@ class Job:
             return videos
         failed = self._run_log.list_failed_videos(self._decider.provenance.values())
         keys = {video.recorded_key() for video in failed}
-        return [video for video in videos if video.recorded_key() in keys] if videos else failed
+        pattern = self._run.pattern
+        self._has_new_members = any(map(is_whole_archive, failed))
+        if not videos:
+            return collect_videos(failed, pattern)
+        archives = {get_holding_file(path) for path, *_ in keys}
+        given = (video for video in videos if get_holding_file(video.recorded_key()[0]) in archives)
+        retried = []
+        for video in given:
+            path = video.recorded_key()[0]
+            has_failed_archive = (get_holding_file(path), None, None, None) in keys
+            if video.recorded_key() in keys or has_failed_archive:
+                retried.append(video)
+            else:
+                retried += [member for member in expand_archive(video, pattern) if member.recorded_key() in keys]
+        return retried
 
     def _match_labels(self, videos: Iterable[Video]) -> None:
         """With several videos, apply each label file only to the video with its stem, here and in the workers."""
@@ -396,12 +431,12 @@ def iter_named_tasks(
     known: KnownVideos | None,
     *,
     warns: bool = True,
-) -> Iterator[Task]:
+) -> Iterator[Task | ArchiveTasks]:
     """Yield a run's tasks, with names that no other video in the output folder has."""
     if known is None:
-        return iter_tasks(videos, request.run, folders=folders)
+        return iter_task_groups(videos, request.run, folders=folders)
     names = OutputNames(known, request.run, folders, videos, is_list=request.list_file is not None, warns=warns)
-    return iter_tasks(videos, request.run, names.choose_name, folders)
+    return iter_task_groups(videos, request.run, names.choose_name, folders)
 
 
 def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) -> None:
@@ -494,6 +529,6 @@ def _print_features(features: Features) -> None:
 def _reject_arrays(videos: Iterable[Video]) -> Iterator[Video]:
     """Pass the videos through, raising SettingsError for an in-memory array, which other machines cannot read."""
     for video in videos:
-        if isinstance(video.source, np.ndarray):
+        if video.is_in_memory:
             raise SettingsError(Message("{}: {engine} takes paths and URLs, not arrays", video.path, engine="ray"))
         yield video

@@ -5,14 +5,14 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
 
 from ..errors import WriteError
-from ..inputs.videos import Task
+from ..inputs.videos import ArchiveTasks, Task, flatten_tasks
 from ..outputs.file_sink import FileSink
 from ..outputs.run_log import RunLog
 from ..results import NOT_APPLICABLE, Outcome
@@ -88,16 +88,14 @@ class Scheduler:
     def shares_folder(self) -> bool:
         return self._claims.shares_folder
 
-    def outcomes(self, tasks: Iterable[Task]) -> Iterator[Outcome]:
+    def outcomes(self, tasks: Iterable[Task | ArchiveTasks]) -> Iterator[Outcome]:
         """Yield each task's outcomes as it finishes.
 
         Raises:
             WriteError: The output folder has become unwritable.
             VideoFeaturesError: No worker can run a model.
         """
-        storage = self._decider.sink.storage
-        concurrency = 1 if storage is None else storage.concurrency
-        remaining = map_concurrently(self._look_up_first, self._claims.skip_claimed(tasks), concurrency)
+        remaining = self._look_up_all(tasks)
         has_more = True
         try:
             while True:
@@ -118,12 +116,15 @@ class Scheduler:
                     yield from self._start(*self._look_up(task))
                 if (self._released and self._executor.has_room()) or (has_more and self._accepts_more()):
                     continue
-                is_waiting = bool(self._deferred or self._claims.held_elsewhere)
+                is_waiting = bool(self._deferred or self._claims.held_elsewhere or self._claims.busy_archives)
                 if self._executor.is_idle() and can_only_wait:
                     if not is_waiting and not has_more:
                         return
                     self._wait_for_others()
                 yield from self._collect(POLL_SECONDS if is_waiting else None)
+                if not has_more and self._claims.busy_archives:
+                    remaining = self._look_up_all(self._claims.take_busy_archives())
+                    has_more = True
         finally:
             with ExitStack() as stack:  # runs every callback, in reverse order, even if some raise
                 stack.callback(remaining.close)
@@ -132,6 +133,14 @@ class Scheduler:
                 stack.callback(self._updater.close)
                 stack.callback(self._claims.close)
                 stack.callback(self._executor.shutdown)
+
+    def _look_up_all(
+        self, groups: Iterable[Task | ArchiveTasks]
+    ) -> Generator[_Unchanged | tuple[Decision, dict[str, Outcome]], None, None]:
+        storage = self._decider.sink.storage
+        concurrency = 1 if storage is None else storage.concurrency
+        tasks = self._claims.claim_archives(groups) if self._write_error is None else flatten_tasks(groups)
+        return map_concurrently(self._look_up_first, self._claims.skip_claimed(tasks), concurrency)
 
     def _accepts_more(self) -> bool:
         if self._released or self._copies.num_waiting >= MAX_DEFERRED or not self._claims.has_room():
@@ -225,6 +234,8 @@ class Scheduler:
         if self._decider.sink.root is not None and not self._claims.is_enabled:
             self._running_names.add(task.name)
         self._finished_at_start[task.index] = settled
+        if task.packed is not None:
+            task.packed.hand_over()
         self._executor.submit(task)
 
     def _take_deferred(self) -> Iterator[Task]:
@@ -259,6 +270,8 @@ class Scheduler:
         """Log the outcomes, release the task's claim, and yield the outcomes that are next in order."""
         outcomes = [outcome.with_name(task.name) for outcome in outcomes]
         self._running_names.discard(task.name)
+        if task.packed is not None:
+            task.packed.release()
         copy = self._copies.finish(task)
         if copy is not None:
             self._released.append(copy)

@@ -25,6 +25,7 @@ from ..errors import (
     is_access_error,
     pluralize,
 )
+from ..inputs.archive_scan import is_whole_archive
 from ..inputs.videos import Task
 from ..messages import Message
 from ..outputs.base import Sink
@@ -74,8 +75,8 @@ class Status:
         not_applicable: The number of videos without the video or audio track that the feature needs.
         damaged: The location and cause of each damaged output. These videos count as `left`.
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
-        is_total_known: False while a Ray run has not reached the end of its list. `videos` and `left` are then lower
-            bounds.
+        is_total_known: False while a Ray run has not reached the end of its list, or a run that of a compressed
+            archive. `videos` and `left` are then lower bounds.
     """
 
     feature: str
@@ -202,7 +203,7 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
             report.damaged.append(action.damage)
         if action.damage is not None or action.verb in (Verb.SKIP, Verb.UPDATE):  # the rest is of other settings
             _count_video(report, task, action, None, None)
-    report.is_total_known = group.is_total_known(report.videos + num_missing)
+    report.is_total_known &= group.is_total_known(report.videos + num_missing)
     if isinstance(sink, DatasetSink):  # an unreadable shard cannot be attributed to videos
         report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
     report.damaged.sort()
@@ -280,6 +281,8 @@ def _count_video(
         return failure_category(failure_reason(error, task.location), task.location)
 
     report.videos += 1
+    if logged is None and task.error is None and task.packed is None and is_whole_archive(task.video):
+        report.is_total_known = False
     logged_status = None if logged is None else logged.status
     if task.error is not None:
         report.failed[categorize(task.error)] += 1

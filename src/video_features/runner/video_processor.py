@@ -152,6 +152,8 @@ class VideoProcessor:
                 with task.open(self.decider.run.source_fps) as source:
                     self._read(video, source, self._select_readable(video, source, extractors), on_progress)
                 video.confirm_identity()
+                if task.packed is not None and not task.packed.is_frames:  # frames are decoded later
+                    task.packed.release()
         except Exception as error:  # any error fails this video only
             video.cancel()
             video.fail(extractors, error)

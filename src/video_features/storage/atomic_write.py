@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO
+from typing import IO, Literal, Protocol
 
 from ..errors import WriteError
 
@@ -29,7 +29,13 @@ def short_hash(text: str, digits: int = 32) -> str:
     return hashlib.sha256(os.fsencode(text)).hexdigest()[:digits]
 
 
-def hash_files(paths: Iterable[Path], on_block: Callable[[], object] = lambda: None) -> str:
+class Readable(Protocol):
+    """A `Path`, or a member of an archive."""
+
+    def open(self, mode: Literal["rb"], buffering: int = -1) -> IO[bytes]: ...
+
+
+def hash_files(paths: Iterable[Readable], on_block: Callable[[], object] = lambda: None) -> str:
     """Return the SHA-256 of the files' contents, one after another. `on_block` is called regularly while reading."""
     digest = hashlib.sha256()
     for path in paths:

@@ -9,6 +9,8 @@ import os
 import time
 from typing import NamedTuple, Protocol
 
+from .member_paths import split_member_path
+
 NTFS_TICK_NS = 100
 FINE_TICK_NS = 20_000_000  # kernels date files by a clock that ticks every 16 ms at most
 SECOND_NS = 1_000_000_000
@@ -27,7 +29,7 @@ class FileFacts(Protocol):
 
 
 class _Status(NamedTuple):
-    size_bytes: int
+    size_bytes: int | None
     modified_ns: int
 
 
@@ -42,12 +44,17 @@ def is_unchanged(saved: FileFacts, current: FileFacts) -> bool:
 
 
 def is_unchanged_at(path: str, saved: FileFacts) -> bool:
-    """Apply `is_unchanged` to the file at a path. False also if there is none, or if it cannot be looked at."""
+    """Apply `is_unchanged` to the file at a path. False also if there is none, or if it cannot be looked at.
+
+    A member has the time of its archive, which is not opened for its size.
+    """
+    member = split_member_path(path)
     try:
-        status = os.stat(path)  # noqa: PTH116  # a Path takes longer than the system call
+        status = os.stat(path if member is None else member.archive)  # noqa: PTH116  # a Path is slower
     except (OSError, ValueError):
         return False
-    return saved.modified_ns is not None and is_unchanged(saved, _Status(status.st_size, status.st_mtime_ns))
+    size = status.st_size if member is None else None
+    return saved.modified_ns is not None and is_unchanged(saved, _Status(size, status.st_mtime_ns))
 
 
 def may_have_kept_time(saved: FileFacts, current: FileFacts) -> bool:

@@ -36,6 +36,7 @@ from .locations import (
     split_location,
     why_not_a_file,
 )
+from .member_paths import get_holding_file
 from .spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
@@ -82,7 +83,7 @@ class LazyInputs:
     @cached_property
     def _by_name(self) -> dict[str, list[str]]:
         by_name: dict[str, list[str]] = {}
-        for path in {os.fspath(path) for path in self.list_paths()}:
+        for path in {get_holding_file(os.fspath(path)) for path in self.list_paths()}:
             by_name.setdefault(fold_name(os.path.basename(path)), []).append(path)  # noqa: PTH119  # a Path is slower
         return by_name
 

@@ -21,6 +21,7 @@ from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
 from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..media.source import PLAYBACK_READ_OPTIONS
 from ..storage.locations import display_location
+from ..storage.member_paths import split_member_path
 from ..storage.temporary_download import create_temporary_folder
 
 log = logging.getLogger(__name__)
@@ -40,6 +41,8 @@ def get_browser_media_type(path: Path) -> str | None:
 
     The type comes from the content, not the name: serving a video named `a.html` as HTML would run scripts in it.
     """
+    if split_member_path(str(path)) is not None:  # no file to serve, so it gets a preview
+        return None
     try:
         with av.open(f"file:{path}") as container:
             video, audio = container.streams.video, container.streams.audio

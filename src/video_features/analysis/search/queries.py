@@ -251,7 +251,7 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
     """Use the saved embeddings if the video has some of this model, and else run the model on it."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
-    is_array = isinstance(video.source, np.ndarray)
+    is_array = video.is_in_memory
     matches = [] if is_array else index.match_paths([video.path])[video.path]
     label = saved.model
     found = prefer_entire_videos([match for match in matches if label in match.outputs])

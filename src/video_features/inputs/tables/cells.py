@@ -10,7 +10,7 @@ from fractions import Fraction
 from typing import Any, NamedTuple
 
 from ...errors import SettingsError
-from ...media.source_paths import source_exists
+from ...media.source_paths import source_or_member_exists
 from ...media.timeline.frame_ranges import frame_number_to_seconds
 from ...media.timeline.timecodes import Timecode
 from ...messages import Hint, either
@@ -88,7 +88,7 @@ def looks_like_path(text: str) -> bool:
 
 
 def path_exists(path: str) -> bool:
-    return source_exists(path)
+    return source_or_member_exists(path)
 
 
 def parse_cell_seconds(

@@ -8,10 +8,13 @@ from typing import NamedTuple
 from ...errors import MediaError
 from ...media import Identity, MediaSource, identify, open_source
 from ...media.timeline.segments import Segment
+from ...media.video_spec import Video
 from ...storage.atomic_write import short_hash
 from ...storage.disk_cache import cache_folder
 from ...storage.locations import is_remote
+from ...storage.member_paths import get_holding_file
 from ...storage.table_cache import TableCache
+from ..archive_scan import expand_archive, find_sequential_archive
 
 log = logging.getLogger(__name__)
 
@@ -49,6 +52,7 @@ class PrecutDetector:
         self._durations: dict[str, float | None] = {}
         self._has_found_clip = False
         self._num_urls = 0
+        self._measured_archives = set[str]()
 
     def is_clip(self, path: str, segment: Segment | None) -> bool:
         if segment is None or not segment.start or segment.end is None:  # no duration satisfies the rule
@@ -58,6 +62,7 @@ class PrecutDetector:
                 self._num_urls += 1
                 if self._num_urls > MAX_UNCUT_URLS and not self._has_found_clip:
                     return False
+            self._measure_archive(path)
             self._durations[path] = self._look_up(path)
         is_clip = is_precut(segment, self._durations[path])
         self._has_found_clip |= is_clip
@@ -65,6 +70,14 @@ class PrecutDetector:
 
     def save(self) -> None:
         self._cache.save()
+
+    def _measure_archive(self, path: str) -> None:
+        """Measure all videos of a sequential archive in one pass, because the table may list them in any order."""
+        archive = get_holding_file(path)
+        if archive not in self._measured_archives and find_sequential_archive(path) is not None:
+            self._measured_archives.add(archive)
+            for video in expand_archive(Video(archive), warns=False):
+                self._durations[video.path] = self._look_up(video.path)
 
     def _look_up(self, path: str) -> float | None:
         try:

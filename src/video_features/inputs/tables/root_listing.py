@@ -23,6 +23,8 @@ from ...media.image_folders import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXE
 from ...outputs.readers.saved_videos import split_path
 from ...outputs.readers.video_names import VideoNames, describe_file
 from ...storage.locations import absolute_path, is_remote
+from ...storage.member_paths import has_archive_suffix, strip_archive_suffix
+from ..archive_scan import ScannedArchive, expand_archive
 from ..folder_walk import walk_files
 from .cells import has_media_suffix, path_exists
 
@@ -71,11 +73,19 @@ class RootListing:
         root = Path(self._root)
         has_clips = cache(lambda folder: folder != root and (folder / CUT_JOURNAL_NAME).exists())
         found = set()
+        archives = [root] if has_archive_suffix(root.name) and root.is_file() else []
         for file in walk_files(root):
             if _is_media(file.name) and not has_clips(file.parent):
                 found.add(str(file))
             elif file.suffix.lower() in IMAGE_SUFFIXES and file.parent != root:
                 found.add(str(file.parent))
+            elif has_archive_suffix(file.name):
+                archives.append(file)
+        if not any(map(_is_media, found)):  # as in a scan
+            unpacked = set(map(_get_stem, found))
+            for archive in archives:
+                videos = expand_archive(ScannedArchive(archive), warns=False)
+                found.update(video.path for video in videos if _get_stem(video.path) not in unpacked)
         return sorted(found)
 
     @cached_property
@@ -157,6 +167,6 @@ def _split(path: str) -> list[str]:
 
 
 def _get_stem(path: str) -> str:
-    """An ID may contain dots, so only a media suffix is removed."""
+    """An ID may contain dots, so only the suffix of a media file or an archive is removed."""
     name = "".join(_split(path)[-1:])
-    return posixpath.splitext(name)[0] if _is_media(name) else name
+    return posixpath.splitext(name)[0] if _is_media(name) else strip_archive_suffix(name)

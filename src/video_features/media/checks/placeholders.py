@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from ...storage.atomic_write import Readable
 
 # {the start of the file: the cause and the next step}
 POINTERS = {
@@ -16,7 +16,7 @@ def describe_pointer(head: bytes) -> str:
     return next((message for start, message in POINTERS.items() if head.startswith(start)), "")
 
 
-def describe_pointer_file(path: Path) -> str:
+def describe_pointer_file(path: Readable) -> str:
     """Like `describe_pointer`, for a file that could not be decoded."""
     try:
         with path.open("rb") as file:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import re
 import sys
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack
 from fractions import Fraction
 from functools import partial
@@ -19,9 +19,10 @@ from PIL import Image, ImageOps
 
 from ...errors import MediaError, NotApplicableError, missing_extra_message, one_line_message, pluralize
 from ...messages import Hint, Message, either
+from ..archives.packed_video import MemberFile
 from ..checks.placeholders import describe_pointer_file
 from ..identity import Identity
-from ..image_folders import list_images
+from ..image_folders import FolderImages, list_images
 from ..image_series import find_overlapping_series
 from ..parsers.tiff_pages import is_multipage_tiff
 from ..rendering.renderer import ColorTags, Renderer
@@ -158,8 +159,19 @@ class ImageFolder(Stills):
 
     kind = "a folder of images"
 
-    def __init__(self, identity: Identity, *, fps: float | None, segment: Segment | None = None) -> None:
-        self._images, empty, other_media, hint = list_images(Path(identity.location), identity.location)
+    def __init__(
+        self,
+        identity: Identity,
+        *,
+        fps: float | None,
+        segment: Segment | None = None,
+        members: Sequence[MemberFile] = (),
+    ) -> None:
+        listed = (
+            FolderImages([], [], "", Hint("")) if members else list_images(Path(identity.location), identity.location)
+        )
+        paths, empty, other_media, hint = listed
+        self._images: Sequence[Path | MemberFile] = members or paths
         if other_media and fps is None:
             count = len(self._images)
             hints = [hint]
@@ -174,7 +186,7 @@ class ImageFolder(Stills):
             )
         if empty:
             self.warnings.add(f"skipped {pluralize(len(empty), 'empty file')} after the last image: {empty[0].name}")
-        for left, right in pairwise(self._images):
+        for left, right in pairwise(paths or [Path(member.name) for member in members]):
             if left.stem == right.stem:
                 self.warnings.add(f"each file counts as a frame, although {left.name} and {right.name} may be the same")
                 break
@@ -186,7 +198,7 @@ class ImageFolder(Stills):
             if path.suffix.lower() in TAGGED_SUFFIXES:
                 with path.open("rb") as file:
                     tags = read_color_tags(file)
-            open_image = partial(_get_image_opener(path), path)
+            open_image = partial(_open_image, path)
             with open_image() as image, ExitStack() as copies:
                 if _has_multiple_frames(image, path):
                     raise MediaError(
@@ -201,7 +213,7 @@ class ImageFolder(Stills):
 
     def _size(self, k: int) -> tuple[int, int] | None:
         try:
-            with _get_image_opener(self._images[k])(self._images[k]) as image:  # reads only the header
+            with _open_image(self._images[k]) as image:  # reads only the header
                 return image.height, image.width
         except Exception:  # `_picture` reports it
             return None
@@ -288,17 +300,18 @@ def render_image(
     return renderer.render(pixels, tags)
 
 
-def _get_image_opener(path: Path) -> Callable[[Path], Image.Image]:
+def _open_image(path: Path | MemberFile) -> Image.Image:
+    file = path if isinstance(path, Path) else path.open()  # which is closed when the image drops it
     if path.suffix.lower() not in (".heic", ".heif"):
-        return Image.open
+        return Image.open(file)
     try:
         import pillow_heif
     except ImportError:
         raise MediaError(missing_extra_message(f"{path}: a HEIC image", "heif")) from None
-    return cast("Callable[[Path], Image.Image]", pillow_heif.HeifImageFile)
+    return cast(Image.Image, pillow_heif.HeifImageFile(file))
 
 
-def _has_multiple_frames(image: Image.Image, path: Path) -> bool:
+def _has_multiple_frames(image: Image.Image, path: Path | MemberFile) -> bool:
     if image.format == "TIFF":
         with path.open("rb") as file:
             return is_multipage_tiff(file)

@@ -7,6 +7,7 @@ import os
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -15,6 +16,7 @@ from ...media.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
 from ...storage.locations import URL_PREFIX, LocalAddresses, is_remote, local_address, relative_parent, to_local_path
+from ...storage.member_paths import get_holding_file, has_archive_suffix
 from ...storage.spellings import fold_name
 from ..provenance import Provenance, segment_as_json
 from ..run_log import LoggedOutcome, RunLog, RunMetadata
@@ -77,7 +79,7 @@ class RunGroup:
         for run in self.runs:
             videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
             addresses = LocalAddresses(run.folders)
-            for video in videos:
+            for video in self._follow_archives(videos, run):
                 if video in seen:
                     continue
                 seen.add(video)
@@ -93,6 +95,45 @@ class RunGroup:
                 if seen_outputs[video.id].isdisjoint(keys):
                     seen_outputs[video.id].update(keys)
                     yield expected
+
+    def _follow_archives(self, videos: Iterable[Video], run: RunMetadata) -> Iterator[Video]:
+        """A run lists an archive itself if it is damaged, or has not been read yet. Add the members that are logged."""
+        for video in videos:
+            if not has_archive_suffix(video.shown):
+                yield video
+                continue
+            yield from self._logged_members.get(video.path, ())
+            if not self._is_expanded(video, run):
+                yield video
+
+    def _is_expanded(self, archive: Video, run: RunMetadata) -> bool:
+        """Return whether other entries have taken an archive's place. Its failure lasts until a later run."""
+        has_outcome = self.get_latest_outcome(archive) is not None
+        is_later = True
+        for other, (paths, holders) in zip(self.runs, self._listed_paths, strict=True):
+            is_later = is_later and other is not run
+            if archive.path in paths:
+                continue
+            if archive.path in holders and (is_later or not has_outcome):
+                return True
+            if is_later and not has_outcome and _has_scanned(other, archive):  # it has no videos
+                return True
+        return False
+
+    @cached_property
+    def _listed_paths(self) -> list[tuple[set[str], set[str]]]:
+        """For each run, the paths in its list, and the files that hold them."""
+        by_run = [{video.path for video in run.videos or ()} for run in self.runs]
+        return [(paths, set(map(get_holding_file, paths))) for paths in by_run]
+
+    @cached_property
+    def _logged_members(self) -> dict[str, list[Video]]:
+        members = defaultdict[str, list[Video]](list)
+        for video in self.run_log.list_logged_videos(self.provenance):
+            archive = get_holding_file(video.path)
+            if archive != video.path:
+                members[archive].append(video)
+        return members
 
     def _locate(self, video: Video, run: RunMetadata, index: VideoIndex, seen: set[Hashable]) -> ExpectedVideo | None:
         """Return None for a video that no longer counts, or that is among those `seen`, to which it is added."""

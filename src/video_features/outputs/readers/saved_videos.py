@@ -27,6 +27,7 @@ from ...media.source_paths import stat_source
 from ...media.timeline.segments import Segment
 from ...storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
 from ...storage.locations import is_http_url, is_remote
+from ...storage.member_paths import split_member_path
 from ...storage.spellings import StoredSpellings, fold_name
 from ...weights.digests import get_file_digests
 from ..legacy_fingerprints import LegacyFingerprints
@@ -156,7 +157,8 @@ def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False
         stat_source(path)  # unlike `identify`, this distinguishes a missing file from an invalid one
         is_same = _has_content(Fingerprint(identify(path)), metadata, in_full=in_full)
     except (OSError, ValueError, MediaError) as error:
-        if is_access_error(error):
+        may_be_behind_damage = isinstance(error, MediaError) and split_member_path(path) is not None
+        if is_access_error(error) or may_be_behind_damage:
             log.debug("%s cannot be compared with its outputs: %s", path, error)
             return FileState.UNKNOWN
         return FileState.REPLACED if isinstance(error, MediaError) else FileState.MISSING
@@ -174,7 +176,7 @@ def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) 
     is_same = metadata.sample_digest == file.sample_digest
     if is_same and in_full:
         path = Path(file.identity.address)
-        if metadata.sha256 is None or not path.is_file():
+        if metadata.sha256 is None or file.identity.packed is not None or not path.is_file():
             is_same = is_same_content(metadata, file)
         else:
             is_same = metadata.sha256 == get_file_digests(path, with_git_blob=False, reread=False).sha256

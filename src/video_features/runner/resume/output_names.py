@@ -11,7 +11,7 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from ...errors import escape_unprintable
-from ...inputs.videos import Task, get_output_name
+from ...inputs.videos import Task, get_output_name, list_member_names
 from ...media.fingerprint import is_same_content
 from ...media.image_folders import is_series_path
 from ...media.image_series import NUMBER_FIELD
@@ -139,6 +139,8 @@ class OutputNames:
     def _list_candidate_names(self, task: Task) -> list[str]:
         """Return `2024/a`, `2024/a.MOV`, and a name that depends on the entire path, or [] if there is no choice."""
         assert task.identity is not None
+        if task.packed is not None and self._run.input_root is None:
+            return [task.name, *list_member_names(task.video, task.identity)[1:]]
         if is_series_path(task.video.path) and task.identity.is_stills and self._run.input_root is None:
             return self._list_series_names(task, Path(task.identity.address))
         if not self._run.recursive and not self._is_list:

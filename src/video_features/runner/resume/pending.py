@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 from ...errors import strip_location
+from ...inputs.archive_scan import find_sequential_archive, is_whole_archive
 from ...inputs.videos import Task, iter_tasks
+from ...media import Identity
 from ...media.video_spec import Video
 from ...outputs.base import Sink
 from ...outputs.provenance import Provenance
@@ -63,6 +66,11 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
     by_run = defaultdict[int, list[ExpectedVideo]](list)
     for expected in videos:
         saved_video = expected.saved_video
+        video = expected.video
+        if not expected.outputs and is_whole_archive(video) and find_sequential_archive(video.path) is not None:
+            name = Path(video.shown).name  # it stands for the videos that no run has reached, and is not read here
+            yield Task(video, 0, name, Identity(name, video.shown, video.shown))
+            continue
         if saved_video is None or not expected.outputs or not saved_video.sources[0].metadata.is_local:
             by_run[id(expected.run)].append(expected)
             continue

@@ -9,9 +9,10 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache, cached_property
-from pathlib import Path, PurePath
+from pathlib import Path
 
 from ...errors import escape_unprintable, pluralize
+from ...inputs.archive_scan import ScannedArchive, expand_archive
 from ...inputs.folder_walk import FolderWalk, Glob, get_scan_coverage
 from ...media.image_folders import IMAGE_SUFFIXES
 from ...outputs.provenance import SourceMetadata
@@ -26,6 +27,7 @@ from ...outputs.readers.saved_videos import (
 )
 from ...settings import RunSettings
 from ...storage.locations import Location, is_system_file
+from ...storage.member_paths import get_holding_file, has_archive_suffix, split_member_path
 from ...storage.spellings import StoredSpellings
 
 log = logging.getLogger(__name__)
@@ -49,6 +51,9 @@ class PruneScope:
         """Return whether a scan of the folders would find a file, and it is not there. Each call looks again."""
         if not source.metadata.is_local:
             return False
+        member = split_member_path(source.path)
+        if member is not None and os.path.lexists(member.archive):  # whatever it has now: it may be a partial copy
+            return False
         state = get_file_state(source.path, source.metadata)
         # Where letter case is ignored, a former spelling still opens the file.
         is_respelled = source.is_former and StoredSpellings().get(source.path) != source.path
@@ -56,8 +61,13 @@ class PruneScope:
             return False
         for root in self._roots:
             for name in self._list_places(source, root):
-                coverage = get_scan_coverage(root, PurePath(*name), self._run.pattern, recursive=self._run.recursive)
-                if coverage.is_covered and not self._is_unmounted(root, root.joinpath(*name)):
+                path = Path(get_holding_file(str(root.joinpath(*name))))  # a scan finds a member by its archive
+                if member is not None and os.path.lexists(path):
+                    return False
+                coverage = get_scan_coverage(
+                    root, path.relative_to(root), self._run.pattern, recursive=self._run.recursive
+                )
+                if coverage.is_covered and not self._is_unmounted(root, path):
                     return True
         return False
 
@@ -93,12 +103,16 @@ class PruneScope:
     def _files_by_size(self) -> dict[int | None, list[str]] | None:
         """All that is in the folders now, whatever the pattern: a video may have been renamed since the run began."""
         by_size = defaultdict[int | None, list[str]](list)
+        has_members = any(split_member_path(video.path) for video in self._videos)
         try:
             for root in self._roots:
                 # One walk misses a file that moves into a folder that it has passed.
                 first, second = (_measure_files(root, self._run.output_path) for _ in range(2))
                 for path, size in first.items() | second.items():
                     by_size[size].append(str(path))
+                    if has_members and has_archive_suffix(path.name):
+                        for member, member_size in _measure_members(path).items():
+                            by_size[member_size].append(member)
         except OSError as error:
             text = "nothing is pruned, because %s cannot be read (%s); prune again once it can"
             log.warning(text, escape_unprintable(str(error.filename)), error.strerror)
@@ -186,6 +200,18 @@ def _measure_files(root: Path, output_path: Location | None) -> dict[Path, int]:
             sizes[file] = file.stat().st_size
             if file.suffix.lower() in IMAGE_SUFFIXES and not is_system_file(file.name):
                 sizes[file.parent] += sizes[file]
+    return sizes
+
+
+def _measure_members(archive: Path) -> dict[str, int | None]:
+    """Return the size of each video in an archive. Raises OSError if some may be hidden."""
+    sizes = {}
+    for video in expand_archive(ScannedArchive(archive), warns=False):
+        fingerprint = get_fingerprint(video.path)
+        if fingerprint is not None:
+            sizes[video.path] = fingerprint.size_bytes
+        elif video.path == str(archive):
+            raise OSError(errno.EIO, "a damaged or unreadable archive", str(archive))
     return sizes
 
 

@@ -10,10 +10,13 @@ from itertools import product
 from pathlib import Path
 
 from ...errors import pluralize
-from ...inputs.videos import Task
+from ...inputs.videos import ArchiveTasks, Task, flatten_tasks
+from ...media.video_spec import Video
 from ...messages import Hint, Message
+from ...storage.atomic_write import short_hash
 from ...storage.claims import Claim, ClaimManager
 from ...storage.leases import REMINDER_SECONDS
+from ...storage.locations import canonical_location, display_location
 from ...storage.mounts import BUCKET_MOUNTS, get_mount_type
 from ..resume.pending import get_claim_holder
 from ..resume.update_decision import UpdateDecider
@@ -29,16 +32,19 @@ class TaskClaims:
 
     Attributes:
         shares_folder: Whether a claim of another process was met.
+        busy_archives: The sequential archives that other processes were reading.
     """
 
     def __init__(self, manager: ClaimManager | None, decider: UpdateDecider, outcome_log: OutcomeLog) -> None:
         self.shares_folder = False
+        self.busy_archives: list[ArchiveTasks] = []
         self._manager = manager
         self._decider = decider
         self._log = outcome_log
         self._limit: float = MAX_FIRST_CLAIMS * len(decider.run.device_names)
         self._held: dict[str, Claim] = {}  # by task name
         self._held_elsewhere: dict[Task, list[Path]] = {}  # with the claim files
+        self._archive_claim: Claim | None = None
         self._reported_at = -math.inf
         self._has_checked_mount = False
 
@@ -82,6 +88,27 @@ class TaskClaims:
     def is_done_elsewhere(self, task: Task) -> bool:
         return self.is_enabled and self._log.is_newly_done(task)
 
+    def claim_archives(self, groups: Iterable[Task | ArchiveTasks]) -> Iterator[Task]:
+        """Yield the tasks. A sequential archive is claimed or set aside, so that only one job decompresses it."""
+        for group in groups:
+            if self._manager is None or isinstance(group, Task):
+                yield from flatten_tasks([group])
+                continue
+            name = f"archive-{short_hash(display_location(canonical_location(group.location)))}"
+            self._archive_claim = self._manager.claim(self._decider.list_sidecar_paths(Task(Video(name), 0, name)))
+            if self._archive_claim is None:
+                self.shares_folder = True
+                self.busy_archives.append(group)
+                continue
+            if self.shares_folder:
+                self._log.read()
+            yield from group.tasks
+            self._archive_claim.release()
+
+    def take_busy_archives(self) -> list[ArchiveTasks]:
+        archives, self.busy_archives = self.busy_archives, []
+        return archives
+
     def skip_claimed(self, tasks: Iterable[Task]) -> Iterator[Task]:
         """Set aside the tasks that other processes hold. Each job meets every video, so this has to be cheap."""
         for task in tasks:
@@ -109,6 +136,13 @@ class TaskClaims:
         """Log for whom the run is waiting, at most once a minute."""
         if time.monotonic() - self._reported_at < REMINDER_SECONDS:
             return
+        if self.busy_archives:
+            self._reported_at = time.monotonic()
+            text = "Waiting for %s that other processes are reading, such as %s"
+            log.info(
+                text, pluralize(len(self.busy_archives), "archive"), display_location(self.busy_archives[0].location)
+            )
+            return
         for task, provenance in product(self._held_elsewhere, self._decider.provenance.values()):
             holder = get_claim_holder(self._decider.sink, task.name, provenance)
             if holder is not None:  # any other claim has just been released, or is about to be taken over
@@ -118,6 +152,8 @@ class TaskClaims:
                 return
 
     def close(self) -> None:
+        if self._archive_claim is not None:
+            self._archive_claim.release()
         for claim in self._held.values():
             claim.release()
         if self._manager is not None:

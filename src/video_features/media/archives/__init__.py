@@ -1,0 +1,8 @@
+"""Videos inside other files: tar, ZIP and Parquet.
+
+    base.py and a file per format    read the members of an open file
+    archive.py                       lists an archive once, and finds a video by its name
+    packed_video.py                  gives access to a video's bytes, in place or in a temporary copy
+
+`identify` attaches a `PackedVideo` to a member's identity, through which `open_source` and `Fingerprint` read it.
+"""

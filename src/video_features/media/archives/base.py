@@ -1,0 +1,124 @@
+"""`ArchiveReader`, which each format implements, and the limits for all of them."""
+
+from __future__ import annotations
+
+import io
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import IO, Any, NamedTuple
+
+from ...errors import MediaError, VideoFeaturesError, is_access_error, one_line_message
+
+MAX_MEMBER_BYTES = 64 << 30
+MAX_MEMBERS = 10_000_000
+
+
+class DamagedArchiveError(MediaError):
+    """The content of an archive cannot be read beyond this point, however often that is tried."""
+
+
+class Member(NamedTuple):
+    """A regular file in an archive.
+
+    Attributes:
+        position: The offset of its bytes, in the decompressed stream if there is one, or the number of its row.
+        is_in_place: Whether these bytes are in the archive's file as they are.
+        encoding: What else its reader needs to decode them.
+        target: For a row without bytes, the path or URL of its video.
+        sample_digest: Like `sha256`, taken while a sequential archive is listed. See `Fingerprint`.
+    """
+
+    name: str
+    size: int
+    position: int
+    is_in_place: bool = False
+    encoding: Any = None
+    target: str | None = None
+    sample_digest: str | None = None
+    sha256: str | None = None
+
+
+class ArchiveReader(ABC):
+    """Reads a seekable file, which the caller closes. Damage may raise any error: see `translate_damage`.
+
+    Attributes:
+        is_sequential: Whether reaching a member means decompressing those before it.
+        has_only_videos: Whether each member is a video or an audio file, whatever its name.
+    """
+
+    is_sequential = False
+    has_only_videos = False
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+
+    def may_have_videos(self) -> bool:
+        """Return False if a header rules them out."""
+        return True
+
+    @abstractmethod
+    def iter_members(self) -> Iterator[Member]:
+        """Yield the members in their stored order, up to any damage."""
+
+    @abstractmethod
+    def open(self, member: Member) -> IO[bytes]:
+        """Open a member. The one that was just yielded, or a later one, takes no rewinding."""
+
+
+def check_limits(*, count: int = 0, size: int = 0) -> None:
+    if count > MAX_MEMBERS:
+        raise DamagedArchiveError(f"beyond the limit of {MAX_MEMBERS:,} members")
+    if not 0 <= size <= MAX_MEMBER_BYTES:
+        raise DamagedArchiveError(f"beyond the limit of {MAX_MEMBER_BYTES >> 30} GiB per member ({size:,} bytes)")
+
+
+@contextmanager
+def translate_damage() -> Iterator[None]:
+    """Convert the errors of parsers and decompressors. Those of a disk or a network are no damage."""
+    try:
+        yield
+    except (VideoFeaturesError, MemoryError, FileNotFoundError):
+        raise
+    except Exception as error:
+        if is_access_error(error):
+            raise
+        raise DamagedArchiveError(f"truncated or damaged ({one_line_message(error)})") from None
+
+
+class FileSlice(io.RawIOBase):
+    """A range of another file, which is closed with it if `owns_file` is set."""
+
+    def __init__(self, file: Any, start: int, size: int, *, owns_file: bool = False) -> None:
+        self._file = file
+        self._start = start
+        self._size = size
+        self._owns_file = owns_file
+        self._position = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        origins = {io.SEEK_SET: 0, io.SEEK_CUR: self._position, io.SEEK_END: self._size}
+        self._position = max(0, origins[whence] + offset)
+        return self._position
+
+    def readinto(self, buffer: Any) -> int:
+        count = min(len(buffer), self._size - self._position)
+        block = self._read_at(self._start + self._position, count) if count > 0 else b""
+        buffer[: len(block)] = block
+        self._position += len(block)
+        return len(block)
+
+    def _read_at(self, offset: int, count: int) -> bytes:
+        self._file.seek(offset)
+        return self._file.read(count)
+
+    def close(self) -> None:
+        super().close()
+        if self._owns_file:
+            self._file.close()

@@ -1,0 +1,62 @@
+"""tar archives: plain, or compressed with gzip, bzip2 or xz."""
+
+from __future__ import annotations
+
+import importlib
+import io
+import re
+import tarfile
+from collections.abc import Iterator
+from typing import IO, Any
+
+from .base import ArchiveReader, FileSlice, Member, check_limits
+
+COMPRESSION_MODULES = {rb"\x1f\x8b": "gzip", rb"BZh[1-9]1AY": "bz2", rb"\xfd7zXZ\0": "lzma"}
+MAX_HEADER_BYTES = 16 << 20  # of a long name or of attributes, which tarfile reads into memory
+
+
+class TarReader(ArchiveReader):
+    def __init__(self, file: IO[bytes]) -> None:
+        super().__init__(file)
+        self._size = file.seek(0, io.SEEK_END)
+        file.seek(0)
+        head = file.read(8)
+        file.seek(0)
+        for signature, module in COMPRESSION_MODULES.items():
+            if re.match(signature, head):
+                self._file = importlib.import_module(module).open(file)  # Python may be built without one of them
+                self.is_sequential = True
+
+    def iter_members(self) -> Iterator[Member]:
+        archive: Any = tarfile.TarFile(fileobj=self._file, tarinfo=_StrictHeader, encoding="utf-8")
+        for count, header in enumerate(iter(archive.next, None), 1):
+            archive.members.clear()  # tarfile would keep every header
+            check_limits(count=count, size=header.size)
+            if not header.isreg() or header.issparse():
+                continue
+            if not self.is_sequential and header.offset_data + header.size > self._size:
+                raise EOFError(f"it ends within {header.name}")
+            yield Member(header.name, header.size, header.offset_data, is_in_place=not self.is_sequential)
+        if self.is_sequential:
+            self._file.read(MAX_HEADER_BYTES)  # past the padding, to the checksum of the compressed stream
+
+    def open(self, member: Member) -> IO[bytes]:
+        return io.BufferedReader(FileSlice(self._file, member.position, member.size))
+
+
+class _StrictHeader(tarfile.TarInfo):
+    """By itself, tarfile takes a missing or invalid header for the end of the archive."""
+
+    @classmethod
+    def fromtarfile(cls, archive: tarfile.TarFile) -> Any:
+        try:
+            return super().fromtarfile(archive)
+        except tarfile.HeaderError as error:
+            if isinstance(error, tarfile.EOFHeaderError):  # type: ignore[attr-defined]  # the regular end
+                raise
+            raise tarfile.ReadError(f"{error} at byte {archive.offset}") from None
+
+    def _proc_member(self, archive: tarfile.TarFile) -> Any:  # tarfile's hook for subclasses
+        if not self.isreg() and self.size > MAX_HEADER_BYTES:
+            raise tarfile.ReadError(f"a header of {self.size} bytes")
+        return super()._proc_member(archive)  # type: ignore[misc]

@@ -1,0 +1,113 @@
+"""Videos that a Python program holds: the bytes of a file, or a decoder of torchcodec."""
+
+from __future__ import annotations
+
+import hashlib
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from functools import cached_property
+from pathlib import PureWindowsPath
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from ..errors import MediaError, SettingsError
+from ..storage.locations import display_location
+
+
+class MemoryVideo(ABC):
+    """Like an array, it is identified by a digest of its content.
+
+    Attributes:
+        name: The stem of the file that it came from, if that is known.
+    """
+
+    name = ""
+    size_bytes: int | None = None
+
+    @abstractmethod
+    def compute_sha256(self) -> str: ...
+
+
+class EncodedVideo(MemoryVideo):
+    def __init__(self, content: bytes, path: object = None) -> None:
+        self.content = content
+        self.size_bytes = len(content)
+        self.name = PureWindowsPath(display_location(path)).stem if isinstance(path, str) else ""
+
+    def compute_sha256(self) -> str:
+        return hashlib.sha256(self.content).hexdigest()
+
+
+class DecoderVideo(MemoryVideo):
+    """A `VideoDecoder` does not reveal its file, so its frames are the video."""
+
+    def __init__(self, decoder: Any) -> None:
+        self.decoder = decoder
+
+    def __reduce__(self) -> Any:
+        raise SettingsError("a VideoDecoder cannot be sent to another process", hints=["pass its path or its bytes"])
+
+    def read_frame(self, index: int) -> tuple[npt.NDArray[np.uint8], float, float]:
+        """Return a frame (H, W, 3), its presentation time and its duration."""
+        frame = self.decoder.get_frame_at(index)
+        rgb = frame.data.cpu().numpy()
+        if rgb.dtype != np.uint8:
+            raise MediaError(f"expected a VideoDecoder that returns uint8, found {rgb.dtype}")
+        if rgb.shape[-1] != 3:
+            rgb = rgb.transpose(1, 2, 0)
+        return np.ascontiguousarray(rgb), frame.pts_seconds, frame.duration_seconds
+
+    @cached_property
+    def _scan(self) -> tuple[str, list[float]]:
+        digest = hashlib.sha256()
+        times = [0.0]
+        for index in range(len(self.decoder)):
+            rgb, seconds, duration = self.read_frame(index)
+            digest.update(rgb.data)
+            times[-1:] = [seconds, seconds + duration]
+        digest.update(repr(times).encode())
+        return digest.hexdigest(), times
+
+    @property
+    def frame_boundaries(self) -> list[float]:
+        """The start of each frame, and the end of the last, in seconds."""
+        return self._scan[1]
+
+    def compute_sha256(self) -> str:
+        return self._scan[0]
+
+
+def convert_memory_video(value: Any) -> Any:
+    """Convert bytes, a binary file, `{"bytes", "path"}` or a decoder to a source. Other values pass through."""
+    value = getattr(value, "_hf_encoded", value)  # `datasets` attaches the cell to the decoder that it returns
+    if isinstance(value, Mapping) and "bytes" in value and value.keys() <= {"bytes", "path"}:
+        if isinstance(value["bytes"], bytes | bytearray | memoryview):
+            return EncodedVideo(bytes(value["bytes"]), value.get("path"))
+        if value["bytes"] is None:
+            return value.get("path")
+    if isinstance(value, bytes | bytearray | memoryview):
+        return EncodedVideo(bytes(value))
+    if hasattr(value, "get_frame_at") and hasattr(value, "metadata"):
+        return DecoderVideo(value)
+    if _is_binary_file(value):
+        return EncodedVideo(_read_whole(value), getattr(value, "name", None))
+    return value
+
+
+def _is_binary_file(value: Any) -> bool:
+    """A text file is an iterable of paths."""
+    return callable(getattr(value, "read", None)) and not hasattr(value, "__fspath__") and value.read(0) == b""
+
+
+def _read_whole(file: Any) -> bytes:
+    """Read from the start if the file can seek, and leave its position as it was."""
+    try:
+        position = file.tell()
+        file.seek(0)
+    except (AttributeError, OSError):  # a pipe, or a response
+        return file.read()
+    content = file.read()
+    file.seek(position)
+    return content
