@@ -26,7 +26,7 @@ def write_datasets(root: Path, count: int) -> None:
 
     folder = root / "clips.folder"
     folder.mkdir(parents=True)
-    ffmpeg("-f", "lavfi", "-i", "testsrc2=s=160x120:r=10", "-t", 1, "-pix_fmt", "yuv420p", root / "clip.mp4")
+    ffmpeg("-f", "lavfi", "-i", "testsrc2=s=160x120:r=10", "-t", 0.2, "-pix_fmt", "yuv420p", root / "clip.mp4")
     clip = (root / "clip.mp4").read_bytes()
     cells = [{"bytes": clip + b"\0\0\0\x10free%08d" % k, "path": f"{k:06d}.mp4"} for k in range(count)]
     for cell in cells:

@@ -24,8 +24,8 @@ def test_frame_folders_beside_a_file_are_not_lost_silently(tmp_path, caplog, str
     assert len(list(plan(tmp_path, "colour", source_fps=8, pattern="*/"))) == 2
 
 
-def test_no_pattern_for_archives_is_suggested(tmp_path, caplog):
+def test_no_pattern_for_unsupported_archives_is_suggested(tmp_path, caplog):
     write_video(tmp_path / "a.mp4", gray_frames(2))
-    (tmp_path / "clips.zip").touch()
+    (tmp_path / "clips.rar").touch()
     list(plan(tmp_path, "colour"))
-    assert "clips.zip" in caplog.text and "*.zip" not in caplog.text
+    assert "clips.rar" in caplog.text and "*.rar" not in caplog.text

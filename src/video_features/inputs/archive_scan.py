@@ -173,6 +173,8 @@ def _select_names(archive: Archive, selector: Glob | None, skipped: SkippedEntri
         yield from (str(path) for path in skipped.select_footage(videos) if path in undecided)
     animations = _select_animations(archive, gifs, videos) if gifs and (videos or not audio) else []
     yield from animations
+    if videos:
+        skipped.add_audio(map(PurePosixPath, audio))
     if not videos and not animations:
         folders = [folder for folder in archive.frame_folders if PurePosixPath(folder) in names_by_folder]
         yield from audio or _select_frame_folders(archive, folders, selector)

@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase, translate
 from functools import cached_property
@@ -96,6 +96,7 @@ INTERMEDIATES = SkipRule(
 HIDDEN = SkipRule("hidden files and folders", folders=(".*",), files=(".*",), is_routine=True)
 PROXIES = SkipRule("proxies")  # see PROXY_NAMES
 TEXT_FILES = SkipRule("text files")  # see SHARED_SUFFIXES
+AUDIO_FILES = SkipRule("audio files next to videos")
 NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS, INTERMEDIATES)
 
 # `Talk.f137.mp4.part`, in lowercase. The stage is `temp` or the ID of a format that has not been merged yet.
@@ -239,6 +240,9 @@ class SkippedEntries:
         """Return whether a file is skipped by its name, or by that of a folder in its relative path."""
         is_in_skipped_folder = any(self.add_if_skipped(parent, is_folder=True) for parent in reversed(path.parents))
         return is_in_skipped_folder or self.add_if_skipped(path, is_folder=False)
+
+    def add_audio(self, paths: Iterable[PurePath]) -> None:
+        self._paths[AUDIO_FILES].update(paths)
 
     def note_names(self, folder: PurePath, names: Sequence[str]) -> None:
         """Note the files of a folder that mark another one as unfinished."""
