@@ -42,7 +42,7 @@ from video_features.cli.main import cli
 from video_features.errors import WriteError
 from video_features.extraction import WithHead
 from video_features.inputs.videos import Task
-from video_features.media import fingerprint
+from video_features.media import fingerprint, sample_digest
 from video_features.outputs.datasets import dataset
 from video_features.viewer.folder_contents import FolderContents
 
@@ -83,7 +83,7 @@ def bytes_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
     hash_whole_files = fingerprint.hash_files
     monkeypatch.setattr(fingerprint, "hash_files", hash_files)
-    monkeypatch.setattr(fingerprint, "hashlib", type("hashlib", (), {"sha256": Counting}))
+    monkeypatch.setattr(sample_digest, "hashlib", type("hashlib", (), {"sha256": Counting}))
     return sizes
 
 
