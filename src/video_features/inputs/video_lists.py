@@ -206,9 +206,9 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
             Message("{}: not valid text ({})", where, error), hints=["save the list as UTF-8"]
         ) from None
     except FileNotFoundError:
-        raise MissingInputError(f"{where}: no such file") from None
+        raise MissingInputError(Message("{}: no such file", where)) from None
     except OSError as error:
-        raise SettingsError(f"{where}: cannot be read ({error.strerror or error})") from None
+        raise SettingsError(Message("{}: cannot be read ({})", where, error.strerror or error)) from None
 
 
 def _open(name: str) -> contextlib.AbstractContextManager[Any]:

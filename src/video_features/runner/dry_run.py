@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import Any
 
+from .._utils.hints import make_plain
 from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
@@ -150,7 +151,9 @@ class DryRun:
                 plan = self._plan_task(task)
             reasons = {**plan.reasons, **self._weights_errors}
             actions = {**plan.actions, **dict.fromkeys(reasons, Verb.CONFLICT.value)}
-            yield replace(plan, reasons=reasons, actions=actions, explanations={**plan.explanations, **reasons})
+            plan = replace(plan, reasons=reasons, actions=actions, explanations={**plan.explanations, **reasons})
+            make_plain(plan, "reasons", "not_applicable", "explanations")
+            yield plan
 
     def _plan_task(self, task: Task) -> Plan:
         """Combine the update decision with what the video's header says."""
