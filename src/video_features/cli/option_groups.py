@@ -16,7 +16,7 @@ GROUPS = {
     "Sampling and preprocessing": "frame_step extraction_total sampling keyframes min_gap_seconds max_gap_seconds "
     "min_change every steps window anchor stack_size step_size hop_seconds tail first_clip segments per resize "
     "crop_size crops pad_to_square mean std side_size resize_to_smaller_edge preprocessing",
-    "Input": "pattern video_root source_fps config recipe",
+    "Input": "pattern video_root precut source_fps config recipe",
     "Output": "dtype flow_dtype preview layout input_root verify quiet verbose log_json profile",
     "Devices and speed": "devices batch_size precision tf32 runtime decoder batch_across_videos memory_limit",
     "Large runs and clusters": "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds engine "

@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase, translate
 from functools import cached_property
@@ -96,6 +96,7 @@ INTERMEDIATES = SkipRule(
 HIDDEN = SkipRule("hidden files and folders", folders=(".*",), files=(".*",), is_routine=True)
 PROXIES = SkipRule("proxies")  # see PROXY_NAMES
 TEXT_FILES = SkipRule("text files")  # see SHARED_SUFFIXES
+AUDIO_FILES = SkipRule("audio files next to videos")
 NAME_RULES = (RECYCLE_BINS, SNAPSHOTS, SYSTEM_DATA, EDITOR_CACHES, HIDDEN, DOWNLOADS, INTERMEDIATES)
 
 # `Talk.f137.mp4.part`, in lowercase. The stage is `temp` or the ID of a format that has not been merged yet.
@@ -234,6 +235,14 @@ class SkippedEntries:
         if rule is not None and (rule is not HIDDEN or is_folder or path.suffix.lower() in VIDEO_SUFFIXES):
             self._paths[rule].add(path)
         return rule is not None
+
+    def add_path_if_skipped(self, path: PurePath) -> bool:
+        """Return whether a file is skipped by its name, or by that of a folder in its relative path."""
+        is_in_skipped_folder = any(self.add_if_skipped(parent, is_folder=True) for parent in reversed(path.parents))
+        return is_in_skipped_folder or self.add_if_skipped(path, is_folder=False)
+
+    def add_audio(self, paths: Iterable[PurePath]) -> None:
+        self._paths[AUDIO_FILES].update(paths)
 
     def note_names(self, folder: PurePath, names: Sequence[str]) -> None:
         """Note the files of a folder that mark another one as unfinished."""
