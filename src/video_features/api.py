@@ -454,10 +454,32 @@ def plan(
 
 @overload
 def embed_text(
-    feature: str, texts: str | Sequence[str], *, pool: Literal["tokens"], **settings: Any
+    feature: str,
+    texts: str | Sequence[str],
+    *,
+    pool: Literal["tokens"],
+    model: str = ...,
+    weights: Checkpoints | None = ...,
+    recipe: str | PathLike[str] | None = ...,
+    normalize: bool = ...,
+    precision: Literal["fp32", "bf16", "fp16"] = ...,
+    output: str | PathLike[str] | None = ...,
+    **settings: Any,
 ) -> list[npt.NDArray[np.float32]]: ...
 @overload
-def embed_text(feature: str, texts: str | Sequence[str], **settings: Any) -> npt.NDArray[np.float32]: ...
+def embed_text(
+    feature: str,
+    texts: str | Sequence[str],
+    *,
+    pool: Literal["mean", "cls", "embedding", "step"] | None = ...,
+    model: str = ...,
+    weights: Checkpoints | None = ...,
+    recipe: str | PathLike[str] | None = ...,
+    normalize: bool = ...,
+    precision: Literal["fp32", "bf16", "fp16"] = ...,
+    output: str | PathLike[str] | None = ...,
+    **settings: Any,
+) -> npt.NDArray[np.float32]: ...
 def embed_text(
     feature: str,
     texts: str | Sequence[str],
