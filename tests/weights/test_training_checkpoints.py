@@ -90,6 +90,11 @@ def test_several_candidates_need_a_key(check_loads, saved, listed, key):
     check_loads(saved, key=key)
 
 
+def test_incomplete_copy_is_named(check_loads, caplog):
+    check_loads({"net": without("norm.bias", OTHER), "ema": WANTED})
+    assert "using ema, because some tensors of net do not fit" in caplog.text
+
+
 def test_copy_beside_the_main_state_dict_is_named(check_loads, caplog):
     check_loads({"model": OTHER, "model_ema": WANTED}, key="model_ema")
     assert "also has" not in caplog.text

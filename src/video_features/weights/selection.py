@@ -27,6 +27,7 @@ log = logging.getLogger(__name__)
 MAIN_WRAPPERS = ("state_dict", "model", "module", "model_state")  # DeepSpeed uses `module`
 ROOT_KEY = "."  # selects the tensors without a prefix
 MAX_LISTED_CHOICES = 8
+NEAR_MISS = 0.8  # tensors that match this well, relative to the best, may be the ones that the user means
 
 
 @dataclass(frozen=True)
@@ -103,7 +104,9 @@ def select_backbone(
     Raises:
         WeightsError: Several prefixes match equally well.
     """
-    best, *others = _find_best_prefixes(state, shapes) or [""]
+    scores = _score_prefixes(state, shapes) or {"": 0}
+    top_score = max(scores.values())
+    best, *others = sorted(prefix for prefix, score in scores.items() if score == top_score)
     is_chosen = best == "" and _options.get().key is not None
     if others and not is_chosen:
         keys = [_to_key(prefix, [best, *others]) for prefix in (best, *others)]
@@ -111,7 +114,11 @@ def select_backbone(
             f"{path}: has several sets of weights for this model: {_join(keys)}",
             hints=[Hint("choose one, as in {weights_key}", weights_key=keys[-1])],
         )
-    if best:
+    near_misses = [prefix for prefix, score in scores.items() if NEAR_MISS * top_score < score < top_score]
+    if near_misses and not is_chosen:
+        used, *unused = (_to_key(prefix, [best, *near_misses]) for prefix in (best, *near_misses))
+        log.warning("%s: using %s, because some tensors of %s do not fit this model", path, used, _join(unused))
+    elif best:
         log.debug("%s: using the tensors under %s", path, best)
     names = (name for name in state if name.startswith(best) and not name.startswith(tuple(others)))
     return best, {name: state[name] for name in names}
@@ -172,8 +179,8 @@ def _warn_about_copies(path: Path, main_prefix: str, states: Mapping[str, Mappin
         log.warning(Message("{}: using {}, but it also has {}", path, main, _join(copies), hints=[hint]))
 
 
-def _find_best_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[int] | None]) -> list[str]:
-    """Return the prefixes under which the most names and shapes match, sorted."""
+def _score_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[int] | None]) -> dict[str, int]:
+    """Return the number of names and shapes that match under each prefix."""
     sizes: Counter[str] = Counter()
     matches: Counter[str] = Counter()
     for name, tensor in state.items():
@@ -183,9 +190,7 @@ def _find_best_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[
             if rest in shapes:
                 matches[prefix] += 2 if shapes[rest] == tensor.shape else 1
     # A single block may match by chance: ResNet has both `bn1.weight` and `layer1.0.bn1.weight`.
-    candidates = {prefix: count for prefix, count in matches.items() if 2 * sizes[prefix] > len(shapes)}
-    most = max(candidates.values(), default=0)
-    return sorted(prefix for prefix, count in candidates.items() if count == most)
+    return {prefix: count for prefix, count in matches.items() if 2 * sizes[prefix] > len(shapes)}
 
 
 def _list_prefixes(name: str) -> list[str]:
