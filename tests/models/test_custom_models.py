@@ -5,6 +5,7 @@ import json
 import pickle
 import re
 import sys
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -299,3 +300,59 @@ def test_plan_has_the_inferred_shape():
 def test_unusable_module_is_explained(module, settings, message):
     with pytest.raises(SettingsError, match=message):
         embed(module, **settings)
+
+
+class Hooked(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.model, self.outputs = make_module(), {}
+        self.model[3].register_forward_hook(lambda layer, inputs, output: self.outputs.update(pooled=output))
+
+    def forward(self, images):
+        self.model(images)
+        return self.outputs["pooled"].flatten(1)
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "model = Hooked()",
+        "model = Hooked(); model(images[:1])",
+        "model = Hooked().requires_grad_(False); model(images[:1])",
+        "model = make_module(); model.forward = lambda x: model[:3](x).mean((2, 3))",
+        "model = make_module(); old = model.forward; model.forward = torch.no_grad()(lambda x: 2 * old(x))",
+        "model = make_module(); model.forward = partial(lambda k, x, old=model.forward: k * old(x), 2)",
+    ],
+)
+def test_hooks_and_replaced_methods_run_the_copy(cell):
+    namespace = {**globals(), "__name__": "__main__", "partial": partial, "images": PIXELS / 255}
+    exec(cell, namespace)
+    model = namespace["model"]
+    before = copy.deepcopy(model.state_dict())
+    extractor = load(model, **CPU)
+    found = [one.extract(FRAMES, source_fps=4) for one in (extractor, pickle.loads(pickle.dumps(extractor)))]
+    torch.testing.assert_close(model.state_dict(), before)
+    for features in found:
+        assert_close(features.embeddings, model.eval()(PIXELS / 255))
+
+
+def test_torchvision_transform_of_a_class_is_explained():
+    family = run_cell(COLOR)["Color"]
+    steps = [transforms.Resize((16, 16)), transforms.ToTensor()]
+    family.transform = transforms.Compose(steps)
+    with pytest.raises(SettingsError, match="ToPILImage"):
+        embed(family)
+    family.transform = transforms.Compose([transforms.ToPILImage(), *steps])
+    assert_close(embed(family), MEANS)
+
+
+def test_checkpoint_path_may_be_a_string():
+    Path("color.py").write_text(COLOR.replace('Path("color.pth").absolute()', '"color.pth"'))
+    assert_close(save("color.py").features.embeddings, MEANS)
+
+
+def test_method_and_weights_key_are_refused():
+    with pytest.raises(SettingsError, match=r"Sequential\.forward is not a torch\.nn\.Module"):
+        embed(make_module().forward)
+    with pytest.raises(SettingsError, match="load_state_dict"):
+        embed(make_module(), weights_key="teacher")

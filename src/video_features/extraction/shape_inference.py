@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from ..errors import SettingsError, format_exception
+from ..errors import SettingsError, VideoFeaturesError, format_exception
 from ..messages import Hint
 from ..runtimes.base import Array, ModelSpec, building_models, iter_leaves, stack_inputs
 from ..storage.disk_cache import disk_cached
@@ -30,7 +30,17 @@ def _with_shape(extractor: Extractor, stream: Stream) -> Stream:
     if stream.encodes or stream.steps or stream.join or stream.is_autoregressive:
         raise SettingsError(f"{stream.model} lacks `dimension`", hints=["add it as a class attribute"])
     spec = extractor.get_runner(stream).describe_model(model_cache_key(extractor.settings))
-    item = preprocess_test_item(extractor, stream)
+    try:
+        item = preprocess_test_item(extractor, stream)
+    except VideoFeaturesError:
+        raise
+    except Exception as error:  # raised by the user's transform
+        hints = []
+        if extractor.audio is None:
+            hints.append("it gets uint8 arrays (H, W, 3), so start a torchvision transform with ToPILImage()")
+        raise SettingsError(
+            f"the transform of {stream.model} fails ({format_exception(error)})", hints=hints
+        ) from error
 
     @disk_cached("torch")
     def measure_shape(model_key: str, input_shape: list[int]) -> list[int]:

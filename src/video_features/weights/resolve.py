@@ -95,6 +95,10 @@ class Weights:
     is_gated: bool = False
     dependencies: tuple[Weights, ...] = ()
 
+    def __post_init__(self) -> None:
+        if self.path is not None:  # a model file may give a string
+            object.__setattr__(self, "path", Path(self.path))
+
     @property
     def source(self) -> str:
         """The location as text: a path, a URL, `hf-hub:REPOSITORY[@REVISION]` or `none published`."""

@@ -52,6 +52,11 @@ def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[str],
             feature = _open_class(model)
         elif isinstance(model, str | os.PathLike) and is_model_file(os.fspath(model)):
             feature = open_feature(os.fspath(model))
+        elif callable(model):
+            raise SettingsError(
+                f"{getattr(model, '__qualname__', type(model).__name__)} is not a torch.nn.Module",
+                hints=["pass a module that holds the model as an attribute, and calls it in `forward`"],
+            )
         else:
             feature = model
         if isinstance(feature, CustomFeature) and not feature.file and "runtime" not in settings:

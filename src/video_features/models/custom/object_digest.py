@@ -91,7 +91,7 @@ def _list_function_parts(function: FunctionType) -> list[Any]:
     if is_library_path(code.co_filename):
         return [function.__qualname__, captured]
     used = []
-    for instruction in _iter_instructions(code):
+    for instruction in iter_instructions(code):
         if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
             used.append(function.__globals__.get(instruction.argval))
         elif instruction.opname == "IMPORT_NAME":
@@ -99,11 +99,12 @@ def _list_function_parts(function: FunctionType) -> list[Any]:
     return [code, function.__defaults__, function.__kwdefaults__, captured, used]
 
 
-def _iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    """Yield the instructions of a function, and of the functions and comprehensions within it."""
     yield from dis.get_instructions(code)
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _iter_instructions(constant)
+            yield from iter_instructions(constant)
 
 
 def _list_instance_parts(value: Any) -> list[Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -26,6 +25,7 @@ from ...settings import AudioSettings, Bounds, setting
 from ...weights import Weights
 from ..base import AudioModel, ClipModel, FrameModel, ModelFamily
 from .base import CustomFeature
+from .module_copy import copy_module
 from .object_digest import hash_object
 
 log = logging.getLogger(__name__)
@@ -40,13 +40,13 @@ class _ModuleFamily(ModelFamily):
     module: ClassVar[nn.Module]
 
     def select_checkpoint(self) -> Weights:
-        if self.settings.weights is not None:
-            cause = Message("{weights} does not apply to a module")
+        if self.settings.weights is not None or self.settings.weights_key is not None:
+            cause = Message("{weights} and {weights_key} do not apply to a module")
             raise SettingsError(cause, hints=["load the checkpoint into it with load_state_dict"])
         return super().select_checkpoint()
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        return _copy_module(self.module, Tensor.detach)  # runtimes move it and add hooks, but do not write to tensors
+        return copy_module(self.module, Tensor.detach)  # runtimes move it and add hooks, but do not write to tensors
 
 
 class _FrameModule(FrameModel, _ModuleFamily):
@@ -114,7 +114,7 @@ def _take_snapshot(module: nn.Module) -> nn.Module:
     if hasattr(module, "_orig_mod"):  # from torch.compile
         return _take_snapshot(module.get_submodule("_orig_mod"))
     try:
-        snapshot = _copy_module(module, lambda tensor: tensor.detach().to("cpu", copy=True))
+        snapshot = copy_module(module, lambda tensor: tensor.detach().to("cpu", copy=True))
     except Exception as error:  # raised by the user's objects
         raise SettingsError(
             f"{type(module).__name__} cannot be copied ({format_exception(error)})",
@@ -122,18 +122,6 @@ def _take_snapshot(module: nn.Module) -> nn.Module:
         ) from error
     snapshot.cpu().float().eval()
     return snapshot
-
-
-def _copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> nn.Module:
-    """Like `deepcopy`, which would take as much GPU memory again, and rejects the tensors of `weight_norm`."""
-    copies: dict[int, Any] = {}
-    for submodule in module.modules():
-        for value in (*submodule.buffers(recurse=False), *vars(submodule).values()):
-            if isinstance(value, Tensor):
-                copies[id(value)] = copy_tensor(value)
-    for parameter in module.parameters():
-        copies[id(parameter)] = nn.Parameter(copy_tensor(parameter), requires_grad=False)
-    return copy.deepcopy(module, copies)
 
 
 def _adapt_frame_transform(transform: Transform | None) -> Transform:

@@ -1,0 +1,102 @@
+"""Copies a `torch.nn.Module`, so that running the copy neither reads nor changes the original.
+
+`deepcopy` shares functions. After it, this hook would fill the original's dictionary, and the copy would return
+whatever its own held at the time:
+
+    self.layer.register_forward_hook(lambda layer, inputs, output: self.outputs.update(layer=output))
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from types import CellType, FunctionType, MethodType
+from typing import Any
+
+from torch import Tensor, nn
+
+from .base import is_library_path
+from .object_digest import iter_instructions
+
+Copies = dict[int, Any]  # by the id of the original, as in the memo of `deepcopy`
+
+
+def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> nn.Module:
+    """Return a copy whose hooks and replaced methods refer to the copy."""
+    # `deepcopy` would take as much GPU memory again, and rejects computed tensors, such as those of `weight_norm`.
+    copies: Copies = {}
+    for parameter in module.parameters():
+        copies[id(parameter)] = nn.Parameter(copy_tensor(parameter), requires_grad=False)
+    for submodule in module.modules():
+        for tensor in _iter_tensors(vars(submodule).values()):
+            if id(tensor) not in copies:
+                copies[id(tensor)] = copy_tensor(tensor)
+    copied = copy.deepcopy(module, copies)
+    for submodule in copied.modules():
+        attributes = vars(submodule)
+        for table in (attributes, attributes["_forward_hooks"], attributes["_forward_pre_hooks"]):
+            for key, value in table.items():
+                if isinstance(value, FunctionType | MethodType | partial):
+                    table[key] = _rebind(value, copies)
+    return copied
+
+
+def _iter_tensors(values: Iterable[object]) -> Iterator[Tensor]:
+    for value in values:
+        if isinstance(value, Tensor):
+            yield value
+        elif isinstance(value, dict):
+            yield from _iter_tensors(value.values())
+        elif isinstance(value, list | tuple):
+            yield from _iter_tensors(value)
+
+
+def _rebind(value: Any, copies: Copies) -> Any:
+    """Return the counterpart of a value in the copy. That is the value itself if it refers to nothing copied."""
+    if id(value) in copies:
+        return copies[id(value)]
+    if isinstance(value, FunctionType):
+        copies[id(value)] = value  # it may refer to itself
+        copies[id(value)] = _rebind_function(value, copies)
+        return copies[id(value)]
+    if isinstance(value, MethodType):
+        parts = _rebind_all([value.__func__, value.__self__], copies)
+        return MethodType(*parts) if parts else value
+    if isinstance(value, partial):
+        parts = _rebind_all([value.func, *value.args], copies)
+        return partial(parts[0], *parts[1:], **value.keywords) if parts else value
+    if isinstance(value, CellType):
+        try:
+            contents = value.cell_contents
+        except ValueError:  # not assigned yet
+            return value
+        parts = _rebind_all([contents], copies)
+        return CellType(*parts) if parts else value
+    return value
+
+
+def _rebind_all(values: Iterable[Any], copies: Copies) -> tuple[Any, ...]:
+    """Return the counterparts of all values, or an empty tuple if none differs."""
+    pairs = [(value, _rebind(value, copies)) for value in values]
+    if all(old is new for old, new in pairs):
+        return ()
+    return tuple(new for _, new in pairs)
+
+
+def _rebind_function(function: FunctionType, copies: Copies) -> FunctionType:
+    code, namespace = function.__code__, function.__globals__
+    names = []
+    if not is_library_path(code.co_filename):
+        loaded = (item.argval for item in iter_instructions(code) if item.opname == "LOAD_GLOBAL")
+        names = [name for name in loaded if name in namespace]
+    used_globals = _rebind_all([namespace[name] for name in names], copies)
+    defaults = _rebind_all(function.__defaults__ or (), copies)
+    closure = _rebind_all(function.__closure__ or (), copies)
+    if not (used_globals or defaults or closure):
+        return function
+    if used_globals:
+        namespace = namespace | dict(zip(names, used_globals, strict=True))
+    rebound = FunctionType(code, namespace, None, defaults or function.__defaults__, closure or function.__closure__)
+    rebound.__kwdefaults__ = function.__kwdefaults__
+    return rebound
