@@ -356,3 +356,17 @@ def test_method_and_weights_key_are_refused():
         embed(make_module().forward)
     with pytest.raises(SettingsError, match="load_state_dict"):
         embed(make_module(), weights_key="teacher")
+
+
+@pytest.mark.slow
+def test_exported_module_is_tied_to_its_graph():
+    def export(activation):
+        model = make_module().append(activation).eval()
+        return torch.export.export(model, (PIXELS[:1] / 255,)).module()
+
+    resize = transforms.Resize((16, 16))
+    assert_close(
+        save(export(nn.Tanh()), transform=resize).features.embeddings, make_module().eval()(PIXELS / 255).tanh()
+    )
+    assert save(export(nn.Tanh()), transform=resize).status == "skipped"
+    assert "other code" in save(export(nn.ReLU()), transform=resize).reason

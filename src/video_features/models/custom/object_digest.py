@@ -24,6 +24,7 @@ from .model_file import hash_module_files
 log = logging.getLogger(__name__)
 
 PICKLE_PROTOCOL = 4
+MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
 
 
 def hash_object(value: object) -> str:
@@ -115,6 +116,10 @@ def _list_instance_parts(value: Any) -> list[Any]:
         return [str(value.dtype), tuple(value.shape), hashlib.sha256(data).digest()]
     if torch is not None and isinstance(value, torch.jit.ScriptModule):
         return [getattr(value, "code", ""), value.state_dict(), list(value.children())]
+    if torch is not None and isinstance(value, torch.fx.GraphModule):  # its graph may have tensors without data
+        constants = {name: item for name, item in vars(value).items() if isinstance(item, torch.Tensor)}
+        state = _get_module_state(vars(value))
+        return [type(value).forward, constants, [state[name] for name in MODULE_TABLES]]
     if torch is not None and isinstance(value, torch.nn.Module):
         return [type(value), _get_module_state(vars(value))]
     if isinstance(value, np.ndarray) and not value.dtype.hasobject:
