@@ -24,6 +24,7 @@ from .model_file import hash_module_files
 log = logging.getLogger(__name__)
 
 PICKLE_PROTOCOL = 4
+MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
 
 
 def hash_object(value: object) -> str:
@@ -91,7 +92,7 @@ def _list_function_parts(function: FunctionType) -> list[Any]:
     if is_library_path(code.co_filename):
         return [function.__qualname__, captured]
     used = []
-    for instruction in _iter_instructions(code):
+    for instruction in iter_instructions(code):
         if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
             used.append(function.__globals__.get(instruction.argval))
         elif instruction.opname == "IMPORT_NAME":
@@ -99,11 +100,12 @@ def _list_function_parts(function: FunctionType) -> list[Any]:
     return [code, function.__defaults__, function.__kwdefaults__, captured, used]
 
 
-def _iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    """Yield the instructions of a function, and of the functions and comprehensions within it."""
     yield from dis.get_instructions(code)
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _iter_instructions(constant)
+            yield from iter_instructions(constant)
 
 
 def _list_instance_parts(value: Any) -> list[Any]:
@@ -114,6 +116,10 @@ def _list_instance_parts(value: Any) -> list[Any]:
         return [str(value.dtype), tuple(value.shape), hashlib.sha256(data).digest()]
     if torch is not None and isinstance(value, torch.jit.ScriptModule):
         return [getattr(value, "code", ""), value.state_dict(), list(value.children())]
+    if torch is not None and isinstance(value, torch.fx.GraphModule):  # its graph may have tensors without data
+        constants = {name: item for name, item in vars(value).items() if isinstance(item, torch.Tensor)}
+        state = _get_module_state(vars(value))
+        return [type(value).forward, constants, [state[name] for name in MODULE_TABLES]]
     if torch is not None and isinstance(value, torch.nn.Module):
         return [type(value), _get_module_state(vars(value))]
     if isinstance(value, np.ndarray) and not value.dtype.hasobject:
