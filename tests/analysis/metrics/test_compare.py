@@ -84,7 +84,7 @@ def test_uneven_time_steps_get_a_warning() -> None:
 def test_folder_with_several_models_or_settings() -> None:
     write_run(Path("real"), VIDEOS, "speech", sample_rate=16_000)
     assert compare("real", "made").scores["fd"].name == "fd-net", "the one that both have"
-    with pytest.raises(SettingsError, match='real has net and speech: choose one, such as --feature "net"'):
+    with pytest.raises(SettingsError, match='real has net and speech; choose one, such as feature="net"'):
         compare("real", "real")
     assert list(compare("real", "real", feature="speech").scores) == ["fd", "kad"]
     write_run(Path("real"), VIDEOS[:1], settings={"extraction_fps": 1})
