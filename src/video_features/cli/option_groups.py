@@ -26,6 +26,7 @@ GROUPS = {
 }
 POSITIONS = {name: (title, index) for title, names in GROUPS.items() for index, name in enumerate(names.split())}
 SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
+PRECUT_HELP = "The listed files are already cut to their rows: read each whole.  [default: decided by their lengths]"
 
 
 class GroupedCommand(click.Command):
