@@ -224,6 +224,21 @@ def test_archive_by_signed_url(name: str, clips: Clips) -> None:
     assert not any(b"secret" in path.read_bytes() for path in Path("out").rglob("*.json*"))
 
 
+@pytest.mark.parametrize("name", ["s.tar", "s.tar.gz"])
+def test_members_of_joined_archives_are_not_lost_silently(name: str, clips: Clips) -> None:
+    parts = [write_archive(name, {member: clips[member]}).read_bytes() for member in ("a.mp4", "b.mp4")]
+    Path(name).write_bytes(b"".join(parts))
+    outcomes = run(name)
+    assert statuses(outcomes) == ["done", "failed"]
+    assert "joined archives" in outcomes[-1].reason
+
+
+def test_preallocated_download_is_not_complete(clips: Clips) -> None:
+    with write_archive("s.tar", {"a.mp4": clips["a.mp4"]}).open("r+b") as file:
+        file.truncate(20 << 20)
+    assert statuses(run("s.tar")) == ["done", "failed"]
+
+
 def test_videos_in_memory(clips: Clips) -> None:
     content = clips["a.mp4"]
     Path("a.mp4").write_bytes(content)

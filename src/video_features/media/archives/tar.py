@@ -13,6 +13,8 @@ from .base import ArchiveReader, FileSlice, Member, check_limits
 
 COMPRESSION_MODULES = {rb"\x1f\x8b": "gzip", rb"BZh[1-9]1AY": "bz2", rb"\xfd7zXZ\0": "lzma"}
 MAX_HEADER_BYTES = 16 << 20  # of a long name or of attributes, which tarfile reads into memory
+MAX_PADDING_BYTES = 16 << 20  # usually 10 KiB
+HEADER_SIGNATURE = b"ustar"
 
 
 class TarReader(ArchiveReader):
@@ -37,8 +39,9 @@ class TarReader(ArchiveReader):
             if not self.is_sequential and header.offset_data + header.size > self._size:
                 raise EOFError(f"it ends within {header.name}")
             yield Member(header.name, header.size, header.offset_data, is_in_place=not self.is_sequential)
-        if self.is_sequential:
-            self._file.read(MAX_HEADER_BYTES)  # past the padding, to the checksum of the compressed stream
+        padding = self._file.read(MAX_PADDING_BYTES)  # this also verifies the checksum of a compressed stream
+        if HEADER_SIGNATURE in padding or len(padding) == MAX_PADDING_BYTES:
+            raise tarfile.ReadError("it continues after its end marker, like an unfinished download or joined archives")
 
     def open(self, member: Member) -> IO[bytes]:
         return io.BufferedReader(FileSlice(self._file, member.position, member.size))
