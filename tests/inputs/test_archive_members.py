@@ -239,6 +239,12 @@ def test_preallocated_download_is_not_complete(clips: Clips) -> None:
     assert statuses(run("s.tar")) == ["done", "failed"]
 
 
+def test_remote_folder_may_be_named_like_an_archive(clips: Clips) -> None:
+    pages = {"/v.zip": b'[{"name": "a.mp4"}]', "/v.zip/a.mp4": clips["a.mp4"]}
+    with serving(lambda request: request.send_part(pages[request.path])) as (address, _):
+        assert statuses(run(f"{address}/v.zip/a.mp4")) == ["done"]
+
+
 def test_videos_in_memory(clips: Clips) -> None:
     content = clips["a.mp4"]
     Path("a.mp4").write_bytes(content)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import os
 import stat
 import sys
@@ -18,6 +19,7 @@ from typing import IO, Any, NamedTuple, Protocol, TypedDict
 import numpy as np
 import numpy.typing as npt
 
+from .._utils.logs import log_and_ignore
 from ..errors import MediaError
 from ..storage.locations import (
     EMPTY_PATH_MESSAGE,
@@ -43,6 +45,8 @@ from .memory_sources import MemoryVideo, convert_memory_video
 from .parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from .remote_files import get_remote_size, open_remote
 from .source_paths import stat_source
+
+log = logging.getLogger(__name__)
 
 
 class PilImage(Protocol):
@@ -260,6 +264,9 @@ def _identify_member(location: str, member: MemberPath, get_address: Callable[[s
             if not is_remote(location):
                 raise
             return _identify_remote(location)  # a remote folder may be named `a.zip`
+        if is_remote(location) and member.name and not archive.has(member.name) and not archive.num_listed:
+            with log_and_ignore(MediaError, log, "%s is not a file of its own", displayed):
+                return _identify_remote(location)  # the server has sent the index page of such a folder
         packed = archive.find_video(member.name, displayed)
         inode = None if is_remote(location) else stat_source(location).st_ino
     except (OSError, ValueError) as error:
