@@ -245,6 +245,28 @@ def test_remote_folder_may_be_named_like_an_archive(clips: Clips) -> None:
         assert statuses(run(f"{address}/v.zip/a.mp4")) == ["done"]
 
 
+def test_remote_members_are_skipped_with_few_requests(clips: Clips) -> None:
+    content = write_archive("s.tar", {f"{number}.mp4": clips["a.mp4"] for number in range(20)}).read_bytes()
+    methods = []
+
+    def respond(request: Any) -> None:
+        methods.append(request.command)
+        request.send_part(content)
+
+    with serving(respond) as (address, _):
+        run(f"{address}/s.tar")
+        methods.clear()
+        assert statuses(run(f"{address}/s.tar")) == ["skipped"] * 20
+    assert len(methods) < 3 * 20  # with those for the archive, and the first ones that are looked up twice
+
+
+def test_member_beside_its_archive_is_extracted_once(clips: Clips) -> None:
+    write_archive("s.tar.gz", {"a.mp4": clips["a.mp4"]})
+    Path("b.mp4").write_bytes(clips["b.mp4"])
+    assert statuses(run(["s.tar.gz/a.mp4", "b.mp4", "s.tar.gz"])) == ["done", "done"]
+    assert len(list(Path("out").rglob("*_quality.npy"))) == 2
+
+
 def test_videos_in_memory(clips: Clips) -> None:
     content = clips["a.mp4"]
     Path("a.mp4").write_bytes(content)

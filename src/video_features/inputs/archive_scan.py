@@ -11,6 +11,7 @@ import os
 import posixpath
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import TypeVar
 
@@ -118,6 +119,17 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
         log.warning("%s: skipped, because the archive has no videos", escape_unprintable(display_location(location)))
 
 
+def expand_without_repeats(videos: Iterable[Video], pattern: str | None) -> Iterator[Video]:
+    """Expand the archives among some videos. A member that is also given by itself is yielded once."""
+    seen = set()
+    for video in videos:
+        for member in expand_archive(video, pattern):
+            key = member.key()
+            if key not in seen:
+                seen.add(key)
+                yield member
+
+
 def get_member_location(archive: str, member: Member) -> str:
     """A row's relative path starts at the folder of its Parquet file, unless only the working directory has it."""
     target = member.target
@@ -206,11 +218,14 @@ def sort_by_archive(items: Sequence[T], get_path: Callable[[T], str]) -> Sequenc
     """
     first_indices: dict[object, int] = {}
     keys: dict[int, tuple[int, int]] = {}
+    find_archive = cache(find_sequential_archive)  # for a URL, each call is a request
     for index, item in enumerate(items):
-        opened = _open(get_path(item))
-        if opened is not None and opened[0].is_sequential and opened[1].name:
-            archive, (_, name) = opened
-            keys[index] = first_indices.setdefault(archive.file, index), _get_position(archive, name)
+        member = split_member_path(get_path(item))
+        if member is None:
+            continue
+        archive = find_archive(member.archive)
+        if archive is not None:
+            keys[index] = first_indices.setdefault(archive.file, index), _get_position(archive, member.name)
     if not keys:
         return items
     order = sorted(range(len(items)), key=lambda index: keys.get(index, (index, 0)))
@@ -218,6 +233,8 @@ def sort_by_archive(items: Sequence[T], get_path: Callable[[T], str]) -> Sequenc
 
 
 def _get_position(archive: Archive, name: str) -> int:
+    if not name:
+        return -1  # the archive itself precedes its members
     try:
         return min(member.position for member in archive.find_video(name, name).members)
     except (OSError, MediaError):  # identifying the video reports it

@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import cache
 from itertools import chain, count, groupby
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
@@ -61,7 +62,13 @@ from ..storage.locations import (
     to_local_path,
 )
 from ..storage.member_paths import has_archive_suffix, split_member_path, strip_archive_suffix
-from .archive_scan import ScannedArchive, expand_archive, expand_seekable, find_sequential_archive, sort_by_archive
+from .archive_scan import (
+    ScannedArchive,
+    expand_seekable,
+    expand_without_repeats,
+    find_sequential_archive,
+    sort_by_archive,
+)
 from .folder_scan import expand_path
 from .skip_rules import SkippedEntries
 
@@ -341,7 +348,7 @@ def iter_task_groups(
             continue
         given = [entry.video for entry in group if entry.shard == shard]
         if given:
-            members = (member for video in given for member in expand_archive(video, run.pattern))
+            members = expand_without_repeats(given, run.pattern)
             tasks = (_create_task(next(member_indices), member, run, folders, addresses) for member in members)
             yield ArchiveTasks(archive, _name_tasks(tasks, choose_name, by_name))
 
@@ -355,10 +362,16 @@ class _Assignment(NamedTuple):
 
 def _assign_shards(videos: Iterable[Video], num_shards: int) -> Iterator[_Assignment]:
     """Deal out the videos in turn, and likewise the sequential archives, each as a whole."""
+
+    @cache  # for a URL, each call is a request
+    def locate_if_sequential(path: str) -> str | None:
+        archive = find_sequential_archive(path)
+        return None if archive is None else archive.file.location
+
     archive_numbers: dict[str, int] = {}
     for position, video in enumerate(videos):
-        archive = find_sequential_archive(video.path)
-        location = None if archive is None else archive.file.location
+        member = split_member_path(video.path)
+        location = None if member is None else locate_if_sequential(member.archive)
         number = position if location is None else archive_numbers.setdefault(location, len(archive_numbers))
         yield _Assignment(position, video, location, number % num_shards)
 
