@@ -251,7 +251,7 @@ def extract(
     )
     job = Job(_create_request(features, settings, paths))
     observer = ProgressObserver(job.total, began, job.suggest_fast) if progress else None
-    return warn_if_unconsumed(job.outcomes(observer), "extract")
+    return warn_if_unconsumed(job.restore_order(job.outcomes(observer)), "extract")
 
 
 def load(

@@ -16,12 +16,14 @@ from typing import Any
 import numpy as np
 import PIL.Image
 import pytest
+from click.testing import CliRunner
 
 import video_features as vf
 from support.archives import write_archive, write_parquet
 from support.media_files import write_video
 from support.servers import serving
 from support.waiting import wait_until
+from video_features.cli.main import cli
 from video_features.media.archives import archive, base
 
 FORMATS = ["s.tar", "s.tar.gz", "s.tar.xz", "s.zip", "stored.zip", "s.parquet"]
@@ -265,6 +267,18 @@ def test_member_beside_its_archive_is_extracted_once(clips: Clips) -> None:
     Path("b.mp4").write_bytes(clips["b.mp4"])
     assert statuses(run(["s.tar.gz/a.mp4", "b.mp4", "s.tar.gz"])) == ["done", "done"]
     assert len(list(Path("out").rglob("*_quality.npy"))) == 2
+
+
+def test_command_reports_members_as_they_finish(clips: Clips) -> None:
+    write_archive("s.tar.gz", clips)
+    result = CliRunner().invoke(cli, ["extract", "quality", "s.tar.gz/b.mp4", "s.tar.gz/a.mp4", "-o", "out"])
+    assert result.output.index("done: s.tar.gz/a.mp4") < result.output.index("done: s.tar.gz/b.mp4")
+
+
+def test_retry_takes_no_other_segment_of_a_plain_file() -> None:
+    Path("a.mp4").write_bytes(b"no video")
+    run("a.mp4")
+    assert run(vf.Video("a.mp4", 0, 1), retry_failed=True) == []
 
 
 def test_videos_in_memory(clips: Clips) -> None:

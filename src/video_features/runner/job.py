@@ -197,23 +197,26 @@ class Job:
         An error before the first outcome, such as weights that no worker can load, leaves no new folders behind.
         """
         try:
-            yield from self._restore_order(self._run_videos(observer or Observer()))
+            yield from self._run_videos(observer or Observer())
         except Exception:
             if self._run_log is not None and not self._has_outcomes:
                 self._run_log.unregister_run()
                 self._remove_new_folders()
             raise
 
-    def _restore_order(self, outcomes: Iterator[Outcome]) -> Iterable[Outcome]:
-        """A run without processes promises the order of its inputs, but reads a sequential archive in its own."""
+    def restore_order(self, outcomes: Iterator[Outcome]) -> Iterator[Outcome]:
+        """Yield the outcomes in input order. If a sequential archive is read in another, they wait for the last one."""
         videos = self.videos
-        if self._run.in_processes or not isinstance(videos, list):
-            return outcomes
-        if sort_by_archive(videos, lambda video: video.path) is videos:
-            return outcomes
+        if (
+            self._run.in_processes
+            or not isinstance(videos, list)
+            or sort_by_archive(videos, lambda video: video.path) is videos
+        ):
+            yield from outcomes
+            return
         finished = list(outcomes)
         positions = {video.location: index for index, video in enumerate(expand_listed(videos, self._run.pattern))}
-        return sorted(finished, key=lambda outcome: positions.get(outcome.location, len(positions)))
+        yield from sorted(finished, key=lambda outcome: positions.get(outcome.location, len(positions)))
 
     def _run_videos(self, observer: Observer) -> Iterator[Outcome]:
         """Register the run and schedule its videos; then pack, prune and write the files of the recipe."""
@@ -356,7 +359,8 @@ class Job:
         failed = self._run_log.list_failed_videos(self._decider.provenance.values())
         keys = {video.recorded_key() for video in failed}
         pattern = self._run.pattern
-        self._has_new_members = any(map(is_whole_archive, failed))
+        failed_archives = {video.recorded_key()[0] for video in failed if is_whole_archive(video)}
+        self._has_new_members = bool(failed_archives)
         if not videos:
             return collect_videos(failed, pattern)
         archives = {get_holding_file(path) for path, *_ in keys}
@@ -364,7 +368,7 @@ class Job:
         retried = []
         for video in given:
             path = video.recorded_key()[0]
-            has_failed_archive = (get_holding_file(path), None, None, None) in keys
+            has_failed_archive = get_holding_file(path) in failed_archives
             if video.recorded_key() in keys or has_failed_archive:
                 retried.append(video)
             else:
