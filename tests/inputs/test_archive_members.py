@@ -281,6 +281,17 @@ def test_retry_takes_no_other_segment_of_a_plain_file() -> None:
     assert run(vf.Video("a.mp4", 0, 1), retry_failed=True) == []
 
 
+def test_pattern_without_a_match_is_named(clips: Clips, caplog: pytest.LogCaptureFixture) -> None:
+    assert statuses(run(write_archive("s.tar", clips), pattern="*.avi")) == ["failed"]
+    assert "s.tar: no member matches" in caplog.text
+
+
+def test_cells_with_one_file_name_need_names(clips: Clips) -> None:
+    cells = {name: {"bytes": clips[f"{name}.mp4"], "path": "video.mp4"} for name in "ab"}
+    assert "dictionary of unique names" in run(list(cells.values()))[1].reason
+    assert statuses(run(cells, output_path="named")) == ["done", "done"]
+
+
 def test_videos_in_memory(clips: Clips) -> None:
     content = clips["a.mp4"]
     Path("a.mp4").write_bytes(content)

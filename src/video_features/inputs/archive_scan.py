@@ -21,6 +21,7 @@ from ..media.archives.base import Member
 from ..media.image_folders import AUDIO_SUFFIXES, PREVIEW_SUFFIXES, VIDEO_SUFFIXES
 from ..media.source_paths import source_exists
 from ..media.video_spec import Video
+from ..messages import Message
 from ..storage.locations import URL_PREFIX, display_location, is_absolute_anywhere
 from ..storage.member_paths import MemberPath, has_archive_suffix, join_member_path, split_member_path
 from .folder_walk import Glob
@@ -102,21 +103,24 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
     selects_archives = pattern is None or Glob(PurePosixPath(pattern).name).matches(PurePosixPath(Path(location).name))
     selector = None if selects_archives or has_archive_suffix(str(pattern)) else Glob(pattern, recursive=True)
     skipped = SkippedEntries(() if selector is None else selector.parts)
+    displayed = escape_unprintable(display_location(location))
     has_videos = False
     try:
         for path in _iter_paths(archive, location, selector, skipped):
             has_videos = True
             yield Video(path)
     except (OSError, MediaError) as error:
-        log.debug("%s cannot be listed: %s", display_location(location), error)
+        log.debug("%s cannot be listed: %s", displayed, error)
         yield Video(location)
         return
     if warns:
         skipped.report(location)
+    if selector is not None and not has_videos and warns:
+        log.warning(Message("{}: no member matches {pattern}", displayed, pattern=pattern))
     if archive.damage or not (has_videos or isinstance(video, ScannedArchive)):
         yield Video(location)
-    elif warns and not has_videos:
-        log.warning("%s: skipped, because the archive has no videos", escape_unprintable(display_location(location)))
+    elif selector is None and not has_videos and warns:
+        log.warning("%s: skipped, because the archive has no videos", displayed)
 
 
 def expand_without_repeats(videos: Iterable[Video], pattern: str | None) -> Iterator[Video]:

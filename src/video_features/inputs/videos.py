@@ -488,6 +488,9 @@ def _is_duplicate(task: Task, other: Video) -> bool:
 
 
 def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
+    if task.video.is_in_memory:
+        error = OutputError(f"{clash} of a previous video", hints=["pass a dictionary of unique names and videos"])
+        return Task(task.video, task.index, "", error=error)
     note = " (the URLs differ in their query or credentials)" if first.location == task.location else ""
     error = OutputError(
         f"{clash} of {first.location}, which comes first{note}",
