@@ -159,7 +159,8 @@ def extract(
             videos or images, or uint8 RGB frames: an array or tensor (T, H, W, 3) or (T, 3, H, W), a list of such
             frames, or PIL images. URLs may be globs, such as `s3://bucket/videos/*.mp4`. The outputs of a single array
             are named `array`, and those of a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
-            choose the names.
+            choose the names. Also tar, ZIP and Parquet files, their members (`shard.tar/a.mp4`), `.npy` files of
+            frames, and videos in memory: bytes, a binary file, a cell of `datasets`, or torchcodec's `VideoDecoder`.
         features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". Each
             video is decoded once for all of them. May be omitted with a `recipe`. For your own model, see `load`.
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.

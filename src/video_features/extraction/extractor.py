@@ -306,7 +306,9 @@ class Extractor:
 
         Args:
             source: A path, a URL, a `Video`, which may have a time range, or uint8 RGB frames: an array or tensor
-                (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images.
+                (T, H, W, 3) or (T, 3, H, W), a list of such frames, or PIL images. Also a member of an archive
+                (`shard.tar/a.mp4`), a `.npy` file of frames, bytes, a binary file, a cell of `datasets`, or
+                torchcodec's `VideoDecoder`.
             source_fps: Frames per second of a folder of images or an array.
             start_seconds: The start of the time range to extract. By default, the start of the source.
             end_seconds: The end of the time range, exclusive. By default, the end of the source.
