@@ -136,3 +136,11 @@ def test_lerobot_episode_has_a_row_per_camera() -> None:
         ("v/videos/top/chunk-000/file-001.mp4", 1, 3),
         ("v/videos/wrist/chunk-000/file-005.mp4", 5, 7),
     ]
+
+
+def test_precut_in_the_syntax_of_the_reference() -> None:
+    write_clips("v/a.mp4")
+    Path("table.csv").write_text("path,start,end\na,1,2\n")
+    arguments = "feature_type=quality file_with_video_paths=table.csv video_root=v precut=true on_extraction=save_numpy"
+    assert CliRunner().invoke(cli, arguments.split()).exit_code == 0
+    assert [path.name for path in Path().rglob("*_quality.npy")] == ["a_quality.npy"]

@@ -171,7 +171,7 @@ def _check_folders(output_path: Any, tmp_path: Any) -> None:
 
 def _check_names(name: str, feature: str, settings: Mapping[str, Any]) -> None:
     feature_settings = get_setting_names(registry.family(feature).Settings)
-    names = {"dry_run", "video_root", *get_setting_names(RunSettings), *feature_settings}
+    names = {"dry_run", "video_root", "precut", *get_setting_names(RunSettings), *feature_settings}
     for key in settings:
         if key.removeprefix(f"{name}.") not in names:
             keys = names | IGNORED_KEYS | {CONFIG_KEY, FEATURE_TYPE_KEY, VIDEO_LIST_KEY, *PATH_KEYS}
