@@ -16,12 +16,14 @@ from typing import Any
 import numpy as np
 import PIL.Image
 import pytest
+from click.testing import CliRunner
 
 import video_features as vf
 from support.archives import write_archive, write_parquet
 from support.media_files import write_video
 from support.servers import serving
 from support.waiting import wait_until
+from video_features.cli.main import cli
 from video_features.media.archives import archive, base
 
 FORMATS = ["s.tar", "s.tar.gz", "s.tar.xz", "s.zip", "stored.zip", "s.parquet"]
@@ -222,6 +224,72 @@ def test_archive_by_signed_url(name: str, clips: Clips) -> None:
         assert progress() == (1, 0, 0)
     check_equal(vf.load_features("out", video="a b"), clips["a.mp4"])
     assert not any(b"secret" in path.read_bytes() for path in Path("out").rglob("*.json*"))
+
+
+@pytest.mark.parametrize("name", ["s.tar", "s.tar.gz"])
+def test_members_of_joined_archives_are_not_lost_silently(name: str, clips: Clips) -> None:
+    parts = [write_archive(name, {member: clips[member]}).read_bytes() for member in ("a.mp4", "b.mp4")]
+    Path(name).write_bytes(b"".join(parts))
+    outcomes = run(name)
+    assert statuses(outcomes) == ["done", "failed"]
+    assert "joined archives" in outcomes[-1].reason
+
+
+def test_preallocated_download_is_not_complete(clips: Clips) -> None:
+    with write_archive("s.tar", {"a.mp4": clips["a.mp4"]}).open("r+b") as file:
+        file.truncate(20 << 20)
+    assert statuses(run("s.tar")) == ["done", "failed"]
+
+
+def test_remote_folder_may_be_named_like_an_archive(clips: Clips) -> None:
+    pages = {"/v.zip": b'[{"name": "a.mp4"}]', "/v.zip/a.mp4": clips["a.mp4"]}
+    with serving(lambda request: request.send_part(pages[request.path])) as (address, _):
+        assert statuses(run(f"{address}/v.zip/a.mp4")) == ["done"]
+
+
+def test_remote_members_are_skipped_with_few_requests(clips: Clips) -> None:
+    content = write_archive("s.tar", {f"{number}.mp4": clips["a.mp4"] for number in range(20)}).read_bytes()
+    methods = []
+
+    def respond(request: Any) -> None:
+        methods.append(request.command)
+        request.send_part(content)
+
+    with serving(respond) as (address, _):
+        run(f"{address}/s.tar")
+        methods.clear()
+        assert statuses(run(f"{address}/s.tar")) == ["skipped"] * 20
+    assert len(methods) < 3 * 20  # with those for the archive, and the first ones that are looked up twice
+
+
+def test_member_beside_its_archive_is_extracted_once(clips: Clips) -> None:
+    write_archive("s.tar.gz", {"a.mp4": clips["a.mp4"]})
+    Path("b.mp4").write_bytes(clips["b.mp4"])
+    assert statuses(run(["s.tar.gz/a.mp4", "b.mp4", "s.tar.gz"])) == ["done", "done"]
+    assert len(list(Path("out").rglob("*_quality.npy"))) == 2
+
+
+def test_command_reports_members_as_they_finish(clips: Clips) -> None:
+    write_archive("s.tar.gz", clips)
+    result = CliRunner().invoke(cli, ["extract", "quality", "s.tar.gz/b.mp4", "s.tar.gz/a.mp4", "-o", "out"])
+    assert result.output.index("done: s.tar.gz/a.mp4") < result.output.index("done: s.tar.gz/b.mp4")
+
+
+def test_retry_takes_no_other_segment_of_a_plain_file() -> None:
+    Path("a.mp4").write_bytes(b"no video")
+    run("a.mp4")
+    assert run(vf.Video("a.mp4", 0, 1), retry_failed=True) == []
+
+
+def test_pattern_without_a_match_is_named(clips: Clips, caplog: pytest.LogCaptureFixture) -> None:
+    assert statuses(run(write_archive("s.tar", clips), pattern="*.avi")) == ["failed"]
+    assert "s.tar: no member matches" in caplog.text
+
+
+def test_cells_with_one_file_name_need_names(clips: Clips) -> None:
+    cells = {name: {"bytes": clips[f"{name}.mp4"], "path": "video.mp4"} for name in "ab"}
+    assert "dictionary of unique names" in run(list(cells.values()))[1].reason
+    assert statuses(run(cells, output_path="named")) == ["done", "done"]
 
 
 def test_videos_in_memory(clips: Clips) -> None:

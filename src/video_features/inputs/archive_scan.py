@@ -11,6 +11,7 @@ import os
 import posixpath
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import TypeVar
 
@@ -20,6 +21,7 @@ from ..media.archives.base import Member
 from ..media.image_folders import AUDIO_SUFFIXES, PREVIEW_SUFFIXES, VIDEO_SUFFIXES
 from ..media.source_paths import source_exists
 from ..media.video_spec import Video
+from ..messages import Message
 from ..storage.locations import URL_PREFIX, display_location, is_absolute_anywhere
 from ..storage.member_paths import MemberPath, has_archive_suffix, join_member_path, split_member_path
 from .folder_walk import Glob
@@ -101,21 +103,35 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
     selects_archives = pattern is None or Glob(PurePosixPath(pattern).name).matches(PurePosixPath(Path(location).name))
     selector = None if selects_archives or has_archive_suffix(str(pattern)) else Glob(pattern, recursive=True)
     skipped = SkippedEntries(() if selector is None else selector.parts)
+    displayed = escape_unprintable(display_location(location))
     has_videos = False
     try:
         for path in _iter_paths(archive, location, selector, skipped):
             has_videos = True
             yield Video(path)
     except (OSError, MediaError) as error:
-        log.debug("%s cannot be listed: %s", display_location(location), error)
+        log.debug("%s cannot be listed: %s", displayed, error)
         yield Video(location)
         return
     if warns:
         skipped.report(location)
+    if selector is not None and not has_videos and warns:
+        log.warning(Message("{}: no member matches {pattern}", displayed, pattern=pattern))
     if archive.damage or not (has_videos or isinstance(video, ScannedArchive)):
         yield Video(location)
-    elif warns and not has_videos:
-        log.warning("%s: skipped, because the archive has no videos", escape_unprintable(display_location(location)))
+    elif selector is None and not has_videos and warns:
+        log.warning("%s: skipped, because the archive has no videos", displayed)
+
+
+def expand_without_repeats(videos: Iterable[Video], pattern: str | None) -> Iterator[Video]:
+    """Expand the archives among some videos. A member that is also given by itself is yielded once."""
+    seen = set()
+    for video in videos:
+        for member in expand_archive(video, pattern):
+            key = member.key()
+            if key not in seen:
+                seen.add(key)
+                yield member
 
 
 def get_member_location(archive: str, member: Member) -> str:
@@ -206,11 +222,14 @@ def sort_by_archive(items: Sequence[T], get_path: Callable[[T], str]) -> Sequenc
     """
     first_indices: dict[object, int] = {}
     keys: dict[int, tuple[int, int]] = {}
+    find_archive = cache(find_sequential_archive)  # for a URL, each call is a request
     for index, item in enumerate(items):
-        opened = _open(get_path(item))
-        if opened is not None and opened[0].is_sequential and opened[1].name:
-            archive, (_, name) = opened
-            keys[index] = first_indices.setdefault(archive.file, index), _get_position(archive, name)
+        member = split_member_path(get_path(item))
+        if member is None:
+            continue
+        archive = find_archive(member.archive)
+        if archive is not None:
+            keys[index] = first_indices.setdefault(archive.file, index), _get_position(archive, member.name)
     if not keys:
         return items
     order = sorted(range(len(items)), key=lambda index: keys.get(index, (index, 0)))
@@ -218,6 +237,8 @@ def sort_by_archive(items: Sequence[T], get_path: Callable[[T], str]) -> Sequenc
 
 
 def _get_position(archive: Archive, name: str) -> int:
+    if not name:
+        return -1  # the archive itself precedes its members
     try:
         return min(member.position for member in archive.find_video(name, name).members)
     except (OSError, MediaError):  # identifying the video reports it
