@@ -41,6 +41,7 @@ video_features.load("timm", **settings).extract(video)
 list(video_features.extract(video, "timm", output=folder, **settings))
 video_features.status(folder)
 video_features.table(folder)
+sys.settrace(None)
 print(json.dumps(list(called)))
 """
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from types import ModuleType
 from typing import Any
 
@@ -20,8 +19,6 @@ class ModuleFamily:
 def add_predict_keyword(family: Any) -> None:
     """Add `predict` to a constructor that lacks it. Released families had `predicts` set after their `__init__`."""
     initialize = family.__init__
-    if "predict" in inspect.signature(initialize).parameters:
-        return
 
     def initialize_and_set(self: Any, *arguments: Any, predict: bool = False, **keywords: Any) -> None:
         initialize(self, *arguments, **keywords)

@@ -173,7 +173,7 @@ class ModelFamily(ABC):
         """Build the extractor for these settings, without loading weights."""
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
-        add_predict_keyword(cls)
+        adapt_legacy_constructor(cls)
         faster = select_replaceable(settings, cls.fast_settings)
         model = cls(replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         if model.tolerates_bf16:  # applied on loading, since it depends on the device
@@ -305,3 +305,8 @@ class AudioModel(ModelFamily):
         samples = round(self.window_seconds * self.sample_rate)
         hop = as_fraction(self.hop_seconds or self.window_seconds)
         return AudioWindow(self.sample_rate, Window(size=1, step=1), samples, hop)
+
+
+def adapt_legacy_constructor(family: type[ModelFamily]) -> None:
+    if "predict" not in inspect.signature(family.__init__).parameters:
+        add_predict_keyword(family)

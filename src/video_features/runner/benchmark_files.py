@@ -205,8 +205,6 @@ class _VideoFile:
         for name, array in self.file.arrays.items():
             if array.full_steps or array.transposed:
                 inputs += f" {name} {array.full_steps} {array.transposed}"
-        if self.file.path.endswith(".pkl"):
-            inputs += " portable"  # replaces legacy pickles, which older versions of NumPy cannot read
         return short_hash(inputs)
 
     def build_arrays(self) -> dict[str, Array]:

@@ -11,7 +11,6 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ..._compat.plugins import add_predict_keyword
 from ..._utils.model_catalog import WELL_KNOWN
 from ...errors import SettingsError, short_repr
 from .. import registry
@@ -86,7 +85,7 @@ def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
 
 
 def _open_class(cls: type) -> str:
-    from ..base import ModelFamily  # keeps --help fast
+    from ..base import ModelFamily, adapt_legacy_constructor  # keeps --help fast
     from .object_digest import hash_object
 
     if not issubclass(cls, ModelFamily):
@@ -98,12 +97,12 @@ def _open_class(cls: type) -> str:
     if name in registry.names() and registry.family(name) is cls:
         return name
     _check_name(name, cls.__name__)
-    add_predict_keyword(cls)  # changes the class, so it comes before the digest
+    adapt_legacy_constructor(cls)  # changes the class, so it comes before the digest
     return CustomFeature(name, lambda: cls, hash_object(cls)[:16])
 
 
 def _check_name(name: object, model: str) -> None:
-    """The name becomes a folder and an array's key, and tells readers which model embeds their queries."""
+    """The name becomes a folder and an array's key, and names the model that embeds search queries."""
     from ...extraction.layers.selected_streams import RESERVED_KEYS  # keeps --help fast
 
     if not isinstance(name, str) or not re.fullmatch(r"\w[\w-]*", name):
