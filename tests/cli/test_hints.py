@@ -119,7 +119,7 @@ def test_templates_are_literals_whose_fields_match_their_arguments() -> None:
         if not any(isinstance(value, ast.Starred) for value in values):
             assert fields.count("") == len(values), place
         assert {keyword.arg for keyword in call.keywords} <= {*fields, "hints"}, place
-        for name in filter(None, fields):
+        for name in set(filter(None, fields)) - {"sample_rate", "transform"}:  # keywords of `load(module)`
             assert options & {preferred_option(name), to_option(f"no_{name}")}, f"{place}: {name}"
 
 

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from ..errors import SettingsError, VideoFeaturesError, format_exception
+from ..messages import Hint
 from ..runtimes.base import Array, ModelSpec, building_models, iter_leaves, stack_inputs
 from ..storage.disk_cache import disk_cached
 from .batching import collate_crop
@@ -68,7 +69,7 @@ def _run_model(spec: ModelSpec, example: Any) -> Array:
     except Exception as error:  # raised by the user's model
         shapes = " and ".join(str(tuple(leaf.shape)) for leaf in iter_leaves(batch))
         cause = f"{spec.model} fails on a batch of shape {shapes} ({format_exception(error)})"
-        other_inputs = "in Python, a module gets clips with `stack_size`, and audio with `sample_rate`"
+        other_inputs = Hint("a module gets clips with {stack_size}, and audio with {sample_rate}")
         raise SettingsError(cause, hints=["check its transform", other_inputs]) from error
     if not isinstance(features, torch.Tensor):
         cause = f"{spec.model} returns {type(features).__name__}, and not a tensor"

@@ -124,8 +124,8 @@ class TransformersModel(ModelFamily):
 
     def warn_untested(self, architecture: str, output: str) -> None:
         """Report which output is saved, because it may not be the one that the model's authors use."""
-        cause = "{}: {} has not been tested with the architecture {}, and returns {}"
-        log_once(Message(cause, self.checkpoint.name, self.name, architecture, output, hints=[OWN_MODEL_HINT]))
+        cause = f"{self.name} has not been tested with the architecture {architecture}, and returns {output}"
+        log_once(Message("{}: {}", self.checkpoint.name, cause, hints=[OWN_MODEL_HINT]))
 
     def _check_classes(self, texts: tuple[str, ...] | None) -> None:
         """Raise SettingsError unless there are classes to predict: either `texts` or the model's own labels."""
