@@ -92,7 +92,7 @@ def test_new_letter_case_is_a_move(disk, recursive, format, root, monkeypatch):
     file_systems.ignore_case(monkeypatch, root / disk)
     write("v/a.avi", "v/b.avi")
     run(recursive=recursive, on_extraction=format)
-    Path("v/a.avi").rename("v/A.avi")
+    Path("v/a.avi").rename("spare").rename("v/A.avi")
     for prune, change in ((False, "moved"), (True, "")):
         assert run(recursive=recursive, on_extraction=format, prune=prune)[0].change == change
         assert list_contents() == [("v/A.avi", 1), ("v/b.avi", 2)]
@@ -105,7 +105,7 @@ def test_features_from_before_and_after_a_new_letter_case_are_of_one_video(root,
     file_systems.ignore_case(monkeypatch, root / "v")
     write("v/trip/a.avi")
     run(recursive=True)
-    Path("v/trip").rename("v/Trip")
+    Path("v/trip").rename("spare").rename("v/Trip")
     run(feature="channel", recursive=True, prune=True)
     (video,) = open_index("out").videos
     assert video.path == str(root / "v/Trip/a.avi") and len(video.outputs) == 2 and not video.is_missing

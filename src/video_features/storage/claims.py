@@ -34,6 +34,7 @@ from .leases import Lease, LeaseHolder, Wait, is_removed, read_lease
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.5
+RELEASE_SECONDS = 10.0
 MAX_TAKEOVERS = 3  # of one claim, which is still there after each
 LEASE_NAME = re.compile(r"[\w-]+\.lease")
 
@@ -293,8 +294,16 @@ def _read_claim(path: Path) -> str | None:
 
 
 def _release_file(path: Path) -> None:
+    """Windows refuses while other processes read the file. They do so briefly and often, so retry at a fixed pace."""
+    deadline = time.monotonic() + RELEASE_SECONDS
     with log_and_ignore(OSError, log, "Leaving %s to expire with this process", path):
-        remove_file(path)
+        while True:
+            try:
+                return path.unlink(missing_ok=True)
+            except PermissionError:
+                if sys.platform != "win32" or time.monotonic() > deadline:
+                    raise
+                time.sleep(0.01)
 
 
 def _link_target(lease: Path) -> Path:

@@ -112,4 +112,5 @@ class EmbeddingGemmaTextTower(TransformersTextTower):
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         ids, mask = tokens
         output = self.model.language_model(input_ids=ids, attention_mask=mask)
-        return _mean_pool(output, mask), output.last_hidden_state
+        # Padding beyond the sliding window attends to nothing, and each runtime gives it other values.
+        return _mean_pool(output, mask), output.last_hidden_state * mask[..., None]
