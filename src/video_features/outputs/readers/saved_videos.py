@@ -290,7 +290,7 @@ class _SourceLocator:
             if len(by_path) > 1:
                 for path in by_path:
                     target = os.path.realpath(path)
-                    if target != path:
+                    if fold_name(target) != fold_name(path):  # on Windows, `realpath` also corrects the case
                         for source in by_path.get(target, ()):
                             source.path = path
 
