@@ -183,7 +183,7 @@ def test_skipped_files_are_reported(
     list(extract(video, recipe=recipe, output_path=tmp_path / "out"))
     assert f"long_a.npy: {reason} is written" in caplog.text
     list(extract(video, recipe=recipe, output_path="memory://recipes/out"))
-    assert "the files of mine are written only to a local folder: download the outputs" in caplog.text
+    assert "the files of mine are written only to a local folder; download the outputs" in caplog.text
 
 
 def test_a_recipe_may_take_some_of_the_crops(recipe: Path, video: Path, tmp_path: Path) -> None:
