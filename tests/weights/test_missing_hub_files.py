@@ -1,4 +1,4 @@
-"""An optional file that a repository lacks is requested only once."""
+"""An optional file that a repository lacks is requested only once. An outage does not count as lacking it."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from pathlib import Path
 from typing import ClassVar
 
 import pytest
+from click.testing import CliRunner
 
 from support.model_hub import Hub, serving_hub
 from support.servers import Request
+from video_features.cli.main import cli
 from video_features.weights.hub_download import download_hub_file, download_if_exists
 
 
@@ -39,3 +41,37 @@ def test_missing_file_is_requested_once(server: type[Hub], tmp_path: Path) -> No
         assert any("merges.txt" in request for request in hub.asked())
         assert download_if_exists(hub.repository, "merges.txt", snapshot) is None
         assert not hub.asked()
+
+
+class FailingHub(Hub):
+    """It sends the weights, and then fails for the paths that contain `failing`."""
+
+    failing = ""
+    has_sent_weights = False
+
+    def answer(self, request: Request) -> None:
+        self.outage = 503 if self.has_sent_weights and self.failing in request.path else None
+        super().answer(request)
+
+    def send_file(self, request: Request) -> None:
+        self.has_sent_weights |= request.command == "GET"
+        super().send_file(request)
+
+
+@pytest.mark.parametrize("failing", ["/", "/config.json"], ids=["all", "one"])
+@pytest.mark.parametrize(("feature", "model"), [("speech", "org/net"), ("timm", "hf-hub:org/net")])
+def test_fetch_succeeds_only_with_all_files(
+    feature: str, model: str, failing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("time.sleep", lambda seconds: None)
+    commits = {"a" * 40: {"model.safetensors": b"weights", "config.json": b"{}"}}
+    command = ["weights", "fetch", feature, "--model", model]
+    hub = FailingHub(commits)
+    hub.failing = failing
+    with serving_hub(hub, tmp_path):
+        result = CliRunner().invoke(cli, command)
+    assert result.exit_code != 0 and "config.json could not be downloaded" in result.output
+    with serving_hub(Hub(commits), tmp_path) as hub:
+        assert CliRunner().invoke(cli, command).exit_code == 0 and list(tmp_path.glob("*/snapshots/*/config.json"))
+        hub.outage = 503
+        assert CliRunner().invoke(cli, command).exit_code == 0

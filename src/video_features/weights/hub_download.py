@@ -35,6 +35,10 @@ UNREACHABLE_SECONDS = 60.0  # how long a failed probe is trusted
 _unreachable_until: dict[tuple[str, bool], float] = {}  # {(endpoint, is_optional): monotonic time}
 
 
+class HubUnavailableError(WeightsError):
+    """A file is not cached, and the Hub is unreachable or busy, so it is unknown whether the repository has it."""
+
+
 def download_first_available(repository: str, filenames: Sequence[str], revision: str = "") -> Path:
     """Download the first of `filenames` that the repository has.
 
@@ -64,6 +68,15 @@ def download_first_available(repository: str, filenames: Sequence[str], revision
 
 
 def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_optional: bool = False) -> Path | None:
+    """Like `fetch_if_exists`, but also return None if the Hub is unavailable, so that cached models work offline."""
+    try:
+        return fetch_if_exists(repository, filename, snapshot, is_optional=is_optional)
+    except HubUnavailableError as error:
+        log.debug("Continuing without a file: %s", error)
+        return None
+
+
+def fetch_if_exists(repository: str, filename: str, snapshot: Path, *, is_optional: bool = False) -> Path | None:
     """Return a small file of a repository, downloading it if needed.
 
     Args:
@@ -71,7 +84,10 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
         is_optional: Whether the caller can do without the file, and so should not wait for a slow connection.
 
     Returns:
-        None if the repository has no such file, or if it is not cached and the Hub is unreachable or busy.
+        None if the repository has no such file.
+
+    Raises:
+        HubUnavailableError: The file is not cached, and the Hub is unreachable or busy.
     """
     if (snapshot / filename).is_file():
         return snapshot / filename
@@ -82,9 +98,9 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
     marker = cache_folder() / "facts" / f"missing_file-{short_hash(key)}.json"
     if read_cache_entry(marker, key) is not None:
         return None
+    failure = f"{repository}: {filename} could not be downloaded"
     if not _is_hub_responding(repository, snapshot, is_optional):
-        log.debug("Continuing without %s of %s: it is not cached, and the Hub is unavailable", filename, repository)
-        return None
+        raise HubUnavailableError(f"{failure} (the Hugging Face Hub is unavailable, or HF_HUB_OFFLINE is set)")
     from huggingface_hub.errors import EntryNotFoundError, LocalEntryNotFoundError
 
     try:
@@ -93,14 +109,15 @@ def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_opt
     except EntryNotFoundError as error:
         # The library reports a mirror's plain 404 with the same class as an unreachable Hub.
         status = getattr(getattr(error.__cause__, "response", None), "status_code", None)
-        if status == 404 or not isinstance(error, LocalEntryNotFoundError):
-            write_cache_entry(marker, key, "")
-        log.debug("Continuing without %s of %s: %s", filename, repository, status or type(error).__name__)
+        if status != 404 and isinstance(error, LocalEntryNotFoundError):
+            raise HubUnavailableError(f"{failure} ({one_line_message(error.__cause__ or error)})") from error
+        write_cache_entry(marker, key, "")
+        log.debug("%s has no %s", repository, filename)
         return None
     except WeightsError:
         raise
     except Exception as error:  # the library raises errors of many types
-        raise WeightsError(f"{repository}: {filename} could not be downloaded ({one_line_message(error)})") from error
+        raise WeightsError(f"{failure} ({one_line_message(error)})") from error
 
 
 def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bool:
