@@ -89,6 +89,11 @@ def test_wrong_values_fall_back_to_the_cpu(mac: Mac, caplog: pytest.LogCaptureFi
     assert mac.loads.count("mps") == 1 and caplog.text.count("colour differs from the CPU") == 2
 
 
+def test_fault_that_spares_the_first_input_is_found(mac: Mac) -> None:
+    mac.fault = lambda features: torch.cat([features[:1], features[1:] * 2])
+    assert extract_colour() == ("cpu", COLOUR)
+
+
 @pytest.mark.parametrize("has_agreed_before", [False, True])
 def test_failed_allocation_falls_back_to_the_cpu_for_one_run(
     mac: Mac, caplog: pytest.LogCaptureFixture, has_agreed_before: bool

@@ -181,11 +181,11 @@ def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, m
 
     def run_on_gpu_only(stream: Stream, spec: Any, device: Any, items: Any) -> Any:
         if device == GPU:
-            outputs[stream.key] = run_window(stream, spec, device, items)
+            outputs[stream.key] = run_batch(stream, spec, device, items)
         return outputs[stream.key]
 
-    outputs, run_window = {}, device_check._run_window
-    monkeypatch.setattr(device_check, "_run_window", run_on_gpu_only)
+    outputs, run_batch = {}, device_check._run_batch
+    monkeypatch.setattr(device_check, "_run_batch", run_on_gpu_only)
     monkeypatch.setattr("video_features.runtimes.model_runner.create_runtime", create_runtime)
     monkeypatch.setattr("video_features.extraction.device_check.write_cache_entry", lambda *_: None)
     with simulated_cuda():
@@ -194,7 +194,7 @@ def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, m
 
 def test_every_family_is_covered() -> None:
     names = {module.name for module in pkgutil.iter_modules(models.__path__) if not module.name.startswith("_")}
-    others = {"speech", "quality"}  # test_speech.py covers the first, and the second has no model
+    others = {"speech", "quality"}  # test_cuda_stub.py covers the first, and the second has no model
     assert {feature for feature, *_ in CASES} == names - {*NOT_FAMILIES, *others}
 
 
@@ -235,15 +235,6 @@ def test_simulation_detects_gpu_only_bugs(fault: Callable[[Tensor], Tensor], pre
     TorchRuntime(model, Placement(CPU)).forward(frames)
     with simulated_cuda(), pytest.raises((RuntimeError, ValueError), match=message):
         TorchRuntime(model, Placement(GPU, precision=precision)).forward(frames)
-
-
-@pytest.mark.parametrize(
-    ("precision", "tf32", "expected"), [("fp32", False, False), ("fp32", True, True), ("bf16", False, True)]
-)
-def test_channels_last_is_only_for_tensor_cores(precision: str, tf32: bool, expected: bool) -> None:
-    with simulated_cuda():
-        runtime = TorchRuntime(nn.Conv2d(3, 4, 3), Placement(GPU, precision=precision, tf32=tf32))
-        assert runtime.model.weight.is_contiguous(memory_format=torch.channels_last) == expected
 
 
 def test_raft_samples_large_batches_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Checks that the models of a feature give the CPU's results on a device, for one generated input.
+"""Checks that the models of a feature give the CPU's results on a device, for one generated batch.
 
 MPS needs this: some of its operations return wrong values without an error, depending on the versions of PyTorch and
 macOS (https://github.com/pytorch/pytorch/issues/197114).
@@ -33,6 +33,7 @@ log = logging.getLogger(__name__)
 TOLERANCE = 1e-3
 # Flow models warp by their own estimate, which amplifies rounding, and I3D quantizes the flow to steps of 0.4 %.
 FLOW_TOLERANCE = 1e-2
+BATCH_SIZE = 2  # some faults spare the first input: https://github.com/pytorch/pytorch/issues/169342
 FRAME_HEIGHT, FRAME_WIDTH = 240, 320
 
 
@@ -53,7 +54,7 @@ def find_device_fault(
         WeightsError: A checkpoint does not match its model.
     """
     models = ", ".join(spec.model for _, spec in specs)
-    key = json.dumps([str(device), platform.platform(), *(spec.key for _, spec in specs)])
+    key = json.dumps([str(device), platform.platform(), BATCH_SIZE, *(spec.key for _, spec in specs)])
     path = cache_folder() / "facts" / f"device_check-{short_hash(key)}.json"
     cached = read_cache_entry(path, key)
     if cached is not None:
@@ -92,20 +93,21 @@ def _compare_with_cpu(
 ) -> str | None:
     embeddings: dict[str, Array] = {}  # from the CPU, by stream key
     for stream, spec in specs:
+        indices = range(stream.window.size + BATCH_SIZE - 1)  # each window starts one item later
         if stream.over is None:
-            inputs = [make_test_item(index, has_frames, num_samples) for index in range(stream.window.size)]
-            items = [np.asarray(stream.preprocess(item)) for item in inputs]
+            inputs = [make_test_item(index, has_frames, num_samples) for index in indices]
         else:
-            items = [np.asarray(stream.preprocess(embeddings[stream.over.key]))] * stream.window.size
-        on_device = _run_window(stream, spec, device, items)
-        on_cpu = _run_window(stream, spec, CPU, items)
+            inputs = [embeddings[stream.over.key][index % BATCH_SIZE] for index in indices]
+        items = [np.asarray(stream.preprocess(item)) for item in inputs]
+        on_device = _run_batch(stream, spec, device, items)
+        on_cpu = _run_batch(stream, spec, CPU, items)
         difference = float(np.max([measure_difference(*pair) for pair in zip(on_device, on_cpu, strict=True)]))
         log.debug("%s on %s differs from the CPU by %.1e of its largest value", spec.model, device, difference)
         tolerance = FLOW_TOLERANCE if stream.is_frame_sized else TOLERANCE
         if math.isnan(difference) or difference > tolerance:
             return f"{spec.model} differs from the CPU by {difference:.1e} of its largest value"
         if not stream.is_autoregressive:
-            embeddings[stream.key] = np.asarray(stream.postprocess(on_cpu[0], items[0].shape))[0]
+            embeddings[stream.key] = np.asarray(stream.postprocess(on_cpu[0], items[0].shape))
     return None
 
 
@@ -117,13 +119,14 @@ def make_test_item(index: int, has_frames: bool, num_samples: int | None) -> Any
     return (make_test_frame(2 * index), samples) if has_frames else samples
 
 
-def _run_window(stream: Stream, spec: ModelSpec, device: Device, items: Sequence[Any]) -> list[Array]:
-    """Load the model in plain PyTorch and fp32, and return its outputs for one window of preprocessed items."""
+def _run_batch(stream: Stream, spec: ModelSpec, device: Device, items: Sequence[Any]) -> list[Array]:
+    """Load the model in plain PyTorch and fp32, and return its outputs for a batch of windows of preprocessed items."""
     model = ModelRunner(spec, Placement(device, "torch"))
     if stream.is_autoregressive:
         with model.runtime.session() as session:
             return stream.compute_test_outputs(session, items[0])
     if stream.encodes:
         items, _ = model.encode(items)
-    features, logits = model([collate_crop(stream, items, crop=0)])
+    windows = [items[start : start + stream.window.size] for start in range(BATCH_SIZE)]
+    features, logits = model([collate_crop(stream, window, crop=0) for window in windows])
     return [features] if logits is None else [features, logits]

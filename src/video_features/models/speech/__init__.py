@@ -115,7 +115,7 @@ class SpeechStream(Stream):
 
     def compute_test_outputs(self, session: Session, item: Array) -> list[Array]:
         vocabulary = self.transcriber.vocabulary
-        decoder = BatchDecoder(session, vocabulary, [item], size=1)
+        decoder = BatchDecoder(session, vocabulary, [item, -item], size=2)
         return decoder.compute_logits([vocabulary.start] * 2)  # the second step reads the cache
 
 
