@@ -1,24 +1,20 @@
-"""When forward passes are replayed as CUDA graphs. The device is simulated, as a real graph needs a GPU."""
+"""When forward passes are replayed as CUDA graphs. test_cuda_stub.py captures real ones, which have no values."""
 
 from __future__ import annotations
 
 import time
 import weakref
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
-from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from support.platforms import is_older
-from video_features.runtimes.base import Placement
 from video_features.runtimes.cuda_graphs import MAX_GRAPHS, CudaGraphRunner, capture_cuda_graph
-from video_features.runtimes.devices import CPU
-from video_features.runtimes.pytorch import TorchRuntime
 
 BATCH = [torch.arange(6.0).reshape(2, 3), torch.ones(2)]
 
@@ -101,17 +97,20 @@ def test_only_graphs_count_against_their_limit() -> None:
     assert len(device.graphs) == graphs.num_replays == MAX_GRAPHS
 
 
-def test_sessions_are_not_captured() -> None:
+def test_idle_graphs_are_replaced_and_those_in_use_are_kept() -> None:
     device = Device(0.0, 0.0)
-    model = torch.nn.Identity()
-    model.step = device.model
-    runtime = TorchRuntime(model, Placement(CPU))
-    runtime.graphs = CudaGraphRunner(device.capture, device.synchronize)
-    runtime.graphs.min_launch_fraction = 0
-    with runtime.session() as session:
-        for _ in range(4):
-            session.call("step", BATCH)
-    assert device.passes == 4 and not device.graphs
+    graphs = CudaGraphRunner(device.capture, device.synchronize)
+    graphs.min_launch_fraction = 0
+
+    def run_in_turns(sizes: list[int]) -> None:
+        for size in sizes * 10:
+            graphs.run("forward", device.model, [torch.ones(size, 3), torch.ones(size)])
+
+    run_in_turns(list(range(1, 2 * MAX_GRAPHS)))
+    assert len(device.graphs) == MAX_GRAPHS
+    run_in_turns([1, 100, 101])
+    assert len(device.graphs) == MAX_GRAPHS + 2
+    assert [index for index, graph in enumerate(device.graphs) if graph() is None] == [1, 2]
 
 
 def test_graphs_are_freed_when_a_pass_needs_their_memory() -> None:
@@ -133,62 +132,6 @@ def test_graphs_are_freed_when_a_pass_needs_their_memory() -> None:
     assert device.replays == 2, "no graph takes the memory again"
 
 
-class Streams:
-    """The part of `torch.cuda` that captures. After an error, `graph` leaves its stream the current one, as PyTorch."""
-
-    def __init__(self) -> None:
-        self.current: Any = SimpleNamespace(name="default")
-
-    def Stream(self) -> Any:
-        return SimpleNamespace(name="side", wait_stream=lambda other: None)
-
-    def current_stream(self) -> Any:
-        return self.current
-
-    @contextmanager
-    def stream(self, stream: Any) -> Iterator[None]:
-        before, self.current = self.current, stream
-        try:
-            yield
-        finally:
-            self.current = before
-
-    @contextmanager
-    def graph(self, graph: Any, memory: Any, stream: Any, capture_error_mode: str) -> Iterator[None]:
-        before, self.current = self.current, stream
-        yield
-        self.current = before
-
-
-@pytest.fixture
-def streams(monkeypatch: pytest.MonkeyPatch) -> Streams:
-    streams = Streams()
-    for name in ("Stream", "current_stream", "stream", "graph"):
-        monkeypatch.setattr(torch.cuda, name, getattr(streams, name))
-    monkeypatch.setattr(torch.cuda, "CUDAGraph", SimpleNamespace)
-    monkeypatch.setattr(torch.cuda, "graph_pool_handle", lambda: (0, 7))
-    return streams
-
-
-@pytest.mark.skipif(is_older("torch", "2.8"), reason="CUDA graphs are used from PyTorch 2.8 on")
-def test_a_failed_capture_leaves_the_stream_and_the_memory_as_they_were(
-    streams: Streams, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    ended = []
-    monkeypatch.setattr(torch.cuda, "current_device", lambda: 1)
-    monkeypatch.setattr(torch._C, "_cuda_endAllocateToPool", lambda *which: ended.append(which))
-    passes = []
-
-    def model(batch: Any) -> Any:
-        passes.append(streams.current.name)
-        if len(passes) == 2:
-            raise RuntimeError("operation not permitted when stream is capturing")
-
-    with pytest.raises(RuntimeError, match="not permitted"):
-        capture_cuda_graph(model, BATCH)
-    assert passes == ["side", "side"] and streams.current.name == "default" and ended == [(1, (0, 7))]
-
-
 class Recording(TorchDispatchMode):
     """A graph on the CPU: it repeats the same operations on the same memory, without the model's Python code."""
 
@@ -207,9 +150,9 @@ class Recording(TorchDispatchMode):
 
 
 @pytest.mark.skipif(is_older("torch", "2.8"), reason="CUDA graphs are used from PyTorch 2.8 on")
-def test_replay_takes_new_inputs_and_preserves_previous_results(
-    streams: Streams, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_replay_takes_new_inputs_and_preserves_previous_results(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("Stream", "current_stream", "stream", "graph_pool_handle"):
+        monkeypatch.setattr(torch.cuda, name, mock.MagicMock())
     monkeypatch.setattr(torch.cuda, "CUDAGraph", Recording)
     monkeypatch.setattr(torch.cuda, "graph", lambda graph, *given, **options: graph)
     device = Device(0.0, 0.0)

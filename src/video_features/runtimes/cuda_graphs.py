@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import logging
 import time
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
+from weakref import WeakValueDictionary
 
 import torch
 
@@ -25,11 +27,24 @@ log = logging.getLogger(__name__)
 ForwardFunction = Callable[[Any], Any]  # a batch of nested tensors → nested tensors
 MIN_LAUNCH_FRACTION = 0.7  # a graph pays off if launching takes more than this fraction of a pass
 MAX_GRAPHS = 8  # per model; each graph holds the memory of its pass
+PASSES_BEFORE_EVICTION = 4  # about the cost of a capture, so that rare shapes do not keep replacing each other
 REPLAY_TOLERANCE = 1e-3  # relative to each value, plus the same fraction of the largest one
+NUM_STREAMS = 32  # PyTorch hands out this many per GPU, round-robin
+
+_graph_by_stream: WeakValueDictionary[torch.cuda.Stream, torch.cuda.CUDAGraph] = WeakValueDictionary()
+
+
+def wait_for_gpu() -> None:
+    """Sleep until the work in the current stream is done. `torch.cuda.synchronize` would spin instead."""
+    done = torch.cuda.Event(blocking=True)  # type: ignore[no-untyped-call]
+    done.record()
+    done.synchronize()
 
 
 class CudaGraphRunner:
     """Per input shape: runs the first pass, times the second, and replays later ones if that is faster and correct.
+
+    Once there are `MAX_GRAPHS`, a shape replaces the least recently used graph if it recurs while that one is idle.
 
     Attributes:
         min_launch_fraction: With 0, passes are captured even if that does not pay off.
@@ -40,47 +55,58 @@ class CudaGraphRunner:
     def __init__(
         self,
         capture: Callable[[ForwardFunction, Any], ForwardFunction] | None = None,
-        synchronize: Callable[[], object] = torch.cuda.synchronize,
+        synchronize: Callable[[], object] = wait_for_gpu,
     ) -> None:
         self.min_launch_fraction = MIN_LAUNCH_FRACTION
         self.num_replays = 0
         self.failure: str | None = None
         self._capture = capture or capture_cuda_graph
         self._synchronize = synchronize
-        self._max_graphs = MAX_GRAPHS
+        self._is_enabled = True
         # These hold keys: a method and its input shapes.
-        self._seen: set[Any] = set()
-        self._timed: set[Any] = set()
-        self._graphs: dict[Any, ForwardFunction] = {}
+        self._eager_passes: Counter[Any] = Counter()
+        self._rejected: set[Any] = set()
+        self._graphs: OrderedDict[Any, ForwardFunction] = OrderedDict()  # the least recently used first
 
     def run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
         """Return `function(batch)`, perhaps from a graph. If memory runs out, give up graphs for good."""
+        if not self._is_enabled:
+            return function(batch)
         try:
             return self._run(method, function, batch)
         except RuntimeError as error:
-            if not self._max_graphs or not is_out_of_memory(error):
+            if not is_out_of_memory(error):
                 raise
-        self._max_graphs = 0
-        self._graphs = {}  # free their memory for this pass
+        self._is_enabled = False
+        self._graphs.clear()  # free their memory for this pass
         log.debug("Running a model without CUDA graphs from now on, because GPU memory ran out")
         return function(batch)
 
     def _run(self, method: str, function: ForwardFunction, batch: Any) -> Any:
         key = method, tuple((tuple(leaf.shape), leaf.dtype) for leaf in iter_leaves(batch))
+        is_full = len(self._graphs) >= MAX_GRAPHS
         if key in self._graphs:
+            if is_full and key == next(iter(self._graphs)):  # all graphs are in use
+                self._eager_passes.clear()
+            self._graphs.move_to_end(key)
             self.num_replays += 1
             return self._graphs[key](batch)
-        if key in self._timed or len(self._graphs) >= self._max_graphs:
+        # The first pass selects algorithms, so its timing is not representative.
+        required_passes = PASSES_BEFORE_EVICTION if is_full else 1
+        if key in self._rejected or self._eager_passes[key] < required_passes:
+            self._eager_passes[key] += 1
             return function(batch)
-        if key not in self._seen:  # the first pass selects algorithms, so its timing is not representative
-            self._seen.add(key)
-            return function(batch)
+        del self._eager_passes[key]
         result, fraction = self._measure_launch(function, batch)
-        self._timed.add(key)
+        replay = None
         if fraction > self.min_launch_fraction:
+            if is_full:
+                self._graphs.popitem(last=False)
             replay = self._try_capture(function, batch, result)
-            if replay is not None:
-                self._graphs[key] = replay
+        if replay is None:
+            self._rejected.add(key)
+        else:
+            self._graphs[key] = replay
         choice = "a CUDA graph" if key in self._graphs else "no CUDA graph"
         log.debug("Using %s for %s: launching kernels takes %.0f%% of a pass", choice, key, 100 * fraction)
         return result
@@ -113,17 +139,30 @@ def _is_close(actual: torch.Tensor, expected: torch.Tensor) -> bool:
     return torch.allclose(actual, expected, rtol=REPLAY_TOLERANCE, atol=REPLAY_TOLERANCE * largest)
 
 
+def _find_unused_stream() -> torch.cuda.Stream:
+    """Return a stream of the current GPU in which no live graph was captured.
+
+    Graphs of one stream share a cuBLAS workspace, which is freed with the first of them:
+    https://github.com/pytorch/pytorch/issues/193402
+    """
+    for _ in range(NUM_STREAMS):
+        stream = torch.cuda.Stream()  # type: ignore[no-untyped-call]
+        if stream not in _graph_by_stream:
+            return stream
+    raise RuntimeError("every CUDA stream already has a graph")
+
+
 def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction:
     """Capture a pass as a CUDA graph. See https://docs.pytorch.org/docs/stable/notes/cuda.html#cuda-graphs."""
     # Before 2.13, PyTorch keeps capturing after an error, and then never frees the memory of frames:
     # https://github.com/pytorch/pytorch/pull/180395. Before 2.8, it cannot be stopped, and this raises AttributeError.
     end_capture = torch._C._cuda_endAllocateToPool
     inputs = map_leaves(batch, torch.zeros_like)  # not the values that the replay is verified with
-    # By default, PyTorch would capture in a stream of the first GPU that it captured on.
-    side = torch.cuda.Stream()  # type: ignore[no-untyped-call]
+    side = _find_unused_stream()
     pool = torch.cuda.graph_pool_handle()
     side.wait_stream(torch.cuda.current_stream())
     graph = torch.cuda.CUDAGraph()
+    _graph_by_stream[side] = graph
     try:
         with torch.cuda.stream(side):  # after an error, `torch.cuda.graph` would stay in its stream
             function(inputs)
