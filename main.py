@@ -5,7 +5,9 @@ import sys
 from video_features._utils.signals import exit_on_interrupt
 
 if __name__ == "__main__":
-    exit_on_interrupt()  # the import below takes a moment
+    exit_on_interrupt()  # the imports below take a moment
+    from video_features._utils.process import mark_as_own_process
     from video_features.cli.reference import main
 
+    mark_as_own_process()
     sys.exit(main())

@@ -14,8 +14,10 @@ def main() -> None:
     if sys.argv[1:] and sys.argv[1] in LISTING_COMMANDS:
         gc.set_threshold(LISTING_GC_THRESHOLD)
     exit_on_interrupt()  # the imports below take a moment
+    from ._utils.process import mark_as_own_process
     from .runner.engines.forkserver import prestart_forkserver
 
+    mark_as_own_process()
     prestart_forkserver(sys.argv[1:])
     from .cli.main import main as run
 

@@ -25,7 +25,6 @@ from support.ffmpeg_cli import ffmpeg
 from support.media_files import gray_frames, write_audio
 from support.memoized_models import memoize_by_input
 from support.model_hub import Hub, serving_hub
-from support.simulated_cuda import GPU, simulated_cuda
 from support.spoken_audio import (
     RATE,
     TEXTS,
@@ -48,8 +47,6 @@ from video_features.models.speech.voice_activity import (
 )
 from video_features.models.speech.words import group_tokens
 from video_features.results.transcript import join_words
-from video_features.runtimes.base import Placement
-from video_features.runtimes.pytorch import TorchRuntime
 
 transformers = pytest.importorskip("transformers")
 
@@ -113,18 +110,22 @@ def assert_matches(speech: Features, recording: Recording, offset: float = 0) ->
         assert np.abs(starts - start).min() < TOLERANCE_SECONDS and np.abs(ends - end).min() < TOLERANCE_SECONDS
 
 
-def test_text_and_probabilities_equal_those_of_transformers(transcribe: Transcribe, processor: Any) -> None:
+@pytest.mark.parametrize(("precision", "tolerance"), [("fp32", 1e-3), ("fp16", 1e-2)])
+def test_text_and_probabilities_equal_those_of_transformers(
+    transcribe: Transcribe, processor: Any, precision: str, tolerance: float
+) -> None:
     recording = Recording().say(*SENTENCES[:2], pause=0.2)  # one window, which has all of the audio
     model = transformers.WhisperForConditionalGeneration.from_pretrained(TINY).eval()
     inputs = processor(recording.to_pcm()[:, 0] / 32768, sampling_rate=RATE, return_tensors="pt").input_features
     output = model.generate(inputs, language="en", return_dict_in_generate=True, output_scores=True)
     expected = [float(scores[0, : model.config.eos_token_id + 1].softmax(-1).max()) for scores in output.scores[:-1]]
     tokens = [processor.decode([token]) for token in output.sequences[0, -len(expected) - 1 : -1]]
-    speech = transcribe(recording)
+    speech = transcribe(recording, precision=precision)
     assert join_words(speech.texts) == "".join(tokens).strip()
     assert speech.values["speech"].dtype == np.float32
     of_words = [[probability] for token, probability in zip(tokens, expected, strict=True) if token != "."]
-    np.testing.assert_allclose(speech.values["speech"], of_words, atol=1e-3)
+    np.testing.assert_allclose(speech.values["speech"], of_words, atol=tolerance)
+    assert_matches(speech, recording)
 
 
 def test_vad_equals_the_published_onnx_model() -> None:
@@ -517,19 +518,6 @@ def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording],
         assert_matches(speech, recording)
         assert speech.record["runtime"]["speech"].startswith("openvino")
     np.testing.assert_allclose(speech.values["speech"], load_tiny().extract(path).values["speech"], atol=1e-3)
-
-
-@pytest.mark.parametrize("precision", ["fp32", "fp16"])
-def test_runs_on_the_simulated_gpu(precision: str) -> None:
-    extractor = load("speech", model_name=TINY, device="cpu", runtime="torch")
-    (stream,), splitting = extractor.streams, extractor.splitting
-    splitter = splitting.create_splitter(splitting.local_weights)
-    (excerpt,) = [*splitter.push(Recording().say("transfer").samples), *splitter.finish()]
-    with simulated_cuda():
-        runtime = TorchRuntime(stream.run.runtime.model, Placement(GPU, "torch", precision))
-        with runtime.session() as session:
-            (result,) = stream.generate_embeddings(session, [(stream.preprocess(excerpt.samples), excerpt)])
-    assert result.span.end_seconds == excerpt.end_seconds and result.value.shape[1:] == (1,)
 
 
 def test_overflow_fails_the_video(transcribe: Transcribe, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Which NVIDIA GPUs a run uses, on simulated machines: a driver, its GPUs, and a build of PyTorch."""
+"""Which GPUs a run uses, on simulated machines: a driver, its GPUs, and a build of PyTorch."""
 
 from __future__ import annotations
 
@@ -16,12 +16,11 @@ import pytest
 import torch
 
 from video_features import SettingsError
-from video_features.runtimes import devices
+from video_features.runtimes import devices, gpu_allocator
 from video_features.runtimes.devices import (
     assign_gpu_processes,
     available_devices,
     choose_device,
-    limit_gpu_memory,
     unusable_gpus,
 )
 
@@ -147,6 +146,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
         monkeypatch.setattr(torch.cuda, "get_device_properties", properties.__getitem__)
         monkeypatch.setattr(torch.backends.mps, "is_available", lambda: False)
         monkeypatch.setattr(devices, "may_have_gpu", lambda: True)
+        monkeypatch.setattr(devices, "machine_memory", lambda: 256 << 30)
         devices._warn_once.cache_clear()
 
     return simulate
@@ -238,6 +238,42 @@ def test_rocm_build_ignores_nvidia_cards(machine: Callable[..., None], monkeypat
 
 
 @pytest.mark.parametrize(
+    ("targets", "expected"),
+    [
+        ("gfx90a:xnack- gfx1100", ["cuda:1", "cpu"]),
+        ("gfx90a gfx1036", ["cuda:1", "cuda:0", "cpu"]),
+        ("gfx90a gfx10-3-generic", ["cuda:1", "cuda:0", "cpu"]),
+        ("gfx1036", ["cuda:0", "cpu"]),
+        ("gfx1100", ["cpu"]),
+    ],
+)
+def test_integrated_amd_gpu_is_the_last_choice_and_needs_kernels(
+    machine: Callable[..., None], monkeypatch: pytest.MonkeyPatch, targets: str, expected: list[str]
+) -> None:
+    gpus = [
+        SimpleNamespace(name="AMD Radeon Graphics", gcnArchName="gfx1036", is_integrated=1, total_memory=32 << 30),
+        SimpleNamespace(name="MI210", gcnArchName="gfx90a:sramecc+:xnack-", is_integrated=0, total_memory=64 << 30),
+    ]
+    machine([], (None, targets))
+    monkeypatch.setattr(torch.version, "hip", "7.2.0")
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: len(gpus))
+    monkeypatch.setattr(torch.cuda, "get_device_properties", gpus.__getitem__)
+    assert [str(device) for device in available_devices()] == expected
+    assert set(assign_gpu_processes(are_small=True)) == {expected[0]} - {"cpu"}
+    assert all("no kernels" in reason for reason in unusable_gpus().values())
+
+
+@pytest.mark.parametrize(("gigabytes", "expected"), [(2, "0"), (8, "01"), (12, "010"), (64, "01010101")])
+def test_host_memory_limits_the_processes(
+    machine: Callable[..., None], monkeypatch: pytest.MonkeyPatch, gigabytes: int, expected: str
+) -> None:
+    machine([A100] * 2)
+    monkeypatch.setattr(devices, "available_cpus", lambda: 64)
+    monkeypatch.setattr(devices, "machine_memory", lambda: gigabytes << 30)
+    assert assign_gpu_processes(are_small=True) == [f"cuda:{index}" for index in expected]
+
+
+@pytest.mark.parametrize(
     ("cards", "cores", "large", "small"),
     [
         ([], 16, "", ""),
@@ -313,6 +349,10 @@ def test_processes_share_the_free_memory(
         "set_per_process_memory_fraction",
         lambda share, index: limits.update({index: share * card.gigabytes}),
     )
-    limit_gpu_memory(choose_device("cpu"), processes)
-    limit_gpu_memory(choose_device("cuda:1"), processes)
+    monkeypatch.setattr(gpu_allocator, "is_own_process", lambda: True)
+    monkeypatch.setattr(gpu_allocator, "_configured", set())
+    monkeypatch.setattr(gpu_allocator, "_driver_spills", lambda: False)
+    monkeypatch.setenv("PYTORCH_ALLOC_CONF", "backend:native")  # keeps the options of this process as they are
+    gpu_allocator.configure_allocator(choose_device("cpu"), processes)
+    gpu_allocator.configure_allocator(choose_device("cuda:1"), processes)
     assert limits == ({} if gigabytes is None else {1: pytest.approx(0.9 * gigabytes)})

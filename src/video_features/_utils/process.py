@@ -35,14 +35,19 @@ def on_fork(
 
 
 def mark_as_own_process() -> None:
-    """Declare that this package started this process, and decides how many cores it gets."""
+    """Declare that this package started this process, and decides on its cores and its GPU memory."""
     global _owner_pid
     _owner_pid = os.getpid()
 
 
+def is_own_process() -> bool:
+    """Whether this is the command or one of the package's workers, and not a program that imports the package."""
+    return os.getpid() == _owner_pid
+
+
 def is_user_worker() -> bool:
     """Whether the user's program started this process, probably as one of several that share the machine."""
-    if os.getpid() == _owner_pid:
+    if is_own_process():
         return False
     modules = [sys.modules[name] for name in MULTIPROCESSING_MODULES if name in sys.modules]
     return os.getpid() != _first_pid or any(module.parent_process() is not None for module in modules)

@@ -6,6 +6,7 @@ import ctypes
 import importlib.util
 import logging
 import os
+import re
 import sys
 import warnings
 from contextlib import suppress
@@ -18,9 +19,9 @@ from weakref import WeakSet
 from .._utils.logs import log_and_ignore
 from .._utils.process import available_cpus, on_fork
 from .._utils.signals import signals_blocked
-from ..errors import SettingsError, iter_causes, pluralize
-from ..messages import Hint, Message
-from .memory_budget import format_gigabytes
+from ..errors import SettingsError, iter_causes, one_line_message, pluralize
+from ..messages import Hint, Message, either, to_message
+from .memory_budget import format_gigabytes, machine_memory
 from .nvidia import EXCLUSIVE_PROCESS, explain_unusable, query_free_bytes, query_gpus
 from .thread_pools import CORES_PER_GPU_PROCESS, get_num_cores
 
@@ -32,8 +33,8 @@ LARGEST_DEFAULT_BATCH = max(DEFAULT_FRAMES_PER_BATCH.values())
 MAX_PROCESSES_PER_GPU = 4
 BYTES_PER_PROCESS = 16 * 10**9  # GPU memory for the models and a large batch
 BYTES_PER_SMALL_PROCESS = 5 * 10**9  # if all models are small
+HOST_BYTES_PER_PROCESS = 4 * 10**9  # RAM for PyTorch, the CUDA libraries, a checkpoint and decoded frames
 MIN_FREE_BYTES = 2 * 10**9  # a GPU with less is full: a CUDA context and its kernels alone take up to 1 GB
-USABLE_GPU_FRACTION = 0.9  # the rest is for what PyTorch does not count, such as kernels and decoded frames
 # Device files of the GPUs that PyTorch supports: NVIDIA, NVIDIA Jetson, AMD, and any GPU under WSL.
 LINUX_GPU_FILES = ("nvidia[0-9]*", "nvhost*", "nvgpu*", "kfd", "dxg")
 PCI_VENDOR_NVIDIA, PCI_CLASS_DISPLAY = "0x10de", "0x03"
@@ -59,7 +60,7 @@ CPU = Device("cpu")
 
 
 def choose_device(requested: str | None) -> Device:
-    """Return the requested device, by default the first available. Warns if that is the CPU because no GPU is usable.
+    """Return the requested device, by default the first available. Warns if all GPUs are unusable or full.
 
     Raises:
         SettingsError: The requested device does not exist or cannot be used.
@@ -77,6 +78,8 @@ def choose_device(requested: str | None) -> Device:
         reasons = list(unusable_gpus().values()) if default == CPU else []
         if reasons:
             _warn_once(f"using the CPU: {reasons[0]}")
+        if default.type == "cuda":
+            _warn_if_full(default)
         log.debug("Using %s, the first of the usable devices: %s", default, ", ".join(available))
         return default
     name = "cuda:0" if requested in ("cuda", "gpu") else requested
@@ -89,9 +92,18 @@ def choose_device(requested: str | None) -> Device:
     raise SettingsError(f"device {requested!r} is not available on this machine; available: {', '.join(available)}")
 
 
+def _warn_if_full(gpu: Device) -> None:
+    """The GPU is still used: a small model may fit, and a large one could take days on the CPU."""
+    import torch
+
+    if get_free_bytes(gpu) + torch.cuda.memory_reserved(gpu.index) < MIN_FREE_BYTES:
+        cause = f"{gpu} has less than {format_gigabytes(MIN_FREE_BYTES)} free, so it may run out of memory"
+        _warn_once(to_message(cause, hints=[either("stop other programs on it", Hint("use {device}", device="cpu"))]))
+
+
 @cache
-def _warn_once(message: str) -> None:
-    log.warning("%s", message)
+def _warn_once(message: str | Message) -> None:
+    log.warning(message)
 
 
 def describe_device(device: Device) -> str:
@@ -119,20 +131,28 @@ def available_devices() -> list[Device]:
     gpus = [gpu for gpu in gpus if str(gpu) not in unusable]
     if len(gpus) > 1:
         # GPUs that have enough keep their order, so that a few bytes more or less do not change the default.
-        gpus.sort(key=lambda gpu: min(_free_bytes(gpu), BYTES_PER_PROCESS), reverse=True)
+        gpus.sort(key=lambda gpu: min(get_free_bytes(gpu), BYTES_PER_PROCESS), reverse=True)
+        gpus.sort(key=_is_integrated)
     if torch.backends.mps.is_available():  # also in virtual machines, where it cannot allocate
         gpus.append(Device("mps", is_provisional=True))
     return [*gpus, CPU]
 
 
+def _is_integrated(gpu: Device) -> bool:
+    """Whether this is the GPU in an AMD processor. It is slow, but may report system RAM as its own memory."""
+    import torch
+
+    return bool(torch.version.hip and torch.cuda.get_device_properties(gpu.index).is_integrated)
+
+
 def unusable_gpus() -> dict[str, str]:
-    """Map each NVIDIA GPU that PyTorch cannot use ("cuda:0") to the reason and a fix. Creates no CUDA context."""
+    """Map each GPU that PyTorch cannot use ("cuda:0") to the reason and a fix. Creates no CUDA context."""
     if not may_have_gpu():
         return {}
     with signals_blocked():  # an interrupt while PyTorch is being imported aborts the process
         import torch
     if torch.version.hip:  # `cuda:0` is then an AMD GPU
-        return {}
+        return _find_unusable_amd_gpus()
     reasons = {}
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # PyTorch warns about an old driver
@@ -146,6 +166,29 @@ def unusable_gpus() -> dict[str, str]:
         reason = explain_unusable(gpu, torch.version.cuda, torch.cuda.get_arch_list())
         if reason:
             reasons[f"cuda:{index}"] = reason
+    return reasons
+
+
+def _find_unusable_amd_gpus() -> dict[str, str]:
+    """ROCm also lists GPUs that PyTorch has no kernels for, such as those in most Ryzen processors."""
+    import torch
+
+    targets = [name.partition(":")[0] for name in torch.cuda.get_arch_list()]  # as in gfx90a:xnack-
+    # A target such as gfx11-generic or amdgcnspirv covers GPUs that it does not name.
+    names_all_gpus = bool(targets) and all(re.fullmatch("gfx[0-9a-f]+", target) for target in targets)
+    reasons = {}
+    for index in range(torch.cuda.device_count()):
+        try:
+            gpu = torch.cuda.get_device_properties(index)
+        except (RuntimeError, AssertionError) as error:
+            reasons[f"cuda:{index}"] = f"ROCm does not start ({one_line_message(error)}). Check it with rocminfo"
+            continue
+        architecture = gpu.gcnArchName.partition(":")[0]
+        if names_all_gpus and architecture not in targets:
+            reasons[f"cuda:{index}"] = (
+                f"the installed PyTorch has no kernels for {gpu.name} ({architecture}). Install a build that has them, "
+                "or set HSA_OVERRIDE_GFX_VERSION to a compatible architecture"
+            )
     return reasons
 
 
@@ -240,9 +283,11 @@ def assign_gpu_processes(*, are_small: bool) -> list[str]:
     """Return the GPU of each worker process for a run on all GPUs, given whether all its models are small.
 
     A GPU gets several processes if there are enough cores and free memory, and it is not in exclusive compute mode.
-    If all GPUs are full, the list is empty.
+    The host's RAM limits their total number. If all GPUs are full, the list is empty.
     """
-    free = {str(device): _free_bytes(device) for device in available_devices() if device.type == "cuda"}
+    usable = [device for device in available_devices() if device.type == "cuda"]
+    discrete = [device for device in usable if not _is_integrated(device)]
+    free = {str(device): get_free_bytes(device) for device in discrete or usable}
     # Next to a GPU with room, one with little is there for the display, or busy with another job.
     has_room = any(size >= BYTES_PER_SMALL_PROCESS for size in free.values())
     required = BYTES_PER_SMALL_PROCESS if has_room else MIN_FREE_BYTES
@@ -257,6 +302,13 @@ def assign_gpu_processes(*, are_small: bool) -> list[str]:
     assigned = list(gpus)
     for count in range(2, per_gpu + 1):
         assigned += [name for name, size in shared.items() if count * needed <= size]
+    ram = machine_memory()
+    max_processes = max(1, ram // HOST_BYTES_PER_PROCESS)
+    assigned = assigned[:max_processes]
+    if max_processes < len(gpus):
+        log.info(
+            "Using %d of %d GPUs, because there is only %s of RAM", max_processes, len(gpus), format_gigabytes(ram)
+        )
     log.debug("Budgeting %s and %d of %d cores per GPU process", format_gigabytes(needed), CORES_PER_GPU_PROCESS, cores)
     for name, size in free.items():
         if name in gpus:
@@ -266,17 +318,17 @@ def assign_gpu_processes(*, are_small: bool) -> list[str]:
     return assigned
 
 
-def _free_bytes(gpu: Device) -> int:
+def get_free_bytes(gpu: Device) -> int:
     """Return a GPU's free memory, or all of it if the driver does not report that. Creates no CUDA context."""
     import torch
 
     nvidia_gpus = [] if torch.version.hip else query_gpus()
     index = gpu.index or 0
     free = query_free_bytes(nvidia_gpus[index]) if index < len(nvidia_gpus) else None
-    return _total_bytes(gpu) if free is None else free
+    return get_total_bytes(gpu) if free is None else free
 
 
-def _total_bytes(gpu: Device) -> int:
+def get_total_bytes(gpu: Device) -> int:
     """Return a GPU's memory, or 0 if it does not respond. Creates no CUDA context, unlike `mem_get_info`."""
     import torch
 
@@ -285,23 +337,3 @@ def _total_bytes(gpu: Device) -> int:
     except (RuntimeError, AssertionError) as error:
         log.debug("%s does not respond: %s", gpu, error)
         return 0
-
-
-def limit_gpu_memory(device: Device, processes: int) -> None:
-    """Limit this process to its share of a GPU's free memory.
-
-    PyTorch's allocator keeps freed memory. Without a limit, one process's large batches would starve the others and
-    fail all their videos; with it, `ModelRunner` halves those batches.
-    """
-    if device.type != "cuda" or processes <= 1:
-        return
-    import torch
-
-    total = _total_bytes(device)
-    if not total:
-        return  # an unusable GPU is reported when a model is loaded
-    # The other processes may already hold their shares, as when this one is restarted, so it keeps its own budget.
-    budget = min(BYTES_PER_PROCESS, total / processes)
-    limit = USABLE_GPU_FRACTION * max(_free_bytes(device) / processes, budget)
-    log.debug("Limiting this process to %s of %s, which %d processes share", format_gigabytes(limit), device, processes)
-    torch.cuda.set_per_process_memory_fraction(limit / total, device.index)

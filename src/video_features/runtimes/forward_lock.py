@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import threading
 import traceback
 from collections.abc import Callable, Iterator
@@ -34,11 +35,12 @@ def exclusive_forward() -> Iterator[None]:
         except RuntimeError as error:
             if is_out_of_memory(error):
                 traceback.clear_frames(error.__traceback__)  # their locals keep the activations alive
+                gc.collect()  # a failed video's error and its encodings form a reference cycle
             raise
 
 
 def retry_on_oom(function: Callable[[], T]) -> T:
-    """Call a function that allocates inputs on a GPU. If memory runs out, retry once between two passes."""
+    """Call a function that allocates memory on a GPU. If memory runs out, retry once between two passes."""
     try:
         return function()
     except RuntimeError as error:

@@ -15,9 +15,10 @@ from torch import Tensor, nn
 from ..errors import one_line_message
 from ..settings.feature_settings import PRECISIONS
 from .base import Array, Placement, Session, stack_arrays, stack_inputs
-from .cuda_graphs import CudaGraphRunner
+from .cuda_graphs import CudaGraphRunner, wait_for_gpu
 from .devices import is_out_of_memory
 from .forward_lock import exclusive_forward, retry_on_oom
+from .gpu_allocator import configure_allocator, retry_with_spilling
 from .thread_pools import limit_torch_threads
 from .timing import timed
 
@@ -31,7 +32,11 @@ CHANNELS_LAST_FORMATS = {4: torch.channels_last, 5: torch.channels_last_3d}
 
 
 class TorchRuntime:
-    """A `Runtime` that runs one pass at a time, on all threads."""
+    """A `Runtime` that runs one pass at a time, on all threads.
+
+    Half precision uses autocast, which casts weights and activations in every call. That slows down a model whose time
+    goes into launching kernels. If it is accurate without autocast, it sets `runs_in_pure_fp16`, and is converted once.
+    """
 
     pads = False
     survives_fork = True
@@ -42,8 +47,13 @@ class TorchRuntime:
         self._device = torch.device(str(placement.device))
         self.preprocessing_device = self._device if self._device.type in PREPROCESSING_DEVICES else None
         self._device_lock = exclusive_forward if self._device.type in NOT_THREAD_SAFE else nullcontext
+        self._uses_autocast = placement.precision != "fp32"
+        if placement.precision == "fp16" and getattr(model, "runs_in_pure_fp16", False):
+            model.half()
+            self._uses_autocast = False
+        configure_allocator(placement.device)
         with self._device_lock():
-            self.model = model.eval().to(self._device)
+            self.model = retry_with_spilling(placement.device, lambda: model.eval().to(self._device))
         # Without tensor cores, channels-last is slower: https://github.com/pytorch/pytorch/issues/44943
         if placement.device.type == "cuda" and (placement.precision != "fp32" or placement.tf32):
             to_channels_last(self.model)
@@ -92,9 +102,7 @@ class TorchRuntime:
         return run(batch)
 
     def _autocast(self) -> torch.autocast:
-        placement = self._placement
-        dtype = DTYPES[placement.precision]
-        return torch.autocast(placement.device.type, dtype, enabled=dtype != torch.float32)
+        return torch.autocast(self._device.type, DTYPES[self._placement.precision], enabled=self._uses_autocast)
 
 
 class _TorchSession:
@@ -114,7 +122,18 @@ class _TorchSession:
 
 
 def _as_array(tensor: Tensor) -> Array:
-    return tensor.float().cpu().numpy()
+    return copy_to_host(tensor.float())
+
+
+def copy_to_host(tensor: Tensor) -> Array:
+    """Return a tensor's values. Unlike `Tensor.cpu`, this leaves the core to other threads while a GPU computes."""
+    if tensor.device.type != "cuda":
+        return tensor.cpu().numpy()
+    with torch.cuda.device(tensor.device):
+        # Queued before waiting: afterwards, the copy could end up behind the next pass.
+        pinned = tensor.to("cpu", non_blocking=True)
+        wait_for_gpu()
+    return pinned.numpy().copy()  # pinned memory is scarce, and results may be kept for long
 
 
 @contextmanager

@@ -119,7 +119,11 @@ def _summarize_planes(planes: YuvPlanes) -> FrameSummary:
 
 def _to_array(plane: Any) -> npt.NDArray[np.uint8]:
     """A GPU decoder's planes are tensors."""
-    return np.asarray(plane if isinstance(plane, np.ndarray) else plane.cpu())
+    if isinstance(plane, np.ndarray):
+        return plane
+    from ...runtimes.pytorch import copy_to_host
+
+    return copy_to_host(plane)
 
 
 def _choose_grid(height: int, width: int) -> tuple[int, int]:

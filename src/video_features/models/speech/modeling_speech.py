@@ -20,6 +20,8 @@ class Whisper(nn.Module):
         alignment_heads: The (layer, head) pairs whose cross-attention follows the speech.
     """
 
+    runs_in_pure_fp16 = True  # see `TorchRuntime`; the weights were trained and released in fp16
+
     def __init__(self, model: Any, alignment_heads: Sequence[Sequence[int]]) -> None:
         super().__init__()
         self.encoder, self.decoder, self.output = model.model.encoder, model.model.decoder, model.proj_out
@@ -28,7 +30,7 @@ class Whisper(nn.Module):
 
     def encode(self, inputs: Sequence[Tensor]) -> list[Tensor]:
         """[spectrograms (B, bands, 2 T)] → the cross-attention keys and values of each layer, 2 L of (B, H, T, d)."""
-        states = self.encoder(inputs[0]).last_hidden_state
+        states = self.encoder(inputs[0].to(self.output.weight.dtype)).last_hidden_state
         outputs = []
         for layer in self.decoder.layers:
             outputs.append(self._split_heads(layer.encoder_attn.k_proj(states)))
@@ -52,21 +54,22 @@ class Whisper(nn.Module):
         audio, cache = tensors[: len(tensors) // 2], tensors[len(tensors) // 2 :]
         hidden = (self.decoder.embed_tokens(tokens) + self.decoder.embed_positions.weight[position])[:, None]
         is_unused = torch.arange(cache[0].shape[2], device=tokens.device) >= position
-        entries, weights = [], []
+        entries, scores = [], []
         for index, layer in enumerate(self.decoder.layers):
             pair = slice(2 * index, 2 * index + 2)
             update, *entry = self._attend_to_text(
                 layer.self_attn, layer.self_attn_layer_norm(hidden), cache[pair], is_unused
             )
             hidden = hidden + update
-            update, weight = self._attend_to_audio(
+            update, layer_scores = self._attend_to_audio(
                 layer.encoder_attn, layer.encoder_attn_layer_norm(hidden), audio[pair], is_masked
             )
             hidden = hidden + update
             hidden = hidden + layer.fc2(layer.activation_fn(layer.fc1(layer.final_layer_norm(hidden))))
             entries += entry
-            weights.append(weight)
-        alignment = torch.cat([weights[layer].select(1, head) for layer, head in self._alignment_heads], dim=1)
+            scores.append(layer_scores)
+        alignment = torch.cat([scores[layer].select(1, head) for layer, head in self._alignment_heads], dim=1)
+        alignment = alignment.float().softmax(-1)  # word times depend on weights that would underflow in fp16
         return [self.output(self.decoder.layer_norm(hidden)).squeeze(1), alignment, *entries]
 
     def _attend_to_text(
@@ -84,11 +87,11 @@ class Whisper(nn.Module):
     def _attend_to_audio(
         self, attention: Any, hidden: Tensor, audio: Sequence[Tensor], is_masked: Tensor
     ) -> tuple[Tensor, Tensor]:
-        """Return the output, and the attention weights (B, H, 1, T)."""
+        """Return the output, and the attention scores (B, H, 1, T) before the softmax."""
         keys, values = audio
         query = self._split_heads(attention.q_proj(hidden) * attention.scaling)
-        weights = (query @ keys.transpose(2, 3)).masked_fill(is_masked, -torch.inf).softmax(-1)
-        return attention.out_proj(self._merge_heads(weights @ values)), weights
+        scores = (query @ keys.transpose(2, 3)).masked_fill(is_masked, -torch.inf)
+        return attention.out_proj(self._merge_heads(scores.softmax(-1) @ values)), scores
 
     def _split_heads(self, states: Tensor) -> Tensor:
         """(B, n, H × d) → (B, H, n, d)"""

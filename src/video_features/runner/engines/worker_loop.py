@@ -30,7 +30,8 @@ from ...errors import UnexpectedError, VideoFeaturesError, escape_unprintable, f
 from ...inputs.videos import Task
 from ...messages import Hint, Message
 from ...results import Outcome
-from ...runtimes.devices import Device, available_devices, choose_device, describe_device, limit_gpu_memory
+from ...runtimes.devices import Device, available_devices, choose_device, describe_device
+from ...runtimes.gpu_allocator import configure_allocator
 from ...runtimes.timing import pop_timings
 from ..video_processor import VideoInProgress, VideoProcessor, WorkerConfig
 from .channel import ChannelClosed, WorkerChannel
@@ -151,7 +152,7 @@ def _load_models(processor: VideoProcessor, request: LoadModels) -> Device:
     device_name = request.device
     # Not `choose_device(None)`: the parent has already warned about an unusable GPU.
     device = available_devices()[0] if device_name is None else choose_device(device_name)
-    limit_gpu_memory(device, request.config.run.device_names.count(device_name))
+    configure_allocator(device, request.config.run.device_names.count(device_name))
     processor.load(device)
     return device
 

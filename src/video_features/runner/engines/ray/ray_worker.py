@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ...._utils.logs import PACKAGE, route_hub_logs
+from ...._utils.process import mark_as_own_process
 from ....errors import OutputError
 from ....inputs.videos import Task
 from ....messages import Hint, Message
@@ -66,6 +67,7 @@ class RayWorker:
 
     def _initialize(self) -> None:
         """Set up logging and the working directory, check the output folder, and create the executor."""
+        mark_as_own_process()
         forwarder = LogForwarder(self._logged.append)
         # The stream handler writes to Ray's logs, in case the worker dies before it returns its messages.
         logging.getLogger().handlers = [logging.StreamHandler(), forwarder]

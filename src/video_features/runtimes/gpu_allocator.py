@@ -1,0 +1,94 @@
+"""Configures PyTorch's CUDA allocator. Its settings apply to a whole process, so only our own processes are changed."""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
+
+from .._utils.log_once import log_once
+from .._utils.process import is_own_process
+from .devices import BYTES_PER_PROCESS, MIN_FREE_BYTES, Device, get_free_bytes, get_total_bytes, is_out_of_memory
+from .memory_budget import format_gigabytes
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+OPTION_VARIABLES = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
+# Otherwise, a small tensor that outlives a pass can land in a cached block of gigabytes, which can then be neither
+# reused as a whole nor freed. `expandable_segments` also prevents that, but Windows lacks it, and it fails with some
+# drivers: https://github.com/pytorch/pytorch/issues/192330
+DEFAULT_OPTIONS = "max_split_size_mb:512"
+USABLE_GPU_FRACTION = 0.9  # the rest is for what PyTorch does not count, such as kernels and decoded frames
+WSL_GPU_FILE = Path("/dev/dxg")
+
+_configured: set[Device] = set()
+_limited_against_spilling: set[Device] = set()
+
+
+def configure_allocator(device: Device, processes: int = 1) -> None:
+    """Prevent fragmentation, and limit the memory where needed. Only the first call for a GPU has an effect.
+
+    PyTorch frees its cached memory, and `ModelRunner` halves a batch, only when an allocation fails. Without a limit,
+    that is too late if several `processes` share the GPU, because one would starve the others. It is also too late on
+    Windows and WSL, where the driver first spills into system RAM, which is many times slower.
+    """
+    if device.type != "cuda" or not is_own_process() or device in _configured:
+        return
+    import torch
+
+    _configured.add(device)
+    total = get_total_bytes(device)
+    if not total:
+        return  # an unusable GPU is reported when a model is loaded
+    user_options = "".join(os.environ.get(name, "") for name in OPTION_VARIABLES)
+    if not user_options:
+        _set_options(DEFAULT_OPTIONS)
+    if "per_process_memory_fraction" in user_options:
+        return
+    if processes > 1:
+        # The others may already hold their shares, as when this process is restarted, so it keeps its own budget.
+        budget = min(BYTES_PER_PROCESS, total / processes)
+    elif _driver_spills():
+        budget = min(MIN_FREE_BYTES, total)
+    else:
+        return
+    limit = USABLE_GPU_FRACTION * max(get_free_bytes(device) / processes, budget)
+    log.debug("Limiting this process, one of %d on %s, to %s", processes, device, format_gigabytes(limit))
+    torch.cuda.set_per_process_memory_fraction(limit / total, device.index)
+    if processes == 1:
+        _limited_against_spilling.add(device)
+
+
+def _driver_spills() -> bool:
+    return sys.platform == "win32" or WSL_GPU_FILE.exists()
+
+
+def _set_options(options: str) -> None:
+    """PyTorch may have read its environment variables already, and child processes would inherit them."""
+    import torch
+
+    if hasattr(torch._C, "_accelerator_setAllocatorSettings"):
+        torch._C._accelerator_setAllocatorSettings(options)
+    else:
+        torch.cuda.memory._set_allocator_settings(options)
+
+
+def retry_with_spilling(device: Device, function: Callable[[], T]) -> T:
+    """Call a function whose work cannot be split. If it does not fit, allow spilling from now on, and call it again."""
+    is_limited = device in _limited_against_spilling
+    try:
+        return function()
+    except RuntimeError as error:
+        if not is_limited or not is_out_of_memory(error):
+            raise
+    import torch
+
+    log_once(f"the model needs more memory than {device} has free, so it may use system RAM, which is much slower")
+    torch.cuda.set_per_process_memory_fraction(1.0, device.index)
+    _limited_against_spilling.discard(device)
+    return function()
