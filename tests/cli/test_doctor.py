@@ -11,7 +11,7 @@ import torch
 from click.testing import CliRunner
 
 from support.random_checkpoints import SMALL, save_random
-from support.simulated_cuda import GPU, simulated_cuda
+from support.simulated_cuda import GPU
 from support.simulated_nvdec import FakeGpuContext, FakeGpuFrame
 from support.spoken_audio import download_whisper_tiny
 from video_features.cli.main import cli
@@ -262,21 +262,6 @@ def test_unused_parts_are_not_reported_as_used(gpu, small_r21d, monkeypatch, fai
     assert result.exit_code == 0 and f"GPU decoding: {decoding}" in result.output
     assert re.search(r"GPU preprocessing .*: not used", result.output)
     assert re.search(r"CUDA graphs .*: not used \(.*stream is capturing", result.output)
-
-
-@pytest.mark.slow
-def test_the_zeros_of_the_simulated_device_are_a_failure(gpu, small_r21d, monkeypatch):
-    class SimulatedRuntime(TorchRuntime):
-        def forward(self, rows):
-            with simulated_cuda():  # applies to one thread
-                return TorchRuntime(self.model, Placement(GPU, "torch")).forward(rows)
-
-    def create_runtime(spec, placement):
-        return (SimulatedRuntime if placement.device == GPU else TorchRuntime)(spec.build(), Placement(CPU))
-
-    monkeypatch.setattr(model_runner, "create_runtime", create_runtime)
-    result = doctor("r21d", "--weights", small_r21d)
-    assert result.exit_code == 1 and get_difference(result.output) == 1
 
 
 def test_apples_gpu_is_compared_too(gpu, small_r21d):

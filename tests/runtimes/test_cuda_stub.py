@@ -1,0 +1,255 @@
+"""Memory, waits and kernel launches of PyTorch's real CUDA build, on the stub of `support/cuda_stub`."""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import wraps
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from support import cuda_stub
+from support.cuda_stub import Counters, get_own_counters
+from support.media_files import write_video
+from video_features._utils.process import mark_as_own_process
+from video_features.extraction import WithHead
+from video_features.runtimes.base import ModelSpec, Placement
+from video_features.runtimes.cuda_graphs import capture_cuda_graph
+from video_features.runtimes.devices import Device
+from video_features.runtimes.model_runner import ModelRunner
+from video_features.runtimes.pytorch import TorchRuntime
+
+MISSING = cuda_stub.find_missing_requirement()
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
+
+GPU = Device("cuda", 0)
+GIB = 2**30
+WSL = {"wsl": 1, "mib": 8 * 1024, "spill_mib": 32 * 1024}
+ROW = np.zeros(4, np.float32)
+CALL_TEST = """
+import json, runpy, sys
+runpy.run_path(sys.argv[1])[sys.argv[2]].__wrapped__(**json.loads(sys.argv[3]))
+"""
+
+
+@pytest.fixture(autouse=True)
+def default_allocator(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in list(os.environ):
+        if name.endswith("_ALLOC_CONF"):
+            monkeypatch.delenv(name)
+
+
+def run_python(*arguments: Any, status: int = 0, **machine: int) -> tuple[str, list[Counters]]:
+    """Return the output, and the counters of each process that used a GPU."""
+    with TemporaryDirectory() as folder:
+        environment = cuda_stub.get_environment(folder, cpus=4, **machine)
+        command = [sys.executable, *map(str, arguments)]
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=600)
+        processes = [process for process in cuda_stub.read_counters(folder) if process.gpus]
+    output = result.stdout + result.stderr
+    assert result.returncode == status and processes, output
+    return output, processes
+
+
+def on_stub(**machine: int) -> Callable[..., Any]:
+    """Run the decorated test in a new process, since the stub must be loaded before PyTorch."""
+
+    def decorate(test: Callable[..., None]) -> Callable[..., None]:
+        @wraps(test)
+        def run(**parameters: Any) -> None:
+            run_python("-c", CALL_TEST, __file__, test.__name__, json.dumps(parameters), **machine)
+
+        return run
+
+    return decorate
+
+
+@pytest.fixture
+def extract(tmp_path: Path) -> Callable[..., tuple[str, list[Counters]]]:
+    def run(*arguments: Any, lengths: list[int], size: tuple[int, int] = (120, 160), **machine: int) -> Any:
+        videos = [tmp_path / f"{length}.mp4" for length in lengths]
+        for video, length in zip(videos, lengths, strict=True):
+            write_video(video, np.zeros((length, *size, 3), np.uint8))
+        command = ["-m", "video_features", "extract", *arguments, *videos, "-o", tmp_path / "out"]
+        output, processes = run_python(*command, **machine)
+        assert output.count("done: ") == len(videos) and not any(process.illegal for process in processes)
+        return output, processes
+
+    return run
+
+
+@pytest.fixture
+def resnet(synthetic_checkpoint: Callable[[str, str], Path]) -> list[Any]:
+    return ["resnet", "--model", "resnet18", "--weights", synthetic_checkpoint("resnet", "resnet18")]
+
+
+def test_each_worker_touches_only_its_gpu_and_sleeps_during_passes(extract: Any, resnet: list[Any]) -> None:
+    lengths = [70, 71, 72, 73]
+    _, processes = extract(*resnet, "--batch-size", 1, lengths=lengths, gpus=2)
+    assert sorted(process.gpus for process in processes) == [[0], [1]]
+    assert sum(process.spins for process in processes) < sum(lengths) / 4  # the checks at the start may spin
+
+
+def test_full_gpu_is_reported_once(extract: Any, resnet: list[Any]) -> None:
+    output, _ = extract(*resnet, lengths=[4], mib=16 * 1024, taken_mib=15 * 1024)
+    assert output.count("less than 2GB free") == 1 and "--device cpu" in output
+
+
+def test_doctor_rejects_a_gpu_that_returns_zeros(resnet: list[Any]) -> None:
+    output, _ = run_python("-m", "video_features", "doctor", *resnet, status=1)
+    assert "1.0e+00" in output, output
+
+
+@pytest.mark.parametrize(("option", "wsl"), [("--isolate", 0), ("--no-isolate", 1)])
+def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: Any, option: str, wsl: int) -> None:
+    raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--device", "cuda", option]
+    _, (process,) = extract(*raft, lengths=[12, 6], size=(1080, 1920), mib=12 * 1024, wsl=wsl, spill_mib=wsl * 32768)
+    assert process.peak < 12 * GIB
+
+
+class LargeActivations(nn.Module):
+    def __init__(self, bytes_per_input: int) -> None:
+        super().__init__()
+        self._bytes_per_input = bytes_per_input
+
+    def forward(self, batch: torch.Tensor) -> tuple[torch.Tensor, None]:
+        allocate(len(batch) * self._bytes_per_input)
+        return batch, None
+
+
+def allocate(num_bytes: int) -> torch.Tensor:
+    return torch.empty(num_bytes, dtype=torch.uint8, device="cuda")
+
+
+def load_large_model(bytes_per_input: int) -> ModelRunner:
+    return ModelRunner(ModelSpec("large", lambda: LargeActivations(bytes_per_input), key=""), Placement(GPU))
+
+
+@on_stub(mib=8 * 1024)
+def test_small_tensor_does_not_pin_a_large_block() -> None:
+    mark_as_own_process()
+    model = load_large_model(6 * GIB)
+    encodings = []
+    for _ in range(2):
+        model([ROW])
+        encodings.append(allocate(GIB // 10))
+
+
+@on_stub(mib=8 * 1024)
+def test_garbage_of_a_failed_video_does_not_fail_the_next() -> None:
+    gc.disable()
+    model = load_large_model(6 * GIB)
+    for _ in range(3):
+        cycle = [allocate(3 * GIB)]
+        cycle.append(cycle)
+        del cycle
+        model([ROW])
+
+
+@on_stub(**WSL)
+def test_memory_spills_only_if_a_single_input_does_not_fit() -> None:
+    mark_as_own_process()
+    assert len(load_large_model(3 * GIB)([ROW] * 8)[0]) == 8
+    assert 6 * GIB <= get_own_counters().peak < 8 * GIB
+    assert len(load_large_model(10 * GIB)([ROW] * 2)[0]) == 2
+    assert get_own_counters().peak < 20 * GIB
+
+
+@on_stub(**WSL)
+def test_allocator_of_the_host_process_is_unchanged() -> None:
+    load_large_model(GIB)([ROW])
+    assert torch.cuda.get_per_process_memory_fraction() == 1
+    assert torch.cuda.memory_stats()["max_split_size"] in (0, -1)  # unlimited
+
+
+@pytest.fixture
+def user_options(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTORCH_CUDA_ALLOC_CONF", "max_split_size_mb:1024,per_process_memory_fraction:0.5")
+
+
+@pytest.mark.usefixtures("user_options")
+@on_stub(**WSL)
+def test_allocator_options_of_the_user_win() -> None:
+    mark_as_own_process()
+    with pytest.raises(torch.OutOfMemoryError):
+        load_large_model(5 * GIB)([ROW])
+    assert torch.cuda.memory_stats()["max_split_size"] == GIB
+
+
+@on_stub()
+def test_graphs_follow_the_shapes_in_bounded_memory() -> None:
+    runtime = TorchRuntime(WithHead(nn.Linear(4, 4), None), Placement(GPU))
+    runtime.graphs.min_launch_fraction = 0
+    reserved = []
+    for size in range(1, 101):
+        for _ in range(5):
+            runtime.forward([ROW] * size)
+        replays = get_own_counters().replays
+        runtime.forward([ROW] * size)
+        assert get_own_counters().replays == replays + 1
+        reserved.append(get_own_counters().reserved)
+    assert max(reserved[50:]) <= 1.1 * max(reserved[:50]) and not get_own_counters().illegal
+
+
+@on_stub()
+def test_live_graphs_never_share_a_stream() -> None:
+    streams = []
+
+    def model(batch: torch.Tensor) -> torch.Tensor:
+        if torch.cuda.is_current_stream_capturing():
+            streams.append(torch.cuda.current_stream())
+        return batch + 1
+
+    replay = capture_cuda_graph(model, allocate(4))
+    for _ in range(70):
+        capture_cuda_graph(model, allocate(4))
+    assert streams[0] not in streams[1:]
+    replay(allocate(4))
+
+
+@on_stub()
+def test_failed_capture_leaves_the_stream_and_the_allocator_usable() -> None:
+    with pytest.raises(RuntimeError, match="captur"):
+        capture_cuda_graph(lambda batch: batch.sum().item(), allocate(4))
+    assert torch.cuda.current_stream() == torch.cuda.default_stream()
+    allocate(GIB).record_stream(torch.cuda.Stream())
+    torch.cuda.empty_cache()
+    assert get_own_counters().reserved < GIB
+
+
+@on_stub()
+def test_channels_last_is_only_for_tensor_cores() -> None:
+    for precision, tf32, expected in [("fp32", False, False), ("fp32", True, True), ("bf16", False, True)]:
+        runtime = TorchRuntime(nn.Conv2d(3, 4, 3), Placement(GPU, precision=precision, tf32=tf32))
+        assert runtime.model.weight.is_contiguous(memory_format=torch.channels_last) == expected
+
+
+@on_stub(capability=80)
+def test_whisper_decodes_without_spinning_graphs_or_casts_in_fp16() -> None:
+    from transformers import WhisperConfig, WhisperForConditionalGeneration
+
+    from video_features.models.speech.decoding import BatchDecoder
+    from video_features.models.speech.modeling_speech import Whisper
+
+    launches = {}
+    for precision in ("fp32", "bf16", "fp16"):
+        model = Whisper(WhisperForConditionalGeneration(WhisperConfig(d_model=48)), alignment_heads=[(0, 0)])
+        with TorchRuntime(model, Placement(GPU, precision=precision)).session() as session:
+            decoder = BatchDecoder(session, mock.Mock(max_tokens=448), [np.zeros((80, 3000), np.float32)], size=2)
+            before = get_own_counters()
+            decoder.compute_logits([0] * 10)
+        after = get_own_counters()
+        assert after.spins == before.spins and not after.captures
+        launches[precision] = after.kernels - before.kernels
+    assert 0 < launches["fp16"] < 1.1 * launches["fp32"], launches
