@@ -55,10 +55,12 @@ def port() -> Iterator[Any]:
     torch.use_deterministic_algorithms(False)  # which the port has switched on
 
 
-def test_probabilities_match_pytorch_port(port: Any) -> None:
+@pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)
+def test_probabilities_match_pytorch_port(port: Any, runtime: str) -> None:
     frames = small_frames("bikes")[27:79]  # two windows, with cuts near both ends, where the margins matter
     cuts = port.predict_frames(torch.from_numpy(frames), quiet=True)[0].numpy()
     actual = load("shots").extract(frames, source_fps=25)
+    assert actual.record["runtime"]["shots"].startswith(runtime)
     assert (
         in_frames(actual)
         == (port.predictions_to_scenes(cuts) + np.array([0, 1])).tolist()

@@ -37,3 +37,13 @@ def test_fvd_of_black_against_white(checkpoint: Path, frames: int, epsilon: floa
     black, white = (extractor.extract(video, source_fps=25).embeddings for video in videos)
     # Both sets have zero covariance, so the Fréchet distance is the squared distance between their means.
     assert float(((black - white) ** 2).sum()) == pytest.approx(expected, abs=0.05)
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_openvino_matches_pytorch(checkpoint: Path, bikes: Path, runtime: str) -> None:
+    settings = {"recipe": "fvd", "weights": checkpoint, "device": "cpu"}
+    actual, expected = (
+        load("i3d", **settings, runtime=name).extract(bikes, end_seconds=1) for name in (runtime, "torch")
+    )
+    assert actual.record["runtime"]["rgb"].startswith("openvino")
+    assert np.abs(actual.embeddings - expected.embeddings).max() <= 1e-4 * np.abs(expected.embeddings).max()

@@ -125,28 +125,6 @@ def test_bf16_rounds_the_factors_of_products(runtime: str) -> None:
     assert 1e-4 < difference < 2e-2, "bf16 has 8 bits: a relative rounding error of at most 2^-9 in each factor"
 
 
-@NEEDS_BF16
-@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
-def test_conversion_cached_for_one_precision_is_exact_in_the_other(runtime: str) -> None:
-    torch.manual_seed(0)
-    model, batch = nn.Linear(512, 64), torch.randn(4, 512)
-    builds: list[str] = []
-
-    def embed(precision: str, key: str) -> np.ndarray[Any, Any]:
-        def build() -> nn.Module:
-            builds.append(key)
-            return WithHead(model, None)
-
-        run = ModelRunner(spec(build, key), replace(CPU, precision=precision))
-        return run(list(batch.numpy()))[0]
-
-    exact, rounded = embed("fp32", "converted in fp32"), embed("bf16", "converted in bf16")
-    assert not np.allclose(exact, rounded, rtol=1e-4)
-    assert np.array_equal(embed("bf16", "converted in fp32"), rounded)
-    assert np.array_equal(embed("fp32", "converted in bf16"), exact)
-    assert builds == ["converted in fp32", "converted in bf16"], "the others came from the cache"
-
-
 def test_auto_takes_torch_where_openvino_is_not_installed() -> None:
     assert isinstance(create_runtime(spec(UnequalSides), CPU), TorchRuntime)
     with pytest.raises(SettingsError, match=r'needs an extra: pip install "video_features\[openvino\]"'):

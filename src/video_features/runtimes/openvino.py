@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import logging
 import mmap
+import platform
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
@@ -67,7 +68,9 @@ class OpenVinoRuntime:
         self.max_rows: int | None = MAX_BATCH_SIZES[placement.precision]
         self._spec = spec
         self._precision = placement.precision
-        self._cache = OpenVinoCache(spec.key, VERSION)
+        # The rewrite is too inexact for bf16, and tuned for OpenVINO's x86 kernels.
+        self._uses_winograd = placement.precision == "fp32" and platform.machine() in ("x86_64", "AMD64")
+        self._cache = OpenVinoCache(spec.key, f"{VERSION} winograd" if self._uses_winograd else VERSION)
         # Build now to fail early on mismatched weights. Those of a cached model have matched before.
         if model is None and not self._cache.list_shapes():
             model = spec.build()
@@ -198,10 +201,13 @@ class OpenVinoRuntime:
         if self._model is None:
             self._model = self._spec.build()
         from .openvino_export import export_to_openvino, verify_export
+        from .openvino_winograd import rewrite_convolutions
 
         model, expected = export_to_openvino(
             self._model, method, batch, leaves, traced_length=self._spec.usual_length if any_length else None
         )
+        if self._uses_winograd:
+            rewrite_convolutions(model)
         compiled = self._compile(model, "fp32")
         verify_export(compiled, leaves, expected)
         self._cache.save(shape, model)

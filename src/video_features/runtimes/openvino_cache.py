@@ -28,7 +28,7 @@ class OpenVinoCache:
     """The conversions of one model, keyed by a `shape` string (method and input shapes). Safe across processes.
 
     Args:
-        version: OpenVINO's version. Only `load` and `save` need it.
+        version: Of OpenVINO, and of anything else that changes the conversion. Only `load` and `save` need it.
     """
 
     def __init__(self, key: str, version: str = "") -> None:

@@ -1,0 +1,280 @@
+"""Rewrites the convolutions of an OpenVINO model so that they need fewer multiplications.
+
+Lavin, Gray: Fast Algorithms for Convolutional Neural Networks, 2016, https://arxiv.org/abs/1509.09308. The output is
+computed in tiles of 4 pixels per axis. Along one axis, a kernel of size 3 then takes 6 products instead of 12:
+
+    input     0 a b c d e f g h 0
+    tiles     0 a b c d e           ─ transform ─  6 values × 6 transformed weights  ─ transform ─  A B C D
+                      d e f g h 0                                                                   E F G H
+
+Along two axes, it takes 36 instead of 144. The products are needed for each pair of an input and an output channel, but
+the transforms only for each channel, so wide layers gain most. The transforms amplify rounding errors: to about 2e-6 of
+the largest value in fp32, and too much in bf16.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cache, reduce
+from typing import NamedTuple
+
+import numpy as np
+import openvino.opset8 as opset
+from numpy.lib.stride_tricks import sliding_window_view
+from openvino import Model, Node, Output, Type
+
+from .base import Array
+
+TILE_SIZE = 4
+# By kernel size. Pairs of reciprocal points keep the transforms well conditioned.
+INTERPOLATION_POINTS = {
+    3: (0, 2 / 3, -2 / 3, 3 / 2, -3 / 2),
+    4: (1, -1, 1 / 2, -1 / 2, 2, -2),
+    5: (0, 1, -1, 1 / 2, -1 / 2, 2, -2),
+}
+MAX_TILED_AXES = 2  # with a third, the transforms would cost more than it saves
+TRANSFORM_COST = 60  # moving and transforming one value takes as long as this many multiplications (AVX2)
+MAX_RELATIVE_COST = 0.8  # leaves a margin for other CPUs
+MIN_TILES = 32  # with fewer, the time goes into reading the weights, which grow up to fourfold
+MAX_STEM_CHANNELS = 4  # of an image or a flow field; removing the stride of a wider input is slow
+CHUNK_BYTES = 6 * 2**20  # of transformed tiles, which should stay in the CPU's cache
+MAX_CHUNKS = 128  # of a whole model: each takes milliseconds to compile, in every run
+
+
+class Transforms(NamedTuple):
+    """Matrices for a flattened tile and kernel: their convolution is `output @ (input @ tile * (weight @ kernel))`."""
+
+    input: Array
+    weight: Array
+    output: Array
+
+
+@dataclass(frozen=True)
+class Layer:
+    """The geometry of a convolution of stride 1. Sizes have an entry for each spatial or temporal axis."""
+
+    batch_size: int
+    channels_in: int
+    channels_out: int
+    input_size: tuple[int, ...]
+    output_size: tuple[int, ...]
+    kernel_size: tuple[int, ...]
+    padding: tuple[tuple[int, int], ...]
+
+    @property
+    def tiled_axes(self) -> list[int]:
+        return [axis for axis, size in enumerate(self.kernel_size) if size > 1][-MAX_TILED_AXES:]
+
+    @property
+    def can_be_tiled(self) -> bool:
+        for size, padding in zip(self.kernel_size, self.padding, strict=True):
+            if size == 1 and any(padding):
+                return False
+        sizes = [self.kernel_size[axis] for axis in self.tiled_axes]
+        return bool(sizes) and all(size in INTERPOLATION_POINTS for size in sizes)
+
+    @property
+    def has_direct_axis(self) -> bool:
+        """Whether the first axis remains an ordinary convolution, as the time axis of a 3×3×3 kernel does."""
+        return self.kernel_size[0] > 1 and 0 not in self.tiled_axes
+
+    @property
+    def transforms(self) -> Transforms:
+        per_axis = [_compute_transforms(self.kernel_size[axis]) for axis in self.tiled_axes]
+        return Transforms(*(reduce(np.kron, matrices) for matrices in zip(*per_axis, strict=True)))
+
+
+def rewrite_convolutions(model: Model) -> None:
+    """Rewrite the convolutions that gain from it, in place. The model must have its constants folded."""
+    for node in _find_convolutions(model, stride=2):
+        if node.get_input_shape(1)[1] > MAX_STEM_CHANNELS:
+            continue
+        replacement = _remove_stride(node)
+        if _is_profitable(_describe_layer(replacement), [node]):
+            node.output(0).replace(replacement.output(0))
+
+    # Convolutions of one shape that read the same input, such as the gates of a GRU, share its transform.
+    siblings: dict[tuple[Output, Layer], list[Node]] = defaultdict(list)
+    for node in _find_convolutions(model, stride=1):
+        siblings[node.input_value(0), _describe_layer(node)].append(node)
+    profitable = [(layer, nodes) for (_, layer), nodes in siblings.items() if _is_profitable(layer, nodes)]
+
+    transform_weights = cache(_transform_weights)  # a recurrent model uses the same weights many times
+    for layer, nodes in profitable:
+        weights = transform_weights(layer, tuple(node.input_value(1) for node in nodes))
+        tiles = _convolve(layer, nodes[0].input_value(0), weights, max_chunks=math.ceil(MAX_CHUNKS / len(profitable)))
+        for node, replacement in zip(nodes, _assemble_outputs(layer, tiles, len(nodes)), strict=True):
+            node.output(0).replace(replacement.output(0))
+
+
+def _find_convolutions(model: Model, *, stride: int) -> Iterator[Node]:
+    """Yield the convolutions with this stride on all axes, a fixed shape, constant weights and no dilation."""
+    for node in model.get_ordered_ops():
+        if node.get_type_name() != "Convolution" or node.get_output_element_type(0) != Type.f32:
+            continue
+        if node.get_input_partial_shape(0).is_dynamic or node.input_value(1).get_node().get_type_name() != "Constant":
+            continue
+        attributes = node.get_attributes()
+        if set(attributes["strides"]) == {stride} and set(attributes["dilations"]) == {1}:
+            yield node
+
+
+def _remove_stride(node: Node) -> Node:
+    """Express stride 2 as stride 1 on blocks of 2 pixels per axis: I3D's 7×7×7 on 3 channels becomes 4×4×4 on 24."""
+    weights = node.input_value(1).get_node().get_data()
+    channels_out, channels_in, *kernel_size = weights.shape
+    rank = len(kernel_size)
+    zeros, ones, twos = [0] * rank, [1] * rank, [2] * rank
+    extra = [size % 2 for size in kernel_size]  # zeros that make the kernel even
+    attributes = node.get_attributes()
+
+    # Copying by a convolution also pads, and puts the channels last in memory.
+    selection = _constant(np.eye(channels_in * 2**rank).reshape(-1, channels_in, *twos))
+    pads_end = np.add(attributes["pads_end"], extra).tolist()
+    blocks = opset.convolution(node.input_value(0), selection, twos, attributes["pads_begin"], pads_end, ones)
+
+    weights = np.pad(weights, [(0, 0), (0, 0), *((0, count) for count in extra)])
+    phases = [weights]  # in the end, one kernel for each pixel of a block
+    for axis in range(2, weights.ndim):
+        even = np.arange(0, weights.shape[axis], 2)
+        phases = [phase.take(indices, axis) for phase in phases for indices in (even, even + 1)]
+    weights = np.stack(phases, axis=2)
+    weights = weights.reshape(channels_out, -1, *weights.shape[3:])
+    return opset.convolution(blocks, _constant(weights), ones, zeros, zeros, ones)
+
+
+def _describe_layer(node: Node) -> Layer:
+    channels_out, channels_in, *kernel_size = node.get_input_shape(1)
+    batch_size, _, *input_size = node.get_input_shape(0)
+    _, _, *output_size = node.get_output_shape(0)
+    attributes = node.get_attributes()
+    padding = tuple(zip(attributes["pads_begin"], attributes["pads_end"], strict=True))
+    return Layer(
+        batch_size, channels_in, channels_out, tuple(input_size), tuple(output_size), tuple(kernel_size), padding
+    )
+
+
+def _is_profitable(layer: Layer, nodes: Sequence[Node]) -> bool:
+    """Return whether computing the layer in tiles is cheaper than the convolutions that it would replace."""
+    if not layer.can_be_tiled:
+        return False
+    num_pixels = layer.batch_size * math.prod(layer.output_size)
+    direct_cost = num_pixels * sum(math.prod(node.get_input_shape(1)) for node in nodes)
+
+    channels_out = len(nodes) * layer.channels_out
+    num_weights = layer.channels_in * channels_out * math.prod(layer.kernel_size)
+    num_tiles = math.prod(_index_output_tiles(layer).shape[:-1])
+    values_per_tile, tiled_kernel_size = layer.transforms.weight.shape
+    cost_per_value = num_weights / tiled_kernel_size + TRANSFORM_COST * (layer.channels_in + channels_out)
+    cost: float = num_tiles * values_per_tile * cost_per_value
+    return num_tiles >= MIN_TILES and cost <= MAX_RELATIVE_COST * direct_cost
+
+
+def _compute_transforms(kernel_size: int) -> Transforms:
+    """Derive the matrices of one axis, by Toom-Cook.
+
+    A product of polynomials is the interpolation of the products of their values, and a convolution is its transpose.
+    """
+    points = INTERPOLATION_POINTS[kernel_size]
+
+    def evaluate(num_coefficients: int) -> Array:
+        at_infinity = np.eye(num_coefficients)[-1]
+        return np.vstack([np.vander(points, num_coefficients, increasing=True), at_infinity])
+
+    interpolate = np.linalg.inv(evaluate(TILE_SIZE + kernel_size - 1))
+    return Transforms(input=interpolate.T, weight=evaluate(kernel_size), output=evaluate(TILE_SIZE).T)
+
+
+def _transform_weights(layer: Layer, constants: Sequence[Output]) -> Node:
+    """Return the weights of a grouped convolution: (values per tile, channels out, channels in, 1, direct kernel)."""
+    weights = np.concatenate([constant.get_node().get_data() for constant in constants])
+    matrix = layer.transforms.weight
+    values_per_tile, tiled_kernel_size = matrix.shape
+    transformed = matrix @ weights.reshape(-1, tiled_kernel_size).T  # in float64
+    return _constant(transformed.reshape(values_per_tile, len(weights), layer.channels_in, 1, -1))
+
+
+def _convolve(layer: Layer, x: Output, weights: Node, *, max_chunks: int) -> Node:
+    """Input (B, channels in, *size) → output tiles (tiles, pixels per tile, channels out)."""
+    values_per_tile, channels_out, channels_in, _, _ = weights.get_output_shape(0)
+    input_transform, output_transform = _constant(layer.transforms.input), _constant(layer.transforms.output)
+    before, after = layer.padding[0] if layer.has_direct_axis else (0, 0)
+    pixels = _reshape(_channels_last(x), -1, channels_in)
+    all_indices = _index_input_tiles(layer)
+    num_bytes = all_indices.size * (channels_in + channels_out) * Type.f32.size
+    num_chunks = min(math.ceil(num_bytes / CHUNK_BYTES), max_chunks, len(all_indices))
+
+    outputs = []
+    for indices in np.array_split(all_indices, num_chunks):
+        tiles = opset.gather(pixels, indices.reshape(-1, values_per_tile), 0)
+        tiles = opset.matmul(input_transform, tiles, False, False)
+        # An image with one pixel per tile, and one group of channels per value. Its width is the direct axis, if any.
+        image = _channels_first(_reshape(tiles, 1, -1, indices.shape[-2], values_per_tile * channels_in))
+        image = opset.group_convolution(image, weights, [1, 1], [0, before], [0, after], [1, 1])
+        tiles = _reshape(_channels_last(image), -1, values_per_tile, channels_out)
+        outputs.append(opset.matmul(output_transform, tiles, False, False))
+    return opset.concat(outputs, 0) if num_chunks > 1 else outputs[0]
+
+
+def _assemble_outputs(layer: Layer, tiles: Node, num_siblings: int) -> Iterator[Node]:
+    """Output tiles → (B, channels out, *size) for each sibling."""
+    shape = (layer.batch_size, *layer.output_size)
+    positions = np.argsort(_index_output_tiles(layer), axis=None)[: math.prod(shape)].reshape(shape).astype(np.int32)
+    pixels = _reshape(tiles, -1, layer.channels_out)
+    ones, zeros = [1] * len(layer.output_size), [0] * len(layer.output_size)
+    identity = _constant(np.ones((layer.channels_out, 1, 1, *ones)))
+    for sibling in range(num_siblings):
+        output = _channels_first(opset.gather(pixels, positions * num_siblings + sibling, 0))
+        # After a convolution, OpenVINO keeps the channels last in memory, and fuses the bias and the activation.
+        yield opset.group_convolution(output, identity, ones, zeros, zeros, ones)
+
+
+def _index_input_tiles(layer: Layer) -> Array:
+    return _index_tiles(layer, layer.input_size, layer.padding)
+
+
+def _index_output_tiles(layer: Layer) -> Array:
+    return _index_tiles(layer, layer.output_size, [(0, 0)] * len(layer.output_size))
+
+
+def _index_tiles(layer: Layer, size: Sequence[int], padding: Sequence[tuple[int, int]]) -> Array:
+    """Return the pixels of each tile, as indices into the flattened batch: (tiles, [direct axis,] pixels per tile).
+
+    Padding has an index beyond the last pixel, for which OpenVINO's `Gather` returns zeros.
+    """
+    num_pixels = layer.batch_size * math.prod(size)
+    indices: Array = np.arange(num_pixels, dtype=np.int32).reshape(layer.batch_size, *size)
+    for axis in layer.tiled_axes:
+        before, after = padding[axis]
+        overlap = before + size[axis] + after - layer.output_size[axis]
+        starts = np.arange(0, layer.output_size[axis], TILE_SIZE)
+        widths = [(0, 0)] * indices.ndim
+        widths[1 + axis] = (before, after + TILE_SIZE)  # the last tile may reach beyond the end
+        padded = np.pad(indices, widths, constant_values=num_pixels)
+        indices = sliding_window_view(padded, TILE_SIZE + overlap, 1 + axis).take(starts, 1 + axis)
+    pixels_per_tile = math.prod(indices.shape[1 + len(size) :])
+    if layer.has_direct_axis:
+        return np.moveaxis(indices, 1, len(size)).reshape(-1, size[0], pixels_per_tile)
+    return indices.reshape(-1, pixels_per_tile)
+
+
+def _constant(values: Array) -> Node:
+    return opset.constant(np.ascontiguousarray(values, np.float32))
+
+
+def _reshape(x: Node, *shape: int) -> Node:
+    return opset.reshape(x, np.array(shape), special_zero=False)
+
+
+def _channels_last(x: Node | Output) -> Node:
+    """Beside a convolution, this transpose and its inverse copy nothing: the channels are already last in memory."""
+    batch, channels, *others = range(len(x.shape))
+    return opset.transpose(x, np.array([batch, *others, channels]))
+
+
+def _channels_first(x: Node) -> Node:
+    batch, *others, channels = range(len(x.shape))
+    return opset.transpose(x, np.array([batch, channels, *others]))
