@@ -212,7 +212,7 @@ def count_calls(extractor: Extractor) -> dict[str, int]:
     model = extractor.streams[-1].chain()[0].run.runtime.model
     if isinstance(model, modeling_raft.Raft):
         model.model.feature_encoder.register_forward_hook(count("encoded"))
-        model.model.update_block.register_forward_hook(count("flows"))
+        model.model.update_block.flow_head.register_forward_hook(count("flows"))
         model.updates = 1
     else:
         model.moduleExtractor.register_forward_hook(count("encoded"))

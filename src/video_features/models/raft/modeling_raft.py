@@ -7,15 +7,15 @@ with `module.`.
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Mapping, Sequence
-from copy import copy
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.nn.functional import grid_sample, interpolate, pad, unfold
+from torch.nn.functional import avg_pool2d, conv2d, grid_sample, interpolate, pad, unfold
 from torchvision.models.optical_flow import raft_large, raft_small
 
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
@@ -69,21 +69,18 @@ class Raft(nn.Module):
     def forward(self, pair: tuple[tuple[Tensor, Tensor], tuple[Tensor, Tensor]]) -> tuple[Tensor, None]:
         """Encodings of both frames → flow (B, 2, H', W') in pixels, and None instead of logits."""
         (first, context), (second, _) = pair
-        # The correlation block keeps the pair's correlation pyramid, which is large. A copy is freed after each pair.
-        correlations = copy(self.model.corr_block)
-        correlations.build_pyramid(first, second)
-        pyramid = [maps.float() for maps in correlations.corr_pyramid]  # convert once, not at every lookup
-        steps = torch.arange(-correlations.radius, correlations.radius + 1, device=first.device)
-        offsets = torch.stack(torch.meshgrid(steps, steps, indexing="ij"), dim=2)  # (9, 9, 2), in pixels of a level
+        block = self.model.corr_block
+        correlations = CorrelationPyramid(first, second, block.num_levels, block.radius)
         update = self.model.update_block
         hidden = context[:, : update.hidden_state_size].tanh()
         context = context[:, update.hidden_state_size :].relu()
+        grus = [ConditionedGru(gru, context) for gru in update.recurrent_block.children()]
         origin = target = coords_grid(first)  # (B, 2, H'/8, W'/8), in pixels of the feature maps
         for _ in range(self.updates):
-            local_correlations = look_up_correlations(pyramid, target, offsets)
-            hidden, delta_flow = update(hidden, context, local_correlations, target - origin)
-            del local_correlations  # 40 MB per pair of 1080p frames
-            target = target + delta_flow
+            motion = update.motion_encoder(target - origin, correlations.look_up(target))
+            for gru in grus:
+                hidden = gru(hidden, motion)
+            target = target + update.flow_head(hidden)
         return self._upsample(target - origin, hidden), None
 
     def _upsample(self, flow: Tensor, hidden: Tensor) -> Tensor:
@@ -101,27 +98,77 @@ class Raft(nn.Module):
         return upsampled.permute(0, 1, 4, 2, 5, 3).reshape(batch, 2, STRIDE * height, STRIDE * width)
 
 
-def look_up_correlations(pyramid: Sequence[Tensor], target: Tensor, offsets: Tensor) -> Tensor:
-    """Return the correlations (B, levels · n², h, w) in a window around each pixel's target in the second frame.
+class ConditionedGru:
+    """torchvision's `ConvGRU` for one context."""
 
-    Args:
-        pyramid: All-pairs correlations for each level, (B · h · w, 1, h / 2^level, w / 2^level).
-        target: The (x, y) position that each pixel maps to, (B, 2, h, w), in pixels of the finest level.
-        offsets: The window, (n, n, 2), in pixels of each level.
+    def __init__(self, gru: Any, context: Tensor) -> None:
+        self._update = ConditionedConvolution(gru.convz, context)
+        self._reset = ConditionedConvolution(gru.convr, context)
+        self._candidate = ConditionedConvolution(gru.convq, context)
+
+    def __call__(self, hidden: Tensor, motion: Tensor) -> Tensor:
+        inputs = torch.cat([hidden, motion], dim=1)
+        update = self._update(inputs).sigmoid()
+        reset = self._reset(inputs).sigmoid()
+        candidate = self._candidate(torch.cat([reset * hidden, motion], dim=1)).tanh()
+        return hidden + update * (candidate - hidden)
+
+
+class ConditionedConvolution:
+    """A convolution of the channels (hidden, context, motion), called with (hidden, motion).
+
+    The context is the same in all updates, so its share of the sum is computed once.
     """
-    batch, _, height, width = target.shape
-    centers = target.permute(0, 2, 3, 1).reshape(-1, 1, 1, 2)
-    levels = [sample_bilinear(maps, centers / 2**level + offsets) for level, maps in enumerate(pyramid)]
-    return torch.cat(levels, dim=1).view(batch, height, width, -1).permute(0, 3, 1, 2)
+
+    def __init__(self, convolution: nn.Conv2d, context: Tensor) -> None:
+        start = convolution.out_channels  # as many as the hidden state has
+        end = start + context.shape[1]
+        weight = convolution.weight
+        self._padding = convolution.padding
+        self._bias = conv2d(context, weight[:, start:end], convolution.bias, padding=self._padding)
+        # Under autocast, this casts once instead of in every update.
+        self._weight = torch.cat([weight[:, :start], weight[:, end:]], dim=1).to(self._bias.dtype)
+
+    def __call__(self, inputs: Tensor) -> Tensor:
+        return conv2d(inputs, self._weight, padding=self._padding) + self._bias
+
+
+class CorrelationPyramid:
+    """The correlations of all pairs of pixels of two feature maps (B, D, h, w), with the second at several scales."""
+
+    def __init__(self, first: Tensor, second: Tensor, num_levels: int, radius: int) -> None:
+        _, channels, height, width = first.shape
+        first = first / math.sqrt(channels)  # dividing the product would copy it: 4 GB at 1080p
+        maps = (first.flatten(2).transpose(1, 2) @ second.flatten(2)).view(-1, 1, height, width)  # one per pixel
+        steps = torch.arange(-radius, radius + 1, device=first.device)
+        window = torch.stack(torch.meshgrid(steps, steps, indexing="ij"), dim=2).flatten()  # x, y, x, y, …
+        self._num_points = len(steps) ** 2
+        self._levels: list[tuple[Tensor, Tensor, Tensor]] = []
+        for level in range(num_levels):
+            if level > 0:
+                maps = avg_pool2d(maps, 2)
+            height, width = maps.shape[2:]
+            # The size of a pixel in the coordinates of `grid_sample`, which span [-1, 1]
+            sides = [torch.full((1,), 2 / (side - 1), device=first.device) for side in (width, height)]
+            pixel = torch.cat(sides).repeat(self._num_points)
+            self._levels.append((maps.float(), pixel / 2**level, pixel * window - 1))
+
+    def look_up(self, target: Tensor) -> Tensor:
+        """Return the correlations (B, levels · points, h, w) in a window around each pixel's target (B, 2, h, w)."""
+        batch, _, height, width = target.shape
+        # One long last axis: arithmetic on an axis of length 2 is not vectorized.
+        centers = target.permute(0, 2, 3, 1).reshape(-1, 2).repeat(1, self._num_points)
+        levels = [sample_bilinear(maps, centers * scale + shift) for maps, scale, shift in self._levels]
+        return torch.cat(levels, dim=3).view(batch, height, width, -1).permute(0, 3, 1, 2)
 
 
 def sample_bilinear(maps: Tensor, points: Tensor) -> Tensor:
-    """Sample maps (N, 1, h, w) at (x, y) pixel coordinates (N, n, n, 2) → (N, n²)."""
-    height, width = maps.shape[2:]
-    x, y = points.unbind(dim=3)
-    grid = torch.stack([2 * x / (width - 1) - 1, 2 * y / (height - 1) - 1], dim=3)  # in [-1, 1]
+    """Sample maps (N, 1, h, w) at points (N, 2 P), given as x, y, x, y, … in [-1, 1] → (N, 1, 1, P)."""
+    grid = points.view(len(maps), 1, -1, 2)
+    if len(maps) <= MAX_GRID_SAMPLE_BATCH:
+        return grid_sample(maps, grid, align_corners=True)
     chunks = zip(torch.split(maps, MAX_GRID_SAMPLE_BATCH), torch.split(grid, MAX_GRID_SAMPLE_BATCH), strict=True)
-    return torch.cat([grid_sample(*chunk, align_corners=True) for chunk in chunks]).flatten(1)
+    return torch.cat([grid_sample(*chunk, align_corners=True) for chunk in chunks])
 
 
 def coords_grid(maps: Tensor) -> Tensor:
