@@ -119,11 +119,15 @@ class Unit3d(nn.Module):
     ) -> None:
         super().__init__()
         self.pad = partial(pad_same, kernel=(kernel,) * 3, stride=(stride,) * 3, tf_padding=tf_padding)
-        self.conv3d = nn.Conv3d(channels_in, channels_out, kernel, stride, bias=False)
+        self.is_strided = stride > 1  # otherwise the padding is symmetric, and needs no copy
+        padding = 0 if self.is_strided else kernel // 2
+        self.conv3d = nn.Conv3d(channels_in, channels_out, kernel, stride, padding, bias=False)
         self.batch3d = nn.BatchNorm3d(channels_out)
 
     def forward(self, x: Tensor) -> Tensor:
-        return relu(self.batch3d(self.conv3d(self.pad(x))))
+        if self.is_strided:
+            x = self.pad(x)
+        return relu(self.batch3d(self.conv3d(x)))
 
 
 class Mixed(nn.Module):
@@ -134,20 +138,17 @@ class Mixed(nn.Module):
         self.branch_0 = Unit3d(channels, out_0, 1)
         self.branch_1 = nn.Sequential(Unit3d(channels, out_1[0], 1), Unit3d(*out_1, 3))
         self.branch_2 = nn.Sequential(Unit3d(channels, out_2[0], 1), Unit3d(*out_2, 3))
-        self.branch_3 = nn.Sequential(MaxPool3x3(), Unit3d(channels, out_3, 1))
+        self.branch_3 = nn.Sequential(nn.MaxPool3d(3, stride=1, padding=1), Unit3d(channels, out_3, 1))
 
     def forward(self, x: Tensor) -> Tensor:
         return torch.cat([self.branch_0(x), self.branch_1(x), self.branch_2(x), self.branch_3(x)], dim=1)
 
 
-class MaxPool3x3(nn.Module):
-    def forward(self, x: Tensor) -> Tensor:
-        return max_pool(x, (3, 3, 3), (1, 1, 1))
-
-
 def max_pool(x: Tensor, kernel: Size, stride: Size, *, tf_padding: bool = False) -> Tensor:
-    """Max pooling, also of a partial window at the end. After a ReLU, padding with zeros never changes a maximum."""
-    return max_pool3d(pad_same(x, kernel, stride, tf_padding=tf_padding), kernel, stride, ceil_mode=True)
+    """Downsample, also a partial window at the end. After a ReLU, padding with zeros never changes a maximum."""
+    if any(size % step for size, step in zip(x.shape[2:], stride, strict=True)):  # otherwise `ceil_mode` suffices
+        x = pad_same(x, kernel, stride, tf_padding=tf_padding)
+    return max_pool3d(x, kernel, stride, ceil_mode=True)
 
 
 def pad_same(x: Tensor, kernel: Size, stride: Size, *, tf_padding: bool) -> Tensor:
