@@ -32,6 +32,7 @@ PEER_SCRIPTS = Path(__file__).with_name("peers")
 RESNET, SIGLIP = "resnet50.a1_in1k", "google/siglip-base-patch16-224"
 FEATURES = {RESNET: "timm", SIGLIP: "hf_image"}
 MAX_DIFFERENCE = 1e-4  # relative to the largest value; fp32 rounding stays well below it
+VIDEO_SECONDS = 120
 MIN_CHANGE = "0.04"
 CUT_TOLERANCE_FRAMES = 1
 
@@ -89,19 +90,23 @@ class Result:
 class Benchmark:
     """Runs jobs, each at most `repeats` times per video, however many tables need it."""
 
-    def __init__(self, folder: Path, repeats: int, video_seconds: int) -> None:
-        self.video = harness.video_1080p(video_seconds)
+    def __init__(self, folder: Path, repeats: int, video_seconds: int = VIDEO_SECONDS) -> None:
+        self._video_seconds = video_seconds
         self._folder, self.repeats = folder, repeats
         self._peers = harness.cached("peers", install_peers)
         sys.path.insert(0, str(self._peers))  # for their versions
         self._warm: set[Job] = set()
         self._results: dict[tuple[Job, Path], Result] = {}
 
-    def measure(self, jobs: Sequence[Job], video: Path) -> list[Result]:
+    @property
+    def video(self) -> Path:
+        return harness.video_1080p(self._video_seconds)
+
+    def measure(self, jobs: Sequence[Job], video: Path, warm_up: Path | None = None) -> list[Result]:
         """Return the median run of each job. The jobs take turns, so that a drifting machine affects all alike."""
         runs: dict[Job, list[Result]] = {job: [] for job in jobs if (job, video) not in self._results}
         for job in runs.keys() - self._warm:  # downloads weights, converts our model and fills the page cache
-            self.run(job, harness.short_clip())
+            self.run(job, warm_up or harness.short_clip())
             self._warm.add(job)
         for _ in range(self.repeats):
             for job, results in runs.items():
@@ -254,7 +259,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", metavar="CASE", help=f"{', '.join(CASES)}; by default, all")
     parser.add_argument("--repeats", type=int, default=1, help="runs of each command; the median is reported")
-    parser.add_argument("--seconds", type=int, default=120, help="length of the 1080p video, a multiple of 20")
+    parser.add_argument(
+        "--seconds", type=int, default=VIDEO_SECONDS, help="length of the 1080p video, a multiple of 20"
+    )
     arguments = parser.parse_args()
     if unknown := [name for name in arguments.cases if name not in CASES]:
         parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(CASES)}")
