@@ -57,6 +57,15 @@ def test_kernels_are_replayed_where_launching_takes_longer(launching: float, com
     assert (device.passes, device.replays) == ((2, 4) if replays else (5, 0)), "one replay is compared"
 
 
+def test_one_long_wait_does_not_rule_out_a_graph() -> None:
+    device = Device(0.0, 0.0)
+    graphs = CudaGraphRunner(device.capture, device.synchronize)
+    for seconds in [(0.0, 0.0), (0.0, 0.05), (0.1, 0.0), (0.1, 0.0)]:
+        device.seconds = seconds
+        graphs.run("forward", device.model, BATCH)
+    assert device.graphs
+
+
 def test_model_that_cannot_be_captured_runs_eagerly() -> None:
     device = Device(0.05, 0.0)
 

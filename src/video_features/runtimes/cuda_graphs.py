@@ -26,6 +26,7 @@ log = logging.getLogger(__name__)
 
 ForwardFunction = Callable[[Any], Any]  # a batch of nested tensors → nested tensors
 MIN_LAUNCH_FRACTION = 0.7  # a graph pays off if launching takes more than this fraction of a pass
+MAX_TIMINGS = 3  # before a shape is rejected: other threads can prolong the wait for a pass
 MAX_GRAPHS = 8  # per model; each graph holds the memory of its pass
 PASSES_BEFORE_EVICTION = 4  # about the cost of a capture, so that rare shapes do not keep replacing each other
 REPLAY_TOLERANCE = 1e-3  # relative to each value, plus the same fraction of the largest one
@@ -65,6 +66,7 @@ class CudaGraphRunner:
         self._is_enabled = True
         # These hold keys: a method and its input shapes.
         self._eager_passes: Counter[Any] = Counter()
+        self._timings: Counter[Any] = Counter()
         self._rejected: set[Any] = set()
         self._graphs: OrderedDict[Any, ForwardFunction] = OrderedDict()  # the least recently used first
 
@@ -96,10 +98,14 @@ class CudaGraphRunner:
         if key in self._rejected or self._eager_passes[key] < required_passes:
             self._eager_passes[key] += 1
             return function(batch)
-        del self._eager_passes[key]
         result, fraction = self._measure_launch(function, batch)
+        pays_off = fraction > self.min_launch_fraction
+        self._timings[key] += 1
+        if not pays_off and self._timings[key] < MAX_TIMINGS:
+            return result
+        del self._eager_passes[key], self._timings[key]
         replay = None
-        if fraction > self.min_launch_fraction:
+        if pays_off:
             if is_full:
                 self._graphs.popitem(last=False)
             replay = self._try_capture(function, batch, result)
