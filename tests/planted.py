@@ -125,8 +125,8 @@ FAULTS = [
     Fault(
         "the device swaps blue and red",
         "extraction/preprocessing/device_transform.py",
-        'for name in "yuv"',
-        'for name in "yvu"',
+        "(frame.u, frame.v)",
+        "(frame.v, frame.u)",
         "media/test_yuv_planes.py",
     ),
     Fault(
@@ -139,8 +139,8 @@ FAULTS = [
     Fault(
         "the device rounds down",
         "extraction/preprocessing/resizing.py",
-        "((images + half) >> WEIGHT_BITS)",
-        "(images >> WEIGHT_BITS)",
+        "new_full(pixels.shape, 1 << (WEIGHT_BITS - 1))",
+        "new_zeros(pixels.shape)",
         "extraction/preprocessing/test_device_transform.py",
     ),
     Fault(
@@ -303,7 +303,7 @@ FAULTS = [
     Fault(
         "NaN embeddings are saved",
         "extraction/pipeline.py",
-        "if np.isfinite(stored).all() and np.isfinite(scores).all():",
+        "if math.isfinite(stored) and are_scores_finite:",
         "if True:",
         "extraction/test_finite_check.py",
     ),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from fractions import Fraction
+from itertools import combinations, product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -16,7 +17,8 @@ from hypothesis import strategies as st
 from test_video import MATRICES, with_matrix
 
 from support.platforms import IS_X86, RGB_ROUNDING
-from video_features.extraction.preprocessing.device_transform import yuv_to_rgb
+from video_features.extraction import ImageTransform
+from video_features.extraction.preprocessing.device_transform import DeviceTransform, FrameBatch
 from video_features.media import Frame, ReadOptions, iter_samples, open_source
 
 LIMITED, FULL = 1, 2
@@ -61,7 +63,7 @@ def read(path: Path, **options: Any) -> list[Frame]:
 
 def assert_converted_alike(frames: list[Frame]) -> None:
     planes = [each for frame in frames if (each := frame.planes())]
-    found = yuv_to_rgb(planes, torch.device("cpu")).permute(0, 2, 3, 1)
+    found = FrameBatch(planes, torch.device("cpu")).to_tensor().permute(0, 2, 3, 1)
     difference = np.abs(found.numpy().astype(int) - np.stack([frame.rgb for frame in frames]))
     if not IS_X86:  # a last odd column, which a rotation may move to any edge, repeats its neighbor there
         difference = difference[:, 1:-1, 1:-1]
@@ -89,10 +91,33 @@ def test_conversion_matches_ffmpeg_for_any_size_range_and_matrix(
         assert_converted_alike(frames)
 
 
-@pytest.mark.parametrize("name", MATRICES)
-def test_display_matrix_is_applied_to_planes(tmp_path: Path, name: str) -> None:
+@pytest.fixture(params=MATRICES)
+def turned(tmp_path: Path, request: pytest.FixtureRequest) -> list[Frame]:
+    """Frames of an odd width, with each rotation and mirroring."""
     plain = write(tmp_path / "plain.mp4", (34, 51), codec="mpeg4")
-    assert_converted_alike(read(with_matrix(plain, tmp_path / "turned.mp4", MATRICES[name][0])))
+    return read(with_matrix(plain, tmp_path / "turned.mp4", MATRICES[request.param][0]))
+
+
+def test_display_matrix_is_applied_to_planes(turned: list[Frame]) -> None:
+    assert_converted_alike(turned)
+
+
+@pytest.mark.skipif(not IS_X86, reason="FFmpeg rounds differently")
+def test_region_matches_ffmpeg_at_any_chroma_alignment(turned: list[Frame]) -> None:
+    batch = FrameBatch([frame.planes() for frame in turned], torch.device("cpu"))
+    expected = np.stack([frame.rgb for frame in turned]).transpose(0, 3, 1, 2)
+    assert batch.shape == expected.shape
+    ranges = [slice(start, stop) for start, stop in combinations([0, 1, 6, -1, None], 2)]
+    for rows, columns in product(ranges, ranges):
+        assert np.array_equal(batch[..., rows, columns], expected[..., rows, columns])
+
+
+@pytest.mark.parametrize("crops", [1, 3, 10])
+def test_crops_of_planes_match_the_cpu(turned: list[Frame], crops: int) -> None:
+    for resize, interpolation in [((), ""), ((23,), ""), ((23,), "bicubic")]:
+        transform = ImageTransform(resize=resize, interpolation=interpolation, crop=(12, 15), crops=crops)
+        found = torch.stack(DeviceTransform(transform, torch.device("cpu"))(turned))
+        assert np.array_equal(found, np.stack([transform(frame.rgb) for frame in turned]))
 
 
 @pytest.mark.parametrize(

@@ -2,15 +2,15 @@
 
 import torch
 
-from video_features.extraction.preprocessing.device_transform import yuv_to_rgb
+from video_features.extraction.preprocessing.device_transform import FrameBatch
 from video_features.media.rendering.frame_converter import FrameConverter, get_yuv_planes
 
 convert_natively = FrameConverter._convert
 
 
 def convert_as_on_x86(converter, decoded, format, *, is_transposed):
-    """A replacement for `FrameConverter._convert`. On x86, the tests of `yuv_to_rgb` compare it with FFmpeg."""
+    """A replacement for `FrameConverter._convert`. On x86, the tests of `FrameBatch` compare it with FFmpeg."""
     planes = get_yuv_planes(decoded, converter._scaler)
     if planes is None or format != "rgb24":
         return convert_natively(converter, decoded, format, is_transposed=is_transposed)
-    return yuv_to_rgb([planes], torch.device("cpu"))[0].permute(1, 2, 0).contiguous().numpy()
+    return FrameBatch([planes], torch.device("cpu")).to_tensor()[0].permute(1, 2, 0).contiguous().numpy()

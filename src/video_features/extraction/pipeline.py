@@ -8,6 +8,7 @@ The decoding thread waits for the models only when too much work is in flight.
 from __future__ import annotations
 
 import ctypes
+import math
 import sys
 import time
 from collections import Counter
@@ -328,14 +329,15 @@ class FiniteCheck:
     def is_finite(self, index: int, embedding: TimedEmbedding) -> bool:
         """Check one embedding and its predictions. Raises MediaError at the `MAX_REPORTED_EMBEDDINGS`th bad one."""
         value = embedding.value
-        extremes = np.array([value.min(), value.max()]) if value.size else np.zeros(2)  # propagates NaN without a copy
-        with np.errstate(over="ignore"):
-            stored = extremes.astype(self._stream.dtype)
+        peak = max(float(value.max()), -float(value.min())) if value.size else 0.0  # propagates NaN without a copy
         scores = [number for score in embedding.span.classes for number in (score.logit, score.probability)]
-        if np.isfinite(stored).all() and np.isfinite(scores).all():
+        are_scores_finite = all(map(math.isfinite, scores))
+        with np.errstate(over="ignore"):
+            stored = np.array(peak, self._stream.dtype)
+        if math.isfinite(stored) and are_scores_finite:
             return True
         self._bad.append((index, float(embedding.span.seconds)))
-        self._is_overflow &= bool(np.isfinite(extremes).all() and np.isfinite(scores).all())
+        self._is_overflow &= math.isfinite(peak) and are_scores_finite
         if len(self._bad) == MAX_REPORTED_EMBEDDINGS:
             raise self._error(" and perhaps more") from FloatingPointError()
         return False

@@ -77,11 +77,9 @@ class SegmentProcessor:
         self._items: list[InputItem] = []  # selected, but too few for a chunk
         self._frame_size: tuple[int, int] | None = None
         chains = [stream.chain() for stream in streams]  # empty for a stream without a model
-        first_runners = [inference.get_runner(chain[0]) for chain in chains if chain]
-        chunk_size = max((runner.chunk_size for runner in first_runners), default=1)
-        # Sparse frames arrive slowly, so each is sent on without waiting for the next.
-        self._max_chunk_size = 1 if build_frame_filter([sampler]) else chunk_size
-        self._chunk_size = self._max_chunk_size
+        self._first_runners = [inference.get_runner(chain[0]) for chain in chains if chain]
+        self._is_sparse = bool(build_frame_filter([sampler]))
+        self._chunk_size = 1
 
     @property
     def is_done(self) -> bool:
@@ -121,17 +119,21 @@ class SegmentProcessor:
         for item in items:
             if isinstance(item, Frame) and item.size != self._frame_size:
                 yield from self._push_items(self._items)
-                self._choose_chunk_size(item)
+                self._frame_size = item.size
+            if not self._items:
+                self._chunk_size = self._choose_chunk_size(item)
             self._items.append(item)
             if len(self._items) >= self._chunk_size:
                 yield from self._push_items(self._items)
 
-    def _choose_chunk_size(self, frame: Frame) -> None:
+    def _choose_chunk_size(self, first: InputItem) -> int:
         """Use smaller chunks for large frames: a chunk is decoded before its memory is reserved."""
-        self._frame_size = frame.size
-        frame_bytes = max(1, estimate_frame_bytes([frame]))
+        frame_bytes = max(1, estimate_frame_bytes([first]))
+        if self._is_sparse:  # such frames arrive slowly, so each is sent on without waiting for the next
+            return 1
+        preferred = max((runner.choose_chunk_size(first) for runner in self._first_runners), default=1)
         max_frames = get_memory_budget().limit // (CHUNKS_PER_MEMORY_LIMIT * frame_bytes)
-        self._chunk_size = max(1, min(self._max_chunk_size, max_frames))
+        return max(1, min(preferred, max_frames))
 
     def _push_items(self, items: list[InputItem], *, is_last: bool = False) -> KeyedEmbeddings:
         self._items = []
@@ -278,7 +280,9 @@ class StreamChain:
     def _preprocess(self, items: Sequence[InputItem]) -> None:
         """Start preprocessing the items that lie in a window. Blocks while too many chunks are in flight."""
         needed = self._planner.select_needed(items)
-        size = self._runner.chunk_size
+        if not needed:
+            return
+        size = self._runner.choose_chunk_size(needed[0])
         for start in range(0, len(needed), size):
             self._start_chunk(needed[start : start + size])
 

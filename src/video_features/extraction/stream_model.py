@@ -19,14 +19,19 @@ from ..runtimes.model_runner import ModelRunner
 from ..weights import LocalWeights, Weights
 from ..weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
 from ..weights.selection import LoadOptions
+from .preprocessing.image_transform import ImageTransform
 from .stream import Stream
 
 if TYPE_CHECKING:
+    import torch
     from torch import nn
 
 log = logging.getLogger(__name__)
 
 DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
+# Small frames decode so fast that it takes more of them. Together, they need no more memory than a chunk of 720p.
+SMALL_FRAME_PIXELS = 640 * 360
+SMALL_FRAME_CHUNK_SIZE = 64
 # OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
 FIRST_RUN_FRAMES = 128
 FIRST_RUN_WINDOWS = 32  # of several frames, or of audio
@@ -89,12 +94,28 @@ class StreamModel:
         self.model = ModelRunner(spec, placement, head)
         device = getattr(self.model.runtime, "preprocessing_device", None)
         if device is not None:
-            from .preprocessing.device_transform import DeviceTransform, can_transform_on_device
+            self._choose_preprocessing(device)
 
-            transform: Any = stream.preprocess
-            if can_transform_on_device(transform, device) and _collates_tensors(stream):
-                self.device_transform = DeviceTransform(transform, device)
-                self.chunk_size = DEVICE_CHUNK_SIZE
+    def _choose_preprocessing(self, device: torch.device) -> None:
+        """Preprocess on the device if that gives the same results, or else log why not."""
+        from .preprocessing.device_transform import DeviceTransform, matches_cpu
+
+        name, transform = self.stream.model, self.stream.preprocess
+        if not isinstance(transform, ImageTransform):  # normal for many models, such as all that take audio
+            log.debug("%s preprocesses on the CPU, because its transform is not an ImageTransform", name)
+        elif not _collates_tensors(self.stream):
+            log.info("%s preprocesses on the CPU, because its collate function does not support tensors", name)
+        elif not matches_cpu(transform, device):
+            log.info("%s preprocesses on the CPU, because its transform gives different values on %s", name, device)
+        else:
+            self.device_transform = DeviceTransform(transform, device)
+            self.chunk_size = DEVICE_CHUNK_SIZE
+
+    def choose_chunk_size(self, item: object) -> int:
+        """Return how many items like this one to preprocess in one task."""
+        if self.device_transform is None or not isinstance(item, Frame) or item.size is None:
+            return self.chunk_size
+        return SMALL_FRAME_CHUNK_SIZE if math.prod(item.size) <= SMALL_FRAME_PIXELS else self.chunk_size
 
     @property
     def needs_item_size(self) -> bool:

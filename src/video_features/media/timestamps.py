@@ -143,11 +143,12 @@ class PresentationClock:
         else:
             self._last_pts, self._last_dts = by_pts, by_dts
             ticks = by_pts if self._faulty_pts <= self._faulty_dts else by_dts
-            start = (ticks - self._start_ticks) * self._time_base + self._clock_offset
-            if self._last - start > CLOCK_RESET_SECONDS:
-                self._clock_offset += expected - start
-                start = expected
-            start = max(self._last, start)
+            start = self._time_base * (ticks - self._start_ticks) + self._clock_offset
+            if start < self._last:
+                if self._last - start > CLOCK_RESET_SECONDS:
+                    self._clock_offset += expected - start
+                    start = expected
+                start = max(self._last, start)
         held = start - self._last  # the duration of the previous frame
         if not self._frames:
             self._first = start

@@ -9,24 +9,33 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
+import av
 import numpy as np
 import pytest
 import torch
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
+from torch.utils._python_dispatch import TorchDispatchMode
+from torch.utils._pytree import tree_leaves
 
+from plugins import colour
+from support.platforms import IS_X86
 from video_features import load
 from video_features.cli.demo import packaged_video
 from video_features.extraction import ImageTransform, Stream, Window, WithHead, as_clip
 from video_features.extraction.preprocessing import device_transform, resizing
-from video_features.extraction.preprocessing.device_transform import DeviceTransform, can_transform_on_device
+from video_features.extraction.preprocessing.device_transform import DeviceTransform, matches_cpu
 from video_features.extraction.stream_model import StreamModel
 from video_features.media import Frame, iter_frames, open_source
+from video_features.media.rendering.frame_converter import get_yuv_planes
+from video_features.media.source import LazyFrame
 from video_features.models import i3d, i3d_resnet50, r21d, raft, s3d, slowfast, synchformer, videomae_v2
 from video_features.runtimes import pytorch
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import Device
+from video_features.runtimes.memory_budget import get_memory_budget
 from video_features.weights import Weights
 
 CPU = torch.device("cpu")
@@ -86,10 +95,38 @@ def test_matches_cpu_on_mixed_image_sizes() -> None:
     assert_equal(ImageTransform(resize=(50,), crop=(40, 40)), frames)
 
 
-@pytest.mark.parametrize(("collate", "prepares"), [(as_clip, True), (partial(np.stack, axis=1), False)])
-def test_array_only_collate_disables_device_preprocessing(
-    collate: Callable[..., Any], prepares: bool, monkeypatch: pytest.MonkeyPatch
+class UpsideDown(ImageTransform):
+    """A plug-in's transform, which the device does not reproduce."""
+
+    def __call__(self, rgb: Any) -> Any:
+        return super().__call__(rgb[::-1])
+
+
+class Negative(ImageTransform):
+    """A plug-in's transform that works on arrays and tensors."""
+
+    def prepared(self, pictures: Any) -> Any:
+        return super().prepared(255 - pictures)
+
+
+@pytest.mark.parametrize(
+    ("preprocess", "collate", "reason"),
+    [
+        (ImageTransform(), as_clip, None),
+        (Negative(crop=(8, 8)), as_clip, None),
+        (ImageTransform(), partial(np.stack, axis=1), "collate"),
+        (UpsideDown(), as_clip, "different values"),
+        (np.transpose, as_clip, "not an ImageTransform"),
+    ],
+)
+def test_fallback_to_the_cpu_is_logged_with_its_reason(
+    preprocess: Callable[..., Any],
+    collate: Callable[..., Any],
+    reason: str | None,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
+    caplog.set_level("DEBUG", "video_features")
     monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", ["cpu"])
     weights = Weights(path=Path(__file__))
     stream = Stream(
@@ -98,25 +135,80 @@ def test_array_only_collate_disables_device_preprocessing(
         weights=weights,
         build_network=lambda path: WithHead(torch.nn.Identity(), head=None),
         row_shape=(3,),
-        preprocess=ImageTransform(),
+        preprocess=preprocess,
         window=Window(4),
         collate=collate,
     )
     runner = StreamModel(stream)
     runner.load(Placement(Device("cpu"), "torch"), "")
-    assert (runner.device_transform is not None) == prepares
+    if reason is None:
+        assert runner.device_transform is not None and "on the CPU" not in caplog.text
+    else:
+        assert runner.device_transform is None and reason in caplog.text
+
+
+class TrafficCounter(TorchDispatchMode):
+    """Counts PyTorch's operations other than views, and the bytes that they read and write."""
+
+    operations = num_bytes = 0
+
+    def __torch_dispatch__(self, function: Any, types: Any, arguments: Any = (), options: Any = None) -> Any:
+        result = function(*arguments, **(options or {}))
+        if not function.is_view:
+            read = [result] if function is torch.ops.aten.index_select.default else tree_leaves(arguments)
+            self.operations += 1
+            self.num_bytes += sum(leaf.nbytes for leaf in [*read, result] if isinstance(leaf, torch.Tensor))
+        return result
+
+
+@pytest.mark.skipif(not IS_X86, reason="elsewhere, FFmpeg converts the colors")
+def test_traffic_of_a_1080p_frame_for_clip() -> None:
+    planes = get_yuv_planes(av.VideoFrame(1920, 1080, "yuv420p"), None)
+    frame = Frame(Fraction(0), Fraction(1), LazyFrame(pytest.fail, lambda: planes))
+    transform = DeviceTransform(ImageTransform(resize=(224,), interpolation="bicubic", crop=(224, 224)), CPU)
+    transform([frame])  # uploads the constants
+    spy = mock.patch.object(device_transform, "stack_on_device", wraps=pytorch.stack_on_device)
+    with spy as upload, TrafficCounter() as counter:
+        transform([frame])
+    taps = 21  # bicubic spans 4 output pixels, each of 1080 / 224 source pixels
+    pixels = 1080 * (1080 + taps)
+    assert sum(plane.nbytes for call in upload.call_args_list for plane in call.args[1]) <= 1.5 * pixels
+    # A tap copies a byte, reads it, and updates an int32. The budget for all other steps is 120 bytes per pixel.
+    resizing_bytes = taps * 3 * 224 * (1080 + 224) * (2 + 1 + 8)
+    assert resizing_bytes < counter.num_bytes <= resizing_bytes + 120 * pixels
+    assert counter.operations <= 2 * taps + 30
 
 
 def test_preprocessing_batch_is_split_when_out_of_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(planes: Sequence[Any], device: torch.device) -> torch.Tensor:
-        if len(planes) > 1:
+    def refuse(device: torch.device, planes: Sequence[Any]) -> torch.Tensor:
+        if len(planes) > 2:  # U and V of one frame
             raise torch.OutOfMemoryError("CUDA out of memory")
-        return to_rgb(planes, device)
+        return pytorch.stack_on_device(device, planes)
 
-    to_rgb = device_transform.yuv_to_rgb
-    monkeypatch.setattr(device_transform, "yuv_to_rgb", refuse)
+    monkeypatch.setattr(device_transform, "stack_on_device", refuse)
     with open_source(packaged_video("carphone_pristine")) as source:
         assert_equal(TRANSFORMS["synchformer"], list(islice(iter_frames(source), 3)))
+
+
+@pytest.mark.parametrize(("size", "chunks"), [((360, 640), [64, 6]), ((480, 640), [16, 16, 16, 16, 6])])
+def test_small_frames_are_preprocessed_in_larger_chunks(
+    size: tuple[int, int], chunks: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", ["cpu"])
+    monkeypatch.setattr(get_memory_budget(), "limit", 4 * 2**30)
+    colour.change_stream(
+        monkeypatch,
+        preprocess=ImageTransform(crop=(1, 1), keeps_levels=True),
+        build_network=lambda path: WithHead(torch.nn.Flatten(), head=None),
+        row_shape=(3,),
+    )
+    extractor = colour.build(colour.Settings(runtime="torch"), predict=False).load_on(Device("cpu"))
+    colors = np.arange(70 * 3, dtype=np.uint8).reshape(70, 3)
+    with mock.patch.object(device_transform, "stack_on_device", wraps=pytorch.stack_on_device) as upload:
+        features = extractor.extract(np.broadcast_to(colors[:, None, None], (70, *size, 3)), source_fps=1)
+    assert np.array_equal(features.values["colour"], colors)
+    sizes = [len(call.args[1]) for call in upload.call_args_list if call.args[1][0].shape == (1, 1, 3)]
+    assert sorted(sizes) == sorted(chunks)
 
 
 @pytest.mark.slow
@@ -143,25 +235,28 @@ def test_embeddings_do_not_depend_on_the_preprocessing_device(
 
 
 @pytest.mark.parametrize("name", TRANSFORMS)
-def test_only_image_transforms_run_on_the_device(name: str) -> None:
-    assert can_transform_on_device(TRANSFORMS[name], CPU)
-    assert not can_transform_on_device(lambda rgb: TRANSFORMS[name](rgb), CPU)
+def test_image_transforms_run_on_the_device(name: str) -> None:
+    assert matches_cpu(TRANSFORMS[name], CPU)
 
 
 def test_transform_that_rejects_small_frames_still_runs_on_the_device() -> None:
-    assert can_transform_on_device(raft.RaftTransform(keeps_levels=True), CPU)
+    assert matches_cpu(raft.RaftTransform(keeps_levels=True), CPU)
 
 
 def test_different_pil_axis_order_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resizing, "PIL_MAY_RESIZE_HEIGHT_FIRST", not resizing.PIL_MAY_RESIZE_HEIGHT_FIRST)
-    assert not can_transform_on_device(ImageTransform(resize=(200,), crop=(199, 199)), CPU)
+    assert not matches_cpu(ImageTransform(resize=(200,), crop=(199, 199)), CPU)
 
 
-def test_different_ffmpeg_color_conversion_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_different_ffmpeg_color_conversion_is_detected(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "video_features")
     with open_source(packaged_video("carphone_pristine")) as source:
         frames = list(islice(iter_frames(source), 2))
-    monkeypatch.setattr(device_transform, "YUV_COEFFICIENTS", {"bt601": (104597, -25675, -53279, 132210)})
+    monkeypatch.setattr(device_transform, "to_rgb_bt601", lambda frame, _: frame.to_rgb(src_colorspace="ITU709"))
     device_transform.matches_ffmpeg_colors.cache_clear()
     assert not device_transform.matches_ffmpeg_colors(CPU)
+    assert "RGB on the CPU" in caplog.text
     assert_equal(TRANSFORMS["synchformer"], frames)
     device_transform.matches_ffmpeg_colors.cache_clear()

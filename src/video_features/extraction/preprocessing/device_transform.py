@@ -2,14 +2,16 @@
 
 FFmpeg's color conversion and antialiased resizing use integer arithmetic, which gives the same bytes on every device:
 
-    YUV → RGB → select the needed region → resize one axis, then the other → crop → normalize
+    select the needed region → upload → YUV to RGB → resize one axis, then the other → crop → normalize
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Sequence
 from functools import lru_cache, partial
 from itertools import groupby
+from types import EllipsisType
 from typing import Any
 
 import numpy as np
@@ -25,7 +27,10 @@ from ...media.source import YuvLayout, YuvPlanes
 from ...runtimes.devices import is_out_of_memory
 from ...runtimes.forward_lock import retry_on_oom
 from ...runtimes.pytorch import stack_on_device
+from .array_ops import crop_region
 from .image_transform import ImageTransform
+
+log = logging.getLogger(__name__)
 
 # FFmpeg's coefficients in units of 2^-16: V in red, U and V in green, and U in blue.
 YUV_COEFFICIENTS = {
@@ -37,6 +42,7 @@ YUV_COEFFICIENTS = {
 }
 YUV_BITS = 13  # FFmpeg's x86 code rounds the coefficients to this many fractional bits
 LUMA_LEVELS, CHROMA_LEVELS = 219, 224  # that limited-range video spans, instead of 255
+LUMA_BLACK, CHROMA_GRAY = 16, 128  # in full-range video, black is 0
 
 
 class DeviceTransform:
@@ -57,10 +63,7 @@ class DeviceTransform:
     def _transform_batch(self, images: Sequence[Any]) -> Tensor:
         """Transform images together or, if the device runs out of memory, in halves."""
         try:
-            to_rgb = yuv_to_rgb if isinstance(images[0], YuvPlanes) else _upload_rgb
-            rgb = to_rgb(images, self._device)
-            result: Tensor = self._transform.prepared(rgb)
-            return result
+            return _apply_transform(self._transform, FrameBatch(images, self._device))
         except RuntimeError as error:
             if len(images) == 1 or not is_out_of_memory(error):
                 raise
@@ -68,8 +71,56 @@ class DeviceTransform:
         return torch.cat([self._transform_batch(images[:half]), self._transform_batch(images[half:])])
 
 
-def _upload_rgb(images: Sequence[RGB], device: torch.device) -> Tensor:
-    return stack_on_device(device, images).permute(0, 3, 1, 2)
+class FrameBatch:
+    """Frames as a lazy uint8 tensor (n, 3, H, W). `batch[..., rows, columns]` uploads and converts only that region."""
+
+    def __init__(self, images: Sequence[Any], device: torch.device) -> None:
+        """Take either RGB arrays or `YuvPlanes`, all with the same `_batch_key`."""
+        self._images = images
+        self._device = device
+
+    @property
+    def shape(self) -> tuple[int, ...]:
+        first = self._images[0]
+        if not isinstance(first, YuvPlanes):
+            height, width, _ = first.shape
+        elif first.layout.is_transposed:
+            width, height = first.y.shape
+        else:
+            height, width = first.y.shape
+        return len(self._images), 3, height, width
+
+    def __getitem__(self, index: tuple[EllipsisType, slice, slice]) -> Tensor:
+        _, rows, columns = index
+        if isinstance(self._images[0], YuvPlanes):
+            return self._convert_region(rows, columns)
+        return stack_on_device(self._device, [rgb[rows, columns] for rgb in self._images]).permute(0, 3, 1, 2)
+
+    def _convert_region(self, rows: slice, columns: slice) -> Tensor:
+        """Find a region of the displayed frames in the stored planes, convert it, and orient it for display."""
+        layout = self._images[0].layout
+        height, width = self.shape[-2:]
+        rows = _to_stored_range(rows, height, is_mirrored=0 in layout.mirrored)
+        columns = _to_stored_range(columns, width, is_mirrored=1 in layout.mirrored)
+        if layout.is_transposed:
+            rgb = _yuv_to_rgb(self._images, columns, rows, self._device).transpose(-1, -2)
+        else:
+            rgb = _yuv_to_rgb(self._images, rows, columns, self._device)
+        return rgb.flip([axis - 2 for axis in layout.mirrored]) if layout.mirrored else rgb
+
+    def to_tensor(self) -> Tensor:
+        return self[..., :, :]
+
+
+def _to_stored_range(displayed: slice, length: int, *, is_mirrored: bool) -> slice:
+    start, stop, _ = displayed.indices(length)
+    return slice(length - stop, length - start) if is_mirrored else slice(start, stop)
+
+
+def _apply_transform(transform: ImageTransform, batch: FrameBatch) -> Tensor:
+    is_overridden = type(transform).prepared is not ImageTransform.prepared  # by a plug-in, which may read any pixel
+    result: Tensor = transform.prepared(batch.to_tensor() if is_overridden else batch)
+    return result
 
 
 def _batch_key(image: YuvPlanes | RGB) -> object:
@@ -77,13 +128,9 @@ def _batch_key(image: YuvPlanes | RGB) -> object:
     return (image.layout, image.y.shape) if isinstance(image, YuvPlanes) else image.shape
 
 
-def can_transform_on_device(transform: Any, device: torch.device) -> bool:
-    """Whether the device reproduces the CPU's results bit for bit, as tested once on a few random images."""
-    return isinstance(transform, ImageTransform) and _matches_cpu(transform, device)
-
-
 @lru_cache(maxsize=64)
-def _matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
+def matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
+    """Whether the device reproduces the CPU's results bit for bit, as tested once on a few random images."""
     side = min(transform.resize, default=128) + 30
     # A wide and a tall image to shrink, which cover both of PIL's axis orders, and a tiny one to enlarge.
     for height, width in ((side, 2 * side + 1), (5 * side // 2, side), (20, 31)):
@@ -92,47 +139,71 @@ def _matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
             expected = transform(rgb)
         except MediaError:  # too small for the model
             continue
-        actual = transform.prepared(_upload_rgb([rgb], device))
+        actual = _apply_transform(transform, FrameBatch([rgb], device))
         if not np.array_equal(actual[0].numpy(force=True), expected):
             return False
     return True
 
 
-def yuv_to_rgb(frames: Sequence[YuvPlanes], device: torch.device) -> Tensor:
-    """Convert n frames of one layout to uint8 (n, 3, H, W), rotated and mirrored, with FFmpeg's arithmetic on x86."""
-    layout = frames[0].layout
-    offsets = {"y": 0 if layout.is_full_range else 16, "u": 128, "v": 128}
-    y, u, v = (
-        stack_on_device(device, [getattr(frame, name) for frame in frames]).int() - offsets[name] for name in "yuv"
-    )
-    luma, red_v, green_u, green_v, blue_u = _get_coefficients(layout)
-    y *= luma
-    y >>= YUV_BITS
+def _yuv_to_rgb(frames: Sequence[YuvPlanes], rows: slice, columns: slice, device: torch.device) -> Tensor:
+    """Convert a region of n frames as they are stored to uint8 (n, 3, h, w), with FFmpeg's arithmetic on x86.
+
+    Blocks of 2 × 2 pixels share their chroma, so the region is widened to whole blocks, and trimmed at the end:
+
+        luma      0 1 2 3 4 5 6 7        for the columns 3 to 6, those from 2 to 7 are converted
+        chroma    0   1   2   3
+    """
+    blocks = tuple(slice(pixels.start // 2, (pixels.stop + 1) // 2) for pixels in (rows, columns))
+    widened = tuple(slice(2 * block.start, 2 * block.stop) for block in blocks)
+    y = stack_on_device(device, [frame.y[widened] for frame in frames])
+    uv = stack_on_device(device, [plane[blocks] for frame in frames for plane in (frame.u, frame.v)])
     count, height, width = y.shape
-    channels = []
-    red = (v * red_v) >> YUV_BITS
-    green = ((u * green_u) >> YUV_BITS) + ((v * green_v) >> YUV_BITS)
-    blue = (u * blue_u) >> YUV_BITS
-    for chroma in (red, green, blue):
-        upsampled = chroma.repeat_interleave(2, dim=-1)[..., None, :width]  # broadcast over pairs of rows
-        channels.append((y.view(count, -1, 2, width) + upsampled).clamp_(0, 255).to(torch.uint8))
-    rgb = torch.stack(channels, dim=1).view(count, 3, height, width)
-    if layout.is_transposed:
-        rgb = rgb.transpose(-1, -2)
-    return rgb.flip([axis - 2 for axis in layout.mirrored])
+    luma_term, chroma_term = _get_color_terms(frames[0].layout, device)
+    luma = luma_term.apply(y.view(count, 1, height // 2, 2, width))
+    from_u, from_v = chroma_term.apply(uv.view(count, 2, 1, height // 2, 1, -1)).unbind(1)  # (n, 3, h / 2, 1, w / 2)
+    chroma = (from_u + from_v).repeat_interleave(2, dim=-1)[..., :width]  # an odd width ends with half a block
+    rgb = (luma + chroma).clamp_(0, 255).byte().view(count, 3, height, width)
+    size = rows.stop - rows.start, columns.stop - columns.start
+    region: Tensor = crop_region(rgb, (rows.start % 2, columns.start % 2), size)
+    return region
+
+
+class ColorTerm:
+    """What a plane adds to RGB: (level − `zero`) × `factors`, rounded down. The factors are in units of 2^-13."""
+
+    def __init__(self, factors: Tensor, zero: int) -> None:
+        self._factors = factors
+        self._offsets = -zero * factors
+
+    def apply(self, levels: Tensor) -> Tensor:
+        """uint8 → int16, which halves the traffic of the next steps."""
+        products = torch.addcmul(self._offsets, levels, self._factors)
+        products >>= YUV_BITS
+        return products.short()
+
+
+@lru_cache(maxsize=64)
+def _get_color_terms(layout: YuvLayout, device: torch.device) -> tuple[ColorTerm, ColorTerm]:
+    """Return the term of Y, and that of U and V in each channel of RGB."""
+    luma, red_v, green_u, green_v, blue_u = _get_coefficients(layout)
+    luma_factors = torch.tensor([luma], dtype=torch.int32, device=device)
+    chroma_factors = torch.tensor([[0, green_u, blue_u], [red_v, green_v, 0]], dtype=torch.int32, device=device)
+    black = 0 if layout.is_full_range else LUMA_BLACK
+    return ColorTerm(luma_factors, black), ColorTerm(chroma_factors.view(2, 3, 1, 1, 1), CHROMA_GRAY)
 
 
 @lru_cache(maxsize=8)
 def matches_ffmpeg_colors(device: torch.device) -> bool:
-    """Whether `yuv_to_rgb` on the device matches FFmpeg on this machine, whose arithmetic depends on the CPU."""
+    """Whether `_yuv_to_rgb` on the device matches FFmpeg on this machine, whose arithmetic depends on the CPU."""
     rng = np.random.default_rng(0)
     for pixel_format in ("yuv420p", "yuvj420p"):
         decoded = VideoFrame(118, 34, pixel_format)
         for plane in decoded.planes:
             plane.update(rng.bytes(plane.buffer_size))
         planes = get_yuv_planes(decoded, None)
-        expected = to_rgb_bt601(decoded, VideoReformatter()).to_ndarray()
-        if planes is None or not np.array_equal(yuv_to_rgb([planes], device)[0].permute(1, 2, 0).cpu(), expected):
+        expected = to_rgb_bt601(decoded, VideoReformatter()).to_ndarray().transpose(2, 0, 1)
+        if planes is None or not np.array_equal(FrameBatch([planes], device).to_tensor()[0].cpu(), expected):
+            log.info("Converting frames to RGB on the CPU, because %s does not reproduce FFmpeg's rounding", device)
             return False
     return True
 

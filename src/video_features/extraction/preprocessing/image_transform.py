@@ -132,7 +132,10 @@ class ImageTransform:
         return None
 
     def prepared(self, pictures: Any) -> Any:
-        """Transform an array or a tensor: uint8 (…, 3, H, W) → (…, 3, h, w), or (…, crops, 3, h, w)."""
+        """Transform an array or a tensor: uint8 (…, 3, H, W) → (…, 3, h, w), or (…, crops, 3, h, w).
+
+        The pixels are read through a single slice, so a lazy `FrameBatch` works too.
+        """
         pixels = self._crop(self._resize(pictures))
         if self.is_bgr:
             pixels = get_array_module(pixels).flip(pixels, (-3,))

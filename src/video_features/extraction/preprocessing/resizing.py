@@ -12,16 +12,19 @@ and PyTorch's as many as fit in an int16, so their results differ by a pixel val
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cached_property, lru_cache, reduce
 from operator import iadd
-from typing import Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import PIL.Image
 
 from .array_ops import Size, channels_first, crop_region, get_array_module
+
+if TYPE_CHECKING:
+    from torch import Tensor
 
 ResizeBackend = Literal["pil", "pytorch"]
 Floats = npt.NDArray[np.float64]
@@ -84,10 +87,7 @@ def resize_region(
     if is_height_first:
         steps.reverse()
     for axis, axis_filter in steps:
-        images = axis_filter.accumulate(images, axis)
-        if interpolation:  # both libraries round the fixed-point sums after each axis
-            half = 1 << (WEIGHT_BITS - 1)
-            images = ((images + half) >> WEIGHT_BITS).clamp_(0, 255).byte()
+        images = axis_filter.accumulate(images, axis) if interpolation else axis_filter.interpolate(images, axis)
     return images
 
 
@@ -190,18 +190,36 @@ class AxisFilter:
         self._taps = Taps(taps.indices - self.needed.start, taps.weights)
         self._device_taps: dict[Any, Taps] = {}
 
-    def accumulate(self, images: Any, axis: int) -> Any:
-        """Return the weighted sums of an array or a tensor, computed tap by tap."""
+    def interpolate(self, images: Any, axis: int) -> Any:
+        """Apply the two float32 taps of bilinear interpolation to an array or a tensor."""
+        # Not with `addcmul_`, which may skip the rounding of the product.
+        weighted = (pixels * weights for pixels, weights in self._gather(images, axis))
+        return reduce(iadd, weighted)  # in place: allocating arrays of this size is slow
+
+    def accumulate(self, images: Tensor, axis: int) -> Tensor:
+        """Apply the fixed-point taps of an antialiased filter to a uint8 tensor, with one kernel per tap."""
+        taps = list(self._gather(images, axis))
+        pixels, weights = taps[0]
+        sums: Tensor = weights.new_full(pixels.shape, 1 << (WEIGHT_BITS - 1))  # a half, as the shift rounds down
+        for pixels, weights in taps:
+            sums.addcmul_(pixels, weights)
+        sums >>= WEIGHT_BITS
+        return sums.clamp_(0, 255).byte()
+
+    def _gather(self, images: Any, axis: int) -> Iterator[tuple[Any, Any]]:
+        """Return for each tap the source pixel of every output pixel along `axis` (-1 or -2), and its weight."""
         library = get_array_module(images)
-        taps = self._taps
-        if library is not np:
+        if library is np:
+            taps = self._taps
+            pixels = (_take_pixels(images, indices, axis) for indices in taps.indices)
+        else:
             device = images.device
             if device not in self._device_taps:
-                self._device_taps[device] = Taps(*(library.as_tensor(array, device=device) for array in taps))
+                self._device_taps[device] = Taps(*(library.as_tensor(array, device=device) for array in self._taps))
             taps = self._device_taps[device]
+            pixels = images.index_select(axis, taps.indices.flatten()).chunk(len(taps.indices), axis)
         weights = taps.weights if axis == -1 else taps.weights[..., None]
-        weighted = (_apply_tap(images, axis, *tap) for tap in zip(taps.indices, weights, strict=True))
-        return reduce(iadd, weighted)  # in place: allocating arrays of this size is slow
+        return zip(pixels, weights, strict=True)
 
     def multiply(self, images: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
         """Resize the last axis by matrix products, which is much faster for the many taps of an antialiased filter.
@@ -247,10 +265,7 @@ def _get_axis_filter(
     return AxisFilter(Taps(*(array[:, start : start + count] for array in taps)))
 
 
-def _apply_tap(images: Any, axis: int, indices: Any, weights: Any) -> Any:
-    """Select one source pixel per output pixel along `axis` (-1 or -2), and multiply it by its weight."""
-    if get_array_module(images) is not np:
-        return images.index_select(axis, indices) * weights
+def _take_pixels(images: npt.NDArray[Any], indices: npt.NDArray[np.int64], axis: int) -> npt.NDArray[Any]:
     if axis == -1:
-        return np.take(images, indices, axis) * weights
-    return images[..., indices, :] * weights  # np.take would first copy a whole frame, whose channels come last
+        return np.take(images, indices, axis)
+    return images[..., indices, :]  # np.take would first copy a whole frame, whose channels come last
