@@ -19,6 +19,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from openvino import Core
 from torch import Tensor, nn
 
 from support.media_files import write_video
@@ -123,6 +124,35 @@ def test_bf16_rounds_the_factors_of_products(runtime: str) -> None:
     difference = np.abs(found - exact).max() / np.abs(exact).max()
     assert run.runtime.name.endswith(" bf16 on cpu") and found.dtype == np.float32
     assert 1e-4 < difference < 2e-2, "bf16 has 8 bits: a relative rounding error of at most 2^-9 in each factor"
+
+
+@pytest.mark.skipif(not openvino.IS_X86, reason="only x86 uses the rewrite")
+def test_large_batch_of_grid_sample_stays_dynamic_when_compiled() -> None:
+    class Sampler(nn.Module):
+        def forward(self, inputs: list[Tensor]) -> Tensor:
+            return nn.functional.grid_sample(*inputs, align_corners=True)
+
+    rng = np.random.default_rng(0)
+    inputs = [rng.standard_normal(shape, np.float32) for shape in ((300, 1, 5, 7), (300, 1, 9, 2))]
+    model, (expected,) = openvino_export.export_to_openvino(Sampler(), "forward", inputs, inputs)
+    openvino_export.prevent_unrolled_sampling(model)
+    compiled = Core().compile_model(model, "CPU", {"INFERENCE_PRECISION_HINT": "f32"})
+    nodes = {node.get_rt_info()["layerType"].astype(str): node for node in compiled.get_runtime_model().get_ops()}
+    assert nodes["GridSample"].get_input_partial_shape(0)[0].is_dynamic
+    assert compiled(inputs)[0] == pytest.approx(expected, abs=1e-5)
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_grid_sample_of_constant_maps_is_converted(runtime: str) -> None:
+    maps, grid = torch.rand(100, 1, 5, 7), torch.rand(1, 100, 1, 9, 2)
+
+    class LookupTable(nn.Module):
+        def forward(self, batch: Tensor) -> tuple[Tensor, None]:
+            return nn.functional.grid_sample(maps, batch[0], align_corners=True).view(1, -1), None
+
+    run = ModelRunner(spec(LookupTable), placement(runtime))
+    assert run(list(grid.numpy()))[0] == pytest.approx(LookupTable()(grid)[0].numpy(), abs=1e-5)
+    assert run.runtime.name.startswith("openvino")
 
 
 def test_auto_takes_torch_where_openvino_is_not_installed() -> None:

@@ -1,7 +1,6 @@
 """Rewritten convolutions equal PyTorch's in float64, with fewer multiplications."""
 
 import math
-import platform
 
 import numpy as np
 import openvino
@@ -15,9 +14,10 @@ from video_features.runtimes import openvino_winograd
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
+from video_features.runtimes.openvino import IS_X86
 from video_features.runtimes.openvino_winograd import rewrite_convolutions
 
-pytestmark = pytest.mark.skipif(platform.machine() not in ("x86_64", "AMD64"), reason="only x86 uses the rewrite")
+pytestmark = pytest.mark.skipif(not IS_X86, reason="only x86 uses the rewrite")
 
 
 def convolve(x, layer, weights=None):

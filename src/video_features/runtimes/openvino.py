@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 VERSION = openvino.__version__.partition("-")[0]
+IS_X86 = platform.machine() in ("x86_64", "AMD64")
 PRECISIONS = {"fp32": openvino.Type.f32, "bf16": openvino.Type.bf16}
 # Larger batches are no faster per input, take more memory and fill less often.
 MAX_BATCH_SIZES = {"fp32": 4, "bf16": BF16_FRAMES_PER_BATCH}
@@ -68,9 +69,7 @@ class OpenVinoRuntime:
         self.max_rows: int | None = MAX_BATCH_SIZES[placement.precision]
         self._spec = spec
         self._precision = placement.precision
-        # The rewrite is too inexact for bf16, and tuned for OpenVINO's x86 kernels.
-        self._uses_winograd = placement.precision == "fp32" and platform.machine() in ("x86_64", "AMD64")
-        self._cache = OpenVinoCache(spec.key, f"{VERSION} winograd" if self._uses_winograd else VERSION)
+        self._cache = OpenVinoCache(spec.key, f"{VERSION} {platform.machine()} {placement.precision}")
         # Build now to fail early on mismatched weights. Those of a cached model have matched before.
         if model is None and not self._cache.list_shapes():
             model = spec.build()
@@ -200,14 +199,16 @@ class OpenVinoRuntime:
         log.info("Converting %s to OpenVINO for inputs of %s (first run only)", name, size)
         if self._model is None:
             self._model = self._spec.build()
-        from .openvino_export import export_to_openvino, verify_export
+        from .openvino_export import export_to_openvino, prevent_unrolled_sampling, verify_export
         from .openvino_winograd import rewrite_convolutions
 
         model, expected = export_to_openvino(
             self._model, method, batch, leaves, traced_length=self._spec.usual_length if any_length else None
         )
-        if self._uses_winograd:
-            rewrite_convolutions(model)
+        if IS_X86:  # on ARM, OpenVINO has other kernels
+            prevent_unrolled_sampling(model)
+            if self._precision == "fp32":
+                rewrite_convolutions(model)
         compiled = self._compile(model, "fp32")
         verify_export(compiled, leaves, expected)
         self._cache.save(shape, model)

@@ -7,10 +7,11 @@ import math
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import cache
 from typing import Any
 
 import numpy as np
-import openvino.opset8 as opset
+import openvino.opset9 as opset
 import torch
 from openvino import Type
 from openvino.frontend import FrontEndManager
@@ -27,6 +28,7 @@ from .thread_pools import limit_torch_threads
 RELATIVE_TOLERANCE = 0.01  # of PyTorch's largest output; fp32 rounding stays below 0.001
 ABSOLUTE_TOLERANCE = 0.001  # for outputs near zero, such as the flow between two equal frames
 MASKED_LOGIT = -1e30  # as good as minus infinity beside any unmasked logit
+MAX_UNROLLED_BATCH = 64
 NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their warnings do not help users
 
 
@@ -139,6 +141,31 @@ def _soften_attention_masks(model: Any) -> None:
             if mask.get_element_type() == Type.boolean:
                 offsets = opset.select(mask, opset.constant(0, dtype), opset.constant(MASKED_LOGIT, dtype))
                 node.input(3).replace_source_output(offsets.output(0))
+
+
+def prevent_unrolled_sampling(model: Any) -> None:
+    """Make the large batch of a `grid_sample` dynamic, so that OpenVINO compiles a loop over it.
+
+    For a static batch, its x86 kernel repeats the machine code for each item. RAFT has one item per pixel of its
+    feature map, which at 720p would take 2 GB of code and 20 s in every run.
+    """
+    hide_shape = cache(_hide_shape)
+    for node in model.get_ordered_ops():
+        if node.get_type_name() != "GridSample" or node.get_input_partial_shape(0).is_dynamic:
+            continue
+        maps, grid = node.input_values()
+        if maps.get_node().get_type_name() == "Constant" or grid.get_partial_shape().is_dynamic:
+            continue
+        if maps.shape[0] > MAX_UNROLLED_BATCH:
+            samples = opset.grid_sample(hide_shape(maps), grid, node.get_attributes())
+            node.output(0).replace(opset.reshape(samples, list(node.shape), special_zero=False).output(0))
+
+
+def _hide_shape(x: Any) -> Any:
+    """Reshape to the same shape, plus a zero that the compiler cannot predict."""
+    first = opset.gather_nd(x, np.zeros((1, len(x.shape)), np.int64))
+    zero = opset.convert(opset.less(first, first), Type.i64)
+    return opset.reshape(x, opset.add(zero, np.array(list(x.shape), np.int64)), special_zero=False)
 
 
 def verify_export(compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:

@@ -8,7 +8,7 @@ computed in tiles of 4 pixels per axis. Along one axis, a kernel of size 3 then 
                       d e f g h 0                                                                   E F G H
 
 Along two axes, it takes 36 instead of 144. The products are needed for each pair of an input and an output channel, but
-the transforms only for each channel, so wide layers gain most. The transforms amplify rounding errors: to about 2e-6 of
+the transforms only for each channel, so wide layers gain most. The transforms amplify rounding errors: up to 1e-5 of
 the largest value in fp32, and too much in bf16.
 """
 
