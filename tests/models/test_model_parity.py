@@ -46,6 +46,9 @@ def test_resnet(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> 
     assert_close(logits, GOLDEN[f"{name}/logits"], 1e-4)
 
 
+in_both_runtimes = pytest.mark.parametrize(
+    "runtime", ["torch", pytest.param("openvino", marks=pytest.mark.slow)], indirect=True
+)
 R21D_34 = "r2plus1d_34_32_ig65m_ft_kinetics"
 CLIPS = [
     ("r21d", {}, "r2plus1d_18_16_kinetics", "r2plus1d_18_16_kinetics", (1, 3, 16, 112, 112), -2, 2),
@@ -59,6 +62,7 @@ CLIPS = [
 
 
 @pytest.mark.parametrize(("feature", "settings", "checkpoint", "case", "shape", "low", "high"), CLIPS)
+@in_both_runtimes
 def test_video_models(
     feature: str,
     settings: dict[str, str],
@@ -67,18 +71,20 @@ def test_video_models(
     shape: tuple[int, ...],
     low: float,
     high: float,
+    runtime: str,
     synthetic_checkpoint: Callable[[str, str], Path],
 ) -> None:
     weights: Any = synthetic_checkpoint(feature, checkpoint)
     if checkpoint == "i3d_flow":
         weights = {"flow": weights, "raft": synthetic_checkpoint("raft", "raft")}
-    extractor = load(feature, weights=weights, device="cpu", show_pred=True, **settings)
+    extractor = load(feature, weights=weights, device="cpu", show_pred=True, runtime=runtime, **settings)
     (stream,) = extractor.streams
     features, logits = stream.run(synthetic_weights.network_input(case, shape, low, high))
     assert logits is not None and stream.labels is not None and len(stream.labels) == 400
     assert_close(features, GOLDEN[f"{case}/features"], 1e-4)
     assert_close(logits, GOLDEN[f"{case}/logits"], 1e-4)
     assert tuple(features.shape[1:]) == stream.row_shape
+    assert stream.run.runtime.name.startswith(runtime)
 
 
 FLOW = [("raft", (2, 3, 128, 160)), ("pwc", (2, 3, 96, 130))]
@@ -97,9 +103,13 @@ def oracle_flow(stream: Stream, shape: tuple[int, ...]) -> npt.NDArray[np.float3
 
 
 @pytest.mark.parametrize(("name", "shape"), FLOW)
-def test_flow(synthetic_checkpoint: Callable[[str, str], Path], name: str, shape: tuple[int, ...]) -> None:
+@in_both_runtimes
+def test_flow(
+    synthetic_checkpoint: Callable[[str, str], Path], name: str, shape: tuple[int, ...], runtime: str
+) -> None:
     (stream,) = load(name, weights=synthetic_checkpoint(name, name), device="cpu").streams
     assert_close(oracle_flow(stream, shape), GOLDEN[f"{name}_{shape[2]}x{shape[3]}/flow"], 1e-4)
+    assert stream.run.runtime.name.startswith(runtime)
 
 
 @pytest.mark.parametrize("frames", [8, 32])
