@@ -40,7 +40,7 @@ TRANSFORM_COST = 60  # moving and transforming one value takes as long as this m
 MAX_RELATIVE_COST = 0.8  # leaves a margin for other CPUs
 MIN_TILES = 32  # with fewer, the time goes into reading the weights, which grow up to fourfold
 MAX_STEM_CHANNELS = 4  # of an image or a flow field; removing the stride of a wider input is slow
-CHUNK_BYTES = 6 * 2**20  # of transformed tiles, which should stay in the CPU's cache
+CHUNK_BYTES = 16 * 2**20  # of transformed tiles, which should stay in the CPU's cache
 MAX_CHUNKS = 128  # of a whole model: each takes milliseconds to compile, in every run
 
 
