@@ -75,3 +75,18 @@ def test_fetch_succeeds_only_with_all_files(
         assert CliRunner().invoke(cli, command).exit_code == 0 and list(tmp_path.glob("*/snapshots/*/config.json"))
         hub.outage = 503
         assert CliRunner().invoke(cli, command).exit_code == 0
+
+
+def test_offline_fetch_accepts_a_cache_that_another_program_filled(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command = ["weights", "fetch", "speech", "--model", "org/net"]
+    with serving_hub(Hub({"b" * 40: {"model.safetensors": b"weights", "config.json": b"{}"}}), tmp_path) as hub:
+        download_hub_file(hub.repository, "model.safetensors")
+        config = download_hub_file(hub.repository, "config.json")
+        monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+        result = CliRunner().invoke(cli, command)
+        assert result.exit_code == 0 and "tokenizer.json" in caplog.text
+        config.unlink()
+        result = CliRunner().invoke(cli, command)
+        assert result.exit_code != 0 and "config.json could not be downloaded" in result.output

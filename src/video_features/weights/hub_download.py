@@ -68,15 +68,43 @@ def download_first_available(repository: str, filenames: Sequence[str], revision
 
 
 def download_if_exists(repository: str, filename: str, snapshot: Path, *, is_optional: bool = False) -> Path | None:
-    """Like `fetch_if_exists`, but also return None if the Hub is unavailable, so that cached models work offline."""
+    """Like `_download_unless_absent`, but also return None if the Hub is unavailable: cached models work offline."""
     try:
-        return fetch_if_exists(repository, filename, snapshot, is_optional=is_optional)
+        return _download_unless_absent(repository, filename, snapshot, is_optional=is_optional)
     except HubUnavailableError as error:
         log.debug("Continuing without a file: %s", error)
         return None
 
 
-def fetch_if_exists(repository: str, filename: str, snapshot: Path, *, is_optional: bool = False) -> Path | None:
+def download_companions(repository: str, filenames: Sequence[str], snapshot: Path, command: str) -> None:
+    """Download those of a model's small files that its repository has. Raises WeightsError if the Hub is unavailable.
+
+    With HF_HUB_OFFLINE, only the config is required: no repository has all the others, and a copied cache may not
+    record which ones it lacks.
+    """
+    unchecked = []
+    for filename in filenames:
+        try:
+            _download_unless_absent(repository, filename, snapshot)
+        except HubUnavailableError as error:
+            from huggingface_hub import constants
+
+            hints = [f"once the Hub is available, run `{command}` again"]
+            if filename == constants.CONFIG_NAME:
+                raise WeightsError(str(error), hints=hints) from error
+            if not constants.HF_HUB_OFFLINE:
+                hints.append("to check only the cached files, set HF_HUB_OFFLINE=1")
+                raise WeightsError(str(error), hints=hints) from error
+            unchecked.append(filename)
+    if unchecked:
+        log.warning(
+            "%s: HF_HUB_OFFLINE is set, so it is unknown whether it also has %s", repository, ", ".join(unchecked)
+        )
+
+
+def _download_unless_absent(
+    repository: str, filename: str, snapshot: Path, *, is_optional: bool = False
+) -> Path | None:
     """Return a small file of a repository, downloading it if needed.
 
     Args:

@@ -20,7 +20,7 @@ from .adapters import check_not_adapter
 from .connectivity import check_reachable
 from .digests import get_file_digests
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
-from .hub_download import HubUnavailableError, fetch_if_exists
+from .hub_download import download_companions
 from .shards import (
     checkpoint_names,
     combine_shard_digests,
@@ -190,11 +190,7 @@ def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND)
             except OSError as error:
                 raise WeightsError(f"{file}: cannot be replaced ({error.strerror})") from error
     local = resolve_weights(weights, model=model, setting=None, command=command, reread=True)
-    for filename in weights.companions:
-        try:
-            fetch_if_exists(weights.repository, filename, local.path.parent)
-        except HubUnavailableError as error:
-            raise WeightsError(str(error), hints=[f"once it is available, run `{command}` again"]) from error
+    download_companions(weights.repository, weights.companions, local.path.parent, command)
     if weights.labels is not None:
         fetch_weights(weights.labels, model=model, command=command)
     for dependency in weights.dependencies:
