@@ -118,6 +118,13 @@ def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: A
     assert process.peak < 12 * GIB
 
 
+@pytest.mark.parametrize("machine", [{"mib": 4096}, {**WSL, "mib": 1024}], ids=["fits", "spills"])
+def test_large_crops_of_small_frames(extract: Any, resnet: list[Any], machine: dict[str, int]) -> None:
+    crops = ["--crops", 10, "--resize", 512, "--crop-size", 448]  # 24 MB per frame
+    output, _ = extract(*resnet, *crops, "--device", "cuda", "--batch-size", 1, lengths=[130], **machine)
+    assert ("system RAM" in output) == ("wsl" in machine)
+
+
 class LargeActivations(nn.Module):
     def __init__(self, bytes_per_input: int) -> None:
         super().__init__()

@@ -18,7 +18,7 @@ from ..media import Frame
 from ..messages import Hint, Message, either
 from ..results import ClassScore
 from ..runtimes.base import Array, retained_bytes
-from ..runtimes.forward_lock import retry_on_oom
+from ..runtimes.gpu_allocator import retry_with_spilling
 from ..runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
 from ..runtimes.model_runner import ModelRunner, concatenate_outputs
 from ..runtimes.thread_pools import get_thread_pools
@@ -271,7 +271,7 @@ def compute_embeddings(
     passes = []
     for start in range(0, len(crops), size):
         with _hint_numpy_inputs(f"collate of {stream.key}"):
-            inputs = [retry_on_oom(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
+            inputs = [retry_with_spilling(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
         passes.append(model(inputs, size))
         del inputs  # free these clips before the next ones are built
     features, logits = concatenate_outputs(passes)

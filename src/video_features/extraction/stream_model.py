@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize kernel launches
-# Small frames decode so fast that it takes more of them. Together, they need no more memory than a chunk of 720p.
+# Small frames decode so fast that it takes more of them. Their results must be small too: they stay on the GPU.
 SMALL_FRAME_PIXELS = 640 * 360
 SMALL_FRAME_CHUNK_SIZE = 64
 # OpenVINO saves about a quarter of PyTorch's time, so converting a model pays off after roughly this many inputs.
@@ -115,7 +115,11 @@ class StreamModel:
         """Return how many items like this one to preprocess in one task."""
         if self.device_transform is None or not isinstance(item, Frame) or item.size is None:
             return self.chunk_size
-        return SMALL_FRAME_CHUNK_SIZE if math.prod(item.size) <= SMALL_FRAME_PIXELS else self.chunk_size
+        transform = self.stream.preprocess
+        assert isinstance(transform, ImageTransform)
+        num_values = transform.crops * 3 * math.prod(transform.crop or transform.size(*item.size))
+        is_small = math.prod(item.size) <= SMALL_FRAME_PIXELS and num_values <= USUAL_FRAME_VALUES
+        return SMALL_FRAME_CHUNK_SIZE if is_small else self.chunk_size
 
     @property
     def needs_item_size(self) -> bool:

@@ -12,6 +12,7 @@ from typing import TypeVar
 from .._utils.log_once import log_once
 from .._utils.process import is_own_process
 from .devices import BYTES_PER_PROCESS, MIN_FREE_BYTES, Device, get_free_bytes, get_total_bytes, is_out_of_memory
+from .forward_lock import retry_on_oom
 from .memory_budget import format_gigabytes
 
 log = logging.getLogger(__name__)
@@ -78,17 +79,18 @@ def _set_options(options: str) -> None:
         torch.cuda.memory._set_allocator_settings(options)
 
 
-def retry_with_spilling(device: Device, function: Callable[[], T]) -> T:
-    """Call a function whose work cannot be split. If it does not fit, allow spilling from now on, and call it again."""
-    is_limited = device in _limited_against_spilling
+def retry_with_spilling(function: Callable[[], T]) -> T:
+    """Call a function whose work cannot be split. If it does not fit between two passes, allow spilling from now on."""
+    limited = _limited_against_spilling.copy()  # another thread may lift the limit meanwhile
     try:
-        return function()
+        return retry_on_oom(function)
     except RuntimeError as error:
-        if not is_limited or not is_out_of_memory(error):
+        if not limited or not is_out_of_memory(error):
             raise
     import torch
 
-    log_once(f"the model needs more memory than {device} has free, so it may use system RAM, which is much slower")
-    torch.cuda.set_per_process_memory_fraction(1.0, device.index)
-    _limited_against_spilling.discard(device)
+    for device in limited:
+        log_once(f"the model needs more memory than {device} has free, so it may use system RAM, which is much slower")
+        torch.cuda.set_per_process_memory_fraction(1.0, device.index)
+        _limited_against_spilling.discard(device)
     return function()

@@ -17,7 +17,6 @@ from ..messages import Hint, Message, Setting, either
 from .base import Array, ModelSpec, Placement, Runtime, Session
 from .cache_limit import get_cache_limit
 from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
-from .forward_lock import retry_on_oom
 from .gpu_allocator import retry_with_spilling
 from .nvidia import query_gpus
 from .openvino_cache import OpenVinoCache
@@ -156,7 +155,7 @@ class ModelRunner:
             full_size = len(batch) if size is None or not runtime.pads else min(size, self._max_batch_size)
             padded = [*batch, *[batch[-1]] * (full_size - len(batch))]
             try:
-                result = run(padded) if len(padded) > 1 else self._run_single(partial(run, padded))
+                result = run(padded) if len(padded) > 1 else retry_with_spilling(partial(run, padded))
             except Exception as error:
                 if len(padded) == 1 or not is_out_of_memory(error):
                     raise
@@ -165,10 +164,6 @@ class ModelRunner:
                 continue
             yield len(batch), result
             start += len(batch)
-
-    def _run_single(self, run: Callable[[], T]) -> T:
-        """A batch of one cannot be halved. Retry it once garbage is collected, and then with spilling."""
-        return retry_with_spilling(self.device, partial(retry_on_oom, run))
 
 
 def concatenate_outputs(outputs: Sequence[tuple[Array, Array | None]]) -> tuple[Array, Array | None]:

@@ -53,7 +53,7 @@ class TorchRuntime:
             self._uses_autocast = False
         configure_allocator(placement.device)
         with self._device_lock():
-            self.model = retry_with_spilling(placement.device, lambda: model.eval().to(self._device))
+            self.model = retry_with_spilling(lambda: model.eval().to(self._device))
         # Without tensor cores, channels-last is slower: https://github.com/pytorch/pytorch/issues/44943
         if placement.device.type == "cuda" and (placement.precision != "fp32" or placement.tf32):
             to_channels_last(self.model)

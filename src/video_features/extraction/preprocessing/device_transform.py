@@ -25,7 +25,7 @@ from ...media import RGB, Frame
 from ...media.rendering.frame_converter import get_yuv_planes, to_rgb_bt601
 from ...media.source import YuvLayout, YuvPlanes
 from ...runtimes.devices import is_out_of_memory
-from ...runtimes.forward_lock import retry_on_oom
+from ...runtimes.gpu_allocator import retry_with_spilling
 from ...runtimes.pytorch import stack_on_device
 from .array_ops import crop_region
 from .image_transform import ImageTransform
@@ -53,11 +53,11 @@ class DeviceTransform:
         self._device = device
 
     def __call__(self, frames: Iterable[Frame]) -> list[Tensor]:
-        use_yuv = retry_on_oom(partial(matches_ffmpeg_colors, self._device))
+        use_yuv = retry_with_spilling(partial(matches_ffmpeg_colors, self._device))
         images = [(frame.planes() if use_yuv else None) or frame.rgb for frame in frames]
         tensors: list[Tensor] = []
         for _, batch in groupby(images, key=_batch_key):
-            tensors.extend(retry_on_oom(partial(self._transform_batch, list(batch))))
+            tensors.extend(retry_with_spilling(partial(self._transform_batch, list(batch))))
         return tensors
 
     def _transform_batch(self, images: Sequence[Any]) -> Tensor:
@@ -118,7 +118,9 @@ def _to_stored_range(displayed: slice, length: int, *, is_mirrored: bool) -> sli
 
 
 def _apply_transform(transform: ImageTransform, batch: FrameBatch) -> Tensor:
-    is_overridden = type(transform).prepared is not ImageTransform.prepared  # by a plug-in, which may read any pixel
+    # A plug-in's own method may read any pixel.
+    cls = type(transform)
+    is_overridden = cls.prepared is not ImageTransform.prepared or cls._resize is not ImageTransform._resize
     result: Tensor = transform.prepared(batch.to_tensor() if is_overridden else batch)
     return result
 
