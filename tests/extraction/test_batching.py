@@ -23,6 +23,7 @@ from video_features.media import Frame, MediaSource, open_source
 from video_features.media.timeline.windows import Window
 from video_features.runner.engines import worker_loop as reader
 from video_features.runtimes.devices import Device
+from video_features.runtimes.thread_pools import get_thread_pools
 
 TIMEOUT_SECONDS = 30  # a wait this long means that nothing runs concurrently
 
@@ -233,10 +234,11 @@ def test_batch_is_halved_when_out_of_gpu_memory(
             raise torch.OutOfMemoryError("CUDA out of memory")
 
     recorder.before = refuse
-    (outcome,) = extract(videos(tmp_path, [20]), "colour", batch_size=8, device="cpu", runtime=runtime)
+    (outcome,) = extract(videos(tmp_path, [40]), "colour", batch_size=8, device="cpu", runtime=runtime)
     assert outcome.features is not None, outcome.reason
-    assert np.abs(outcome.features.values["colour"][:, 0] - (16 + 6 * np.arange(20))).max() < 3
-    assert recorder.sizes[:2] == [8, 4] and max(recorder.sizes[3:]) <= 4, "the smaller size is kept"
+    assert np.abs(outcome.features.values["colour"][:, 0] - (16 + 6 * np.arange(40))).max() < 3
+    threads = get_thread_pools().num_inference_threads  # each may try a size before the first one has failed
+    assert all(1 <= recorder.sizes.count(size) <= threads for size in (8, 4)), "the smaller size is kept"
     recorder.before = lambda batch: refuse(torch.empty(9))
     (outcome,) = extract(videos(tmp_path, [20]), "colour", batch_size=8, device="cpu", runtime=runtime)
     assert outcome.status == "failed" and "CUDA out of memory" in outcome.reason

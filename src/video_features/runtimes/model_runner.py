@@ -159,8 +159,10 @@ class ModelRunner:
             except Exception as error:
                 if len(padded) == 1 or not is_out_of_memory(error):
                     raise
-                self._max_batch_size = half = (len(padded) + 1) // 2
-                log.info("%s: out of GPU memory at batch size %d; using %d", self._spec.model, len(padded), half)
+                half = (len(padded) + 1) // 2
+                if half < self._max_batch_size:  # another thread may have halved it already
+                    self._max_batch_size = half
+                    log.info("%s: out of GPU memory at batch size %d; using %d", self._spec.model, len(padded), half)
                 continue
             yield len(batch), result
             start += len(batch)
