@@ -155,6 +155,17 @@ def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Pa
         assert_close(np.load(tmp_path / "texts.npy"), embed_text(feature, TEXTS, runtime="torch", **model))
 
 
+def test_warm_run_needs_no_cached_metadata(
+    vggish_weights: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The original families cache a converted model, but no metadata."""
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path / "empty_cache"))
+    clip, settings = write_clip(tmp_path / "a.mkv", 1.3, 32), {"weights": vggish_weights, "device": "cpu"}
+    first = load("vggish", **settings).extract(clip)
+    run_command("extract", "vggish", clip, "-o", tmp_path / "out", settings=settings, forbidden=tmp_path / "forbidden")
+    assert_close(load_features(tmp_path / "out", video=clip).embeddings, first.embeddings)
+
+
 def test_long_texts_are_not_cut_short(tmp_path: Path) -> None:
     text_config = {**test_hf_audio.TEXT, "max_position_embeddings": 122, "pad_token_id": 0}
     config = transformers.ClapConfig(text_config=text_config, audio_config=test_hf_audio.clap().audio_config.to_dict())

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from ..._utils.signals import signals_blocked
+from ...runtimes.cache_limit import OPENVINO_CACHE_FOLDER
 from ...runtimes.devices import has_openvino, may_have_gpu
 from ...storage.disk_cache import cache_folder
 
@@ -35,8 +36,8 @@ def start_forkserver(*, on_cpu: bool = False) -> None:
     from multiprocessing import forkserver, resource_tracker  # not available on every system
 
     # Preload the likely runtime; a worker that needs another imports it itself. The first run after installation needs
-    # PyTorch, because no model metadata is cached and no model is converted yet.
-    is_first_run = not (cache_folder() / "facts").exists()
+    # PyTorch, because no model metadata is cached and no model is converted yet. Not every model has metadata.
+    is_first_run = not any((cache_folder() / name).exists() for name in ("facts", OPENVINO_CACHE_FOLDER))
     uses_openvino = not is_first_run and has_openvino() and (on_cpu or not may_have_gpu())
     runtime = "openvino" if uses_openvino else "pytorch"
     multiprocessing.set_forkserver_preload([f"{PACKAGE}.runner.engines.worker_loop", f"{PACKAGE}.runtimes.{runtime}"])
