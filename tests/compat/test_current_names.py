@@ -50,7 +50,8 @@ print(json.dumps(list(called)))
 def test_run_calls_only_the_import_hook_and_the_decorators(carphone: Path, tmp_path: Path) -> None:
     called = json.loads(subprocess.check_output([sys.executable, "-c", TRACED_RUN, carphone, tmp_path]))
     assert "video_features.extraction.preprocessing.resizing" in called  # in another thread
-    assert {module.rpartition(".")[2] for module in called if "._compat." in module} <= {"aliases", "decorators"}
+    assert {module.rpartition(".")[2] for module in called if "._compat." in module} <= {"aliases"}
+    assert "video_features.models._legacy_plugins" not in called
 
 
 def is_from_an_adapter(member: Any) -> bool:
@@ -58,7 +59,7 @@ def is_from_an_adapter(member: Any) -> bool:
     if not inspect.isfunction(function):
         return False
     file = Path(function.__code__.co_filename)
-    return file.parent.name == "_compat" and file.name != "decorators.py"
+    return file.parent.name == "_compat"
 
 
 @pytest.mark.parametrize("name", ADAPTERS)

@@ -9,7 +9,7 @@ import inspect
 from collections.abc import Mapping
 from typing import Any
 
-from .decorators import extend_signature
+from .._utils.legacy_names import extend_signature
 
 # These still work through `**settings`, but programs that read a signature must find them too.
 FORMERLY_NAMED_SETTINGS = {

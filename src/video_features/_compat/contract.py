@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from .._utils.legacy_names import add_attribute_aliases, rename_keywords
 from ..extraction.batching import Batcher, collate_crop
 from ..extraction.extractor import Extractor
 from ..extraction.stream import REMOVED_FIELDS, RENAMED_FIELDS, Stream
 from ..extraction.stream_model import get_stream_model
 from ..extraction.time_steps import TimeSteps
 from .attributes import add_method_aliases
-from .decorators import add_attribute_aliases, rename_keywords
 
 STREAM_ATTRIBUTES = {
     "frames_per_row": "frames_per_embedding",

@@ -14,7 +14,7 @@ from typing import Any, Literal
 
 from av.error import FFmpegError
 
-from .._compat.decorators import legacy_keywords
+from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize

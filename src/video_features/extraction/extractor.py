@@ -13,8 +13,8 @@ from typing import Any, Protocol, SupportsIndex
 
 import numpy as np
 
-from .._compat.decorators import legacy_fields
 from .._utils.hints import shell_quote
+from .._utils.legacy_names import legacy_fields
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
 from ..media import MediaSource, ReadOptions, Source, Track, open_source

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from .._compat.decorators import legacy_fields
+from .._utils.legacy_names import legacy_fields
 
 
 @dataclass(frozen=True, kw_only=True)

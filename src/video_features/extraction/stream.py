@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
 
 import numpy as np
 
-from .._compat.decorators import legacy_fields, legacy_keywords
+from .._utils.legacy_names import legacy_fields, legacy_keywords
 from ..errors import MediaError, SettingsError
 from ..media import Frame
 from ..media.timeline.segments import Segment

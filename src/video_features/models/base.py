@@ -22,7 +22,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
-from .._compat.plugins import add_predict_keyword
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.fast_mode import FastChoices, select_replaceable
@@ -43,6 +42,7 @@ from ..settings import (
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name, get_model_setting
 from ..weights import Weights, select_weights
+from ._legacy_plugins import add_predict_keyword
 
 if TYPE_CHECKING:
     from torch import nn

@@ -17,11 +17,11 @@ from types import ModuleType
 from typing import TYPE_CHECKING, cast
 
 from .. import models
-from .._compat.plugins import ModuleFamily
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.signals import signals_blocked
 from ..errors import SettingsError, missing_dependency_error, short_repr
 from ..settings import unknown_name_message
+from ._legacy_plugins import ModuleFamily
 from .custom.base import CustomFeature
 
 if TYPE_CHECKING:

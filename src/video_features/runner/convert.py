@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 from os import PathLike, fspath
 from pathlib import Path
 
-from .._compat.decorators import legacy_keywords
 from .._utils.iterators import warn_if_unconsumed
+from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
 from ..outputs.base import Sink, write_copy

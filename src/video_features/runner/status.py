@@ -11,8 +11,8 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from .._compat.decorators import legacy_fields, legacy_keywords
 from .._utils.hints import make_plain, render
+from .._utils.legacy_names import legacy_fields, legacy_keywords
 from ..errors import (
     LongNameError,
     MediaError,

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from .._compat.decorators import legacy_keywords
+from .._utils.legacy_names import legacy_keywords
 from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason
 from ..extraction import Extractor
 from ..extraction.batching import Batcher

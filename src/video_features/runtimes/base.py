@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from .._compat.decorators import legacy_fields
+from .._utils.legacy_names import legacy_fields
 from .._utils.signals import signals_blocked
 from ..settings.feature_settings import Precision
 from .devices import Device

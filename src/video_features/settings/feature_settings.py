@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Literal, NewType, cast, get_args
 
-from .._compat.decorators import legacy_keywords
+from .._utils.legacy_names import legacy_keywords
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .lengths import parse_length

@@ -9,7 +9,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
-from .._compat.decorators import legacy_fields, legacy_keywords
+from .._utils.legacy_names import legacy_fields, legacy_keywords
 from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting

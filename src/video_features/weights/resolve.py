@@ -9,8 +9,8 @@ import urllib.parse
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from .._compat.decorators import legacy_fields
 from .._utils.hints import shell_quote
+from .._utils.legacy_names import legacy_fields
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting, either
 from ..storage.atomic_write import short_hash

@@ -12,7 +12,7 @@ from typing import Literal, get_args
 
 import numpy as np
 
-from ..._compat.decorators import legacy_keywords
+from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...messages import Hint, Message, either, to_message
 from ...outputs.readers.feature_set import FeatureSet

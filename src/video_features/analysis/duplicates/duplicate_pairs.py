@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import astuple, dataclass
 from typing import Any
 
-from ..._compat.decorators import legacy_fields
 from ..._utils.hints import make_plain, render
+from ..._utils.legacy_names import legacy_fields
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
 from ...storage import Storage

@@ -13,7 +13,7 @@ from typing import Literal
 
 import numpy as np
 
-from ..._compat.decorators import legacy_keywords
+from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
 from ...messages import Message, Setting

@@ -11,7 +11,7 @@ from os import PathLike, fspath
 
 import numpy as np
 
-from ..._compat.decorators import legacy_keywords
+from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message
 from ...outputs.provenance import FIRST_REVISION, PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp

@@ -12,7 +12,7 @@ from itertools import chain, islice, takewhile
 from os import PathLike, fspath
 from typing import TypeVar
 
-from ..._compat.decorators import legacy_keywords
+from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs

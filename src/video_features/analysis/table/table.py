@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Literal, NamedTuple, get_args
 
-from ..._compat.decorators import legacy_keywords
+from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import read_segment_table
 from ...messages import Hint, Message

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import yaml
 
-from ..._compat.decorators import legacy_keywords
+from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
 from ...storage.locations import parse_location

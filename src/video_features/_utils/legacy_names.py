@@ -1,6 +1,6 @@
 """Decorators that let a current function or dataclass accept the keywords of earlier releases.
 
-A call without such a keyword goes straight to the definition. Any package may import this module, so it imports none.
+A call without such a keyword goes straight to the definition.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ def legacy_fields(
 
 def _import_adapter(adapter: str) -> Any:
     module, _, function = adapter.partition(":")
-    return getattr(importlib.import_module(f"{__package__}.{module}"), function)
+    return getattr(importlib.import_module(f"video_features._compat.{module}"), function)
 
 
 def rename_keywords(keywords: Mapping[str, Any], renamed: Mapping[str, str]) -> dict[str, Any]:
