@@ -6,12 +6,13 @@ A released stream had a field for what is now an overridden method, and the meth
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from .._utils.legacy_names import add_attribute_aliases, rename_keywords
 from ..extraction.batching import Batcher, collate_crop
-from ..extraction.extractor import Extractor
-from ..extraction.stream import REMOVED_FIELDS, RENAMED_FIELDS, Stream
+from ..extraction.extractor import Extractor, count_test_samples, has_local_weights
+from ..extraction.stream import REMOVED_FIELDS, RENAMED_FIELDS, Stream, list_outputs, split_outputs
 from ..extraction.stream_model import get_stream_model
 from ..extraction.time_steps import TimeSteps
 from .attributes import add_method_aliases
@@ -25,12 +26,40 @@ STREAM_ATTRIBUTES = {
     "rows_that_fit": "get_max_batch_size",
 }
 
+# These names were released after plug-ins could have taken them, so they exist only where a plug-in has none.
+PREFIXED_FIELDS = ("model_file", "model_slot", "parts", "structure")
+STREAM_METHODS: dict[str, Callable[..., Any]] = {
+    "list_outputs": lambda stream: list_outputs([stream]),
+    "unpack": split_outputs,
+}
+EXTRACTOR_METHODS: dict[str, Callable[..., Any]] = {
+    "count_test_samples": count_test_samples,
+    "has_local_weights": has_local_weights,
+    "list_outputs": lambda extractor: list_outputs(extractor.streams),
+}
+
 
 def adapt_extraction(package: Any) -> None:
     add_attribute_aliases(TimeSteps, {"rows": "count_steps"})
     add_attribute_aliases(Batcher, {"run_all": "flush_all"})
     _add_stream_attributes(Stream)
     _add_extractor_attributes(Extractor)
+    _add_fallbacks(Stream, STREAM_METHODS)
+    _add_fallbacks(Extractor, EXTRACTOR_METHODS)
+
+
+def _add_fallbacks(cls: Any, methods: Mapping[str, Callable[..., Any]]) -> None:
+    def get_missing_attribute(self: object, name: str) -> Any:
+        if name in methods:
+            return partial(methods[name], self)
+        return object.__getattribute__(self, f"vf_{name}" if name in PREFIXED_FIELDS else name)
+
+    cls.__getattr__ = get_missing_attribute
+
+
+def _add_prefixes(instance: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
+    own_names = {*dir(instance), *instance.__dataclass_fields__}
+    return rename_keywords(fields, {name: f"vf_{name}" for name in PREFIXED_FIELDS if name not in own_names})
 
 
 def _add_stream_attributes(cls: Any) -> None:
@@ -60,14 +89,16 @@ def _add_extractor_attributes(cls: Any) -> None:
     cls.previews = False
 
 
-def construct_extractor(construct: Callable[..., None], /, *arguments: Any, **keywords: Any) -> None:
+def construct_extractor(
+    construct: Callable[..., None], extractor: Extractor, /, *arguments: Any, **keywords: Any
+) -> None:
     keywords.pop("previews", None)  # the setting `preview` decides
-    construct(*arguments, **keywords)
+    construct(extractor, *arguments, **_add_prefixes(extractor, keywords))
 
 
 def construct_stream(construct: Callable[..., None], stream: Stream, /, *arguments: Any, **fields: Any) -> None:
     overrides = _pop_removed_fields(fields)
-    construct(stream, *arguments, **fields)
+    construct(stream, *arguments, **_add_prefixes(stream, fields))
     _override_methods(stream, overrides)
 
 
@@ -75,7 +106,7 @@ def change_stream(changed: Callable[..., Stream], original: Stream, /, **fields:
     if fields.get("crops", original.crops) > 1 and isinstance(fields.get("row_shape"), tuple):
         fields["row_shape"] = fields["row_shape"][1:]
     overrides = _pop_removed_fields(fields)
-    stream = changed(original, **rename_keywords(fields, RENAMED_FIELDS))
+    stream = changed(original, **rename_keywords(_add_prefixes(original, fields), RENAMED_FIELDS))
     _override_methods(stream, overrides)
     return stream
 

@@ -97,7 +97,7 @@ class Loader:
 
 @dataclass(frozen=True)
 class _ModelState:
-    """What loading adds to an extractor. The models themselves are in the `model_slot` of each stream.
+    """What loading adds to an extractor. The models themselves are in the `vf_model_slot` of each stream.
 
     Attributes:
         placement: Where the models run. None until all of them are loaded.
@@ -110,7 +110,9 @@ class _ModelState:
 
 
 @legacy_fields(
-    {"sound": "audio", "sound_rate": "audio_rate"}, defaults={"previews": False}, adapter="contract:construct_extractor"
+    {"sound": "audio", "sound_rate": "audio_rate"},
+    defaults={"previews": False, "model_file": ""},
+    adapter="contract:construct_extractor",
 )
 @dataclass(kw_only=True)
 class Extractor:
@@ -129,7 +131,7 @@ class Extractor:
         fast_choices: What the setting `fast` changes, or would change.
         segmenter: The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
         table: The segment table, if `segments` is a file.
-        model_file: The Python file that defines the model, as the user named it, if no package does.
+        vf_model_file: The Python file that defines the model, as the user named it, if no package does.
     """
 
     feature: str
@@ -143,7 +145,7 @@ class Extractor:
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
     segmenter: Extractor | None = field(default=None, repr=False)
     table: SegmentProvider | None = field(default=None, repr=False)
-    model_file: str = field(default="", repr=False, compare=False)
+    vf_model_file: str = field(default="", repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -151,7 +153,7 @@ class Extractor:
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
         self.streams = apply_normalization(self.feature, self.settings, self.streams)
-        self._check_settings()
+        self.__check_settings()
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         loader = self._models.loader
@@ -174,7 +176,7 @@ class Extractor:
         """
         extractor = copy_with(self, changes)
         extractor._models = replace(self._models, loader=None)  # it would restore the original
-        extractor._check_settings()
+        extractor.__check_settings()
         return extractor
 
     def with_loader(self, loader: Loader) -> Extractor:
@@ -187,7 +189,7 @@ class Extractor:
         if models.placement is None and models.loader is not None:
             models.loader.load(self)
 
-    def _check_settings(self) -> None:
+    def __check_settings(self) -> None:
         has_audio = self.audio is not None or self.audio_rate is not None
         check_input_choices(
             self.feature, self.settings, self.streams, has_frames=self.audio is None, has_audio=has_audio
@@ -217,16 +219,7 @@ class Extractor:
     def _find_device_fault(self, device: Device) -> str | None:
         key = model_cache_key(self.settings)
         specs = [(stream, self.get_runner(stream).describe_model(key)) for stream in self.all_streams()]
-        return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=self.count_test_samples())
-
-    def count_test_samples(self) -> int | None:
-        """Return the number of audio samples in a generated input item, or None for a model without audio."""
-        if self.audio is not None:
-            return self.audio.size
-        if self.audio_rate is not None:
-            fps = getattr(self.settings, "extraction_fps", None) or USUAL_FPS
-            return round(self.audio_rate / fps)
-        return None
+        return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=count_test_samples(self))
 
     def _load_models(self, device: Device) -> Extractor:
         placement = self.placement(device)
@@ -252,12 +245,12 @@ class Extractor:
     def get_runner(self, stream: Stream) -> StreamModel:
         """Return the weights and, after `load_on`, the loaded model of one of `all_streams`."""
         runner = get_stream_model(stream)
-        argument = shell_quote(self.model_file or self.feature)
+        argument = shell_quote(self.vf_model_file or self.feature)
         runner.fetch_command = fetch_command(argument, get_model_name(self.settings))
-        runner.load_options = self._get_load_options(stream)
+        runner.load_options = self.__get_load_options(stream)
         return runner
 
-    def _get_load_options(self, stream: Stream) -> LoadOptions:
+    def __get_load_options(self, stream: Stream) -> LoadOptions:
         # If the user replaces only some of a feature's checkpoints, the key is meant for those.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
         modules = vars(self.settings)["modules"] if is_output_setting(self.settings, "modules") else None
@@ -368,7 +361,7 @@ class Extractor:
         Raises MediaError if there are none, except for the sentences of a video without speech.
         """
         if source.segment is not None:
-            self._warn_if_beyond_end(source, [source.segment])
+            self.__warn_if_beyond_end(source, [source.segment])
         _, per = get_segmentation_settings(self.settings)
         read_frame_times = cache(source.read_frame_times)
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
@@ -383,7 +376,7 @@ class Extractor:
             segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
         elif self.table is not None:
             listed = self.table.get_segments(source)
-            self._warn_if_beyond_end(source, listed)
+            self.__warn_if_beyond_end(source, listed)
             segments = listed
         else:
             return None
@@ -394,7 +387,7 @@ class Extractor:
             read_frame_times(self._read_options)  # scans the whole file, which is impossible during decoding
         return Segmentation(sorted(within, key=lambda segment: segment.start), create_sampler, per, texts)
 
-    def _warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
+    def __warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
         sampler = self.sampler(source)
         warn_if_beyond_end(source, sampler.track, segments, sampler.end_seconds)
 
@@ -499,23 +492,30 @@ class Extractor:
             return ClipStepSampler(*arguments, size=size, extra=extra)
         return FrameStepSampler(sampler_class, *arguments)
 
-    def has_local_weights(self) -> bool:
-        """Return whether the models can be loaded without a download."""
-        specs = [stream.weights for stream in self.all_streams()]
-        return all(isinstance(spec, WeightsInMemory) or find_local_weights(spec) is not None for spec in specs)
-
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint path is not a file."""
         for stream in self.all_streams():
             check_weights_path(stream.weights, model=stream.model)
 
-    def list_outputs(self) -> list[Stream]:
-        """Return a stream that describes each array of `Features.values`."""
-        return [output for stream in self.streams for output in stream.list_outputs()]
-
     def all_streams(self) -> list[Stream]:
         """Return every stream once, each after the streams that it depends on."""
         return flatten_streams(self.streams)
+
+
+def count_test_samples(extractor: Extractor) -> int | None:
+    """Return the number of audio samples in a generated input item, or None for a model without audio."""
+    if extractor.audio is not None:
+        return extractor.audio.size
+    if extractor.audio_rate is not None:
+        fps = getattr(extractor.settings, "extraction_fps", None) or USUAL_FPS
+        return round(extractor.audio_rate / fps)
+    return None
+
+
+def has_local_weights(extractor: Extractor) -> bool:
+    """Return whether the models can be loaded without a download."""
+    specs = [stream.weights for stream in extractor.all_streams()]
+    return all(isinstance(spec, WeightsInMemory) or find_local_weights(spec) is not None for spec in specs)
 
 
 def run_extractors(source: MediaSource, extractors: Sequence[Extractor]) -> list[Features | Exception]:

@@ -36,7 +36,16 @@ from .sampling.frame_sampler import build_frame_filter
 from .sampling.keyframe_sampler import build_keyframe_filter
 from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from .segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
-from .stream import Stream, check_min_length, count_dropped_frames, count_embeddings, flatten_streams, suggest_total
+from .stream import (
+    Stream,
+    check_min_length,
+    count_dropped_frames,
+    count_embeddings,
+    flatten_streams,
+    list_outputs,
+    split_outputs,
+    suggest_total,
+)
 from .time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
 
 REPORT_EVERY_SECONDS = 0.1
@@ -80,7 +89,7 @@ class FeaturePipeline:
         self._name = name or provenance.feature  # for messages
         self._staging = staging
         self._streams_by_key = {stream.key: stream for stream in streams}
-        outputs = [output for stream in streams for output in stream.list_outputs()]
+        outputs = list_outputs(streams)
         self._buffers = {output.key: _create_buffer(output, staging, settings.dtype == "int8") for output in outputs}
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
@@ -228,7 +237,7 @@ class FeaturePipeline:
 
     def _store(self, key: str, embedding: TimedEmbedding) -> None:
         if self._checks[key].is_finite(len(self._spans[key]), embedding):
-            for name, value in self._streams_by_key[key].unpack(embedding.value).items():
+            for name, value in split_outputs(self._streams_by_key[key], embedding.value).items():
                 self._buffers[name].append(value)
         self._spans[key].append(embedding.span)
 
@@ -267,7 +276,7 @@ class FeaturePipeline:
             {
                 output.key: self._finish_values(output, len(self._spans[stream.key]))
                 for stream in streams
-                for output in stream.list_outputs()
+                for output in list_outputs([stream])
             }
         )
         spans = self._spans[streams[0].key]  # all streams have the same timestamps
@@ -280,7 +289,7 @@ class FeaturePipeline:
         shapes = {key: list(array.shape) for key, array in values.items()}
         runtimes = {stream.key: self._get_runner(stream).model.runtime.name for stream in flatten_streams(streams)}
         predictions = {
-            stream.list_outputs()[0].key: self._list_predictions(stream)
+            list_outputs([stream])[0].key: self._list_predictions(stream)
             for stream in streams
             if stream.labels is not None
         }

@@ -41,8 +41,10 @@ LARGE_EMBEDDING_SIZE = 1 << 14  # values; a long video has many thousand embeddi
 UNKNOWN_SHAPE = (-1,)  # an `embedding_shape` that `infer_shapes` replaces
 
 # Fields of earlier releases. The removed ones, here with their defaults, are now methods.
-RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "model_slot"}
+RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "vf_model_slot"}
 REMOVED_FIELDS = {"margin": 0, "usual_length": None, "generate": None, "collate_at": None}
+# These are now `vf_structure` and `vf_parts`, unless a plug-in has its own.
+LEGACY_DEFAULTS = {**REMOVED_FIELDS, "structure": ModelStructure(), "parts": {}}
 
 T = TypeVar("T")
 
@@ -89,9 +91,9 @@ class StreamFields(TypedDict, total=False):
     weights_setting: str
     build_model: Callable[[Path], nn.Module]
     configuration: str
-    structure: ModelStructure
+    vf_structure: ModelStructure
     embedding_shape: EmbeddingShape
-    parts: Mapping[str, tuple[int, ...]]
+    vf_parts: Mapping[str, tuple[int, ...]]
     preprocess: Callable[[Any], Array]
     crops: int
     encodes: bool
@@ -110,7 +112,7 @@ class StreamFields(TypedDict, total=False):
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None
 
 
-@legacy_fields(RENAMED_FIELDS, defaults=REMOVED_FIELDS, adapter="contract:construct_stream")
+@legacy_fields(RENAMED_FIELDS, defaults=LEGACY_DEFAULTS, adapter="contract:construct_stream")
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Stream:
     """One output of a feature: a model applied to windows of items.
@@ -119,9 +121,9 @@ class Stream:
 
         items → preprocess → window → collate → model → postprocess → embeddings
 
-    The fields never change. Only `model_slot` has state: the weights and the model, once they are loaded. For what the
+    The fields never change. Only `vf_model_slot` has state: the weights and the model, once loaded. For what the
     fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`, `get_usual_length`,
-    `generate_embeddings` with `compute_test_outputs`, or `create_chain`.
+    `generate_embeddings` with `compute_test_outputs`, or `create_chain`. Names that start with `vf_` are reserved.
 
     Attributes:
         key: The name of the output array. For a feature with one stream, the feature name.
@@ -131,10 +133,10 @@ class Stream:
         build_model: Builds the model from a checkpoint path. The model maps a batch (B, …) to a pair: features
             (B, …), and logits (B, classes) or None.
         configuration: A digest of anything else that affects the embeddings, such as a configuration file.
-        structure: What the settings `pool`, `layers` and `modules` need to know about the model.
+        vf_structure: What the settings `pool`, `layers` and `modules` need to know about the model.
         embedding_shape: The shape of one embedding, per crop. For frame-sized outputs such as optical flow, a function
             of the video's height and width, which raises MediaError for an unsupported size.
-        parts: If one forward pass computes several arrays, the key and embedding shape of each. Until they are
+        vf_parts: If one forward pass computes several arrays, the key and embedding shape of each. Until they are
             stored, they travel as one vector: flattened and concatenated.
         preprocess: Maps one item to an array, whose shape must not change within a video. It gets a frame (uint8
             (H, W, 3) RGB), an audio excerpt (float32 (n,)), a pair of both, or an embedding. Must be thread-safe.
@@ -171,9 +173,9 @@ class Stream:
     weights_setting: str = "weights"
     build_model: Callable[[Path], nn.Module]
     configuration: str = ""
-    structure: ModelStructure = field(default_factory=ModelStructure)
+    vf_structure: ModelStructure = field(default_factory=ModelStructure)
     embedding_shape: EmbeddingShape
-    parts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    vf_parts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     preprocess: Callable[[Any], Array]
     crops: int = 1
     encodes: bool = False
@@ -190,16 +192,11 @@ class Stream:
     labels: Sequence[str] | None = None
     prompts: ZeroShotPrompts | None = None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None = None
-    model_slot: ModelSlot = field(default_factory=ModelSlot, init=False, repr=False)
+    vf_model_slot: ModelSlot = field(default_factory=ModelSlot, init=False, repr=False)
 
     def __post_init__(self) -> None:
         self._check_fields()
-        self._infer_normalization()
-
-    def _infer_normalization(self) -> None:
-        is_declared = self.is_normalized and not isinstance(self.is_normalized, _Inferred)
-        if not is_declared:
-            vars(self)["is_normalized"] = _Inferred(True) if self.postprocess is normalize_embeddings else False
+        _infer_normalization(self)
 
     def _check_fields(self) -> None:
         if self.over is not None and self.over.window.tail != "drop":
@@ -211,7 +208,7 @@ class Stream:
                 Message("{crops} cannot be combined with one embedding per time step", crops=self.crops)
             )
 
-    @legacy_keywords(RENAMED_FIELDS, removed=REMOVED_FIELDS, adapter="contract:change_stream")
+    @legacy_keywords(RENAMED_FIELDS, removed=LEGACY_DEFAULTS, adapter="contract:change_stream")
     def changed(self, **fields: Unpack[StreamFields]) -> Stream:
         """Return a copy with some fields replaced, which are checked as for a new stream. It shares the loaded model.
 
@@ -220,7 +217,7 @@ class Stream:
         """
         stream = copy_with(self, fields)
         stream._check_fields()
-        stream._infer_normalization()
+        _infer_normalization(stream)
         return stream
 
     @property
@@ -240,23 +237,6 @@ class Stream:
         """Whether a long video's embeddings may not fit in memory, because they are large or many."""
         are_many = self.steps is not None and self.join is None
         return callable(self.output_shape) or are_many or math.prod(self.output_shape) > LARGE_EMBEDDING_SIZE
-
-    def list_outputs(self) -> list[Stream]:
-        """Return a stream that describes each stored array: one for each of `parts`, or else this one."""
-        return [self.changed(key=key, embedding_shape=shape, parts={}) for key, shape in self.parts.items()] or [self]
-
-    def unpack(self, values: Array) -> dict[str, Array]:
-        """Split embeddings (…, *embedding_shape) into the stored arrays, by key. Each is normalized separately."""
-        if not self.parts:
-            return {self.key: values}
-        arrays = {}
-        start = 0
-        for key, shape in self.parts.items():
-            stop = start + math.prod(shape)
-            part = values[..., start:stop].reshape(*values.shape[:-1], *shape)
-            arrays[key] = to_unit_length(part) if self.is_normalized else part.copy()  # a view would keep all parts
-            start = stop
-        return arrays
 
     def make_empty_values(self) -> Array:
         """Return the array of a video without time steps, (0, *output_shape)."""
@@ -370,6 +350,35 @@ class Stream:
             if stream.window.tail == "drop" and not (padded and stream is self):
                 required = (required - 1) * stream.window.step + stream.window.size - stream.window.spare
         return required
+
+
+def _infer_normalization(stream: Stream) -> None:
+    is_declared = stream.is_normalized and not isinstance(stream.is_normalized, _Inferred)
+    if not is_declared:
+        vars(stream)["is_normalized"] = _Inferred(True) if stream.postprocess is normalize_embeddings else False
+
+
+def list_outputs(streams: Iterable[Stream]) -> list[Stream]:
+    """Return a stream that describes each stored array: one for each of `vf_parts`, or else the stream itself."""
+    outputs = []
+    for stream in streams:
+        parts = [stream.changed(key=key, embedding_shape=shape, vf_parts={}) for key, shape in stream.vf_parts.items()]
+        outputs += parts or [stream]
+    return outputs
+
+
+def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
+    """Split embeddings (…, *embedding_shape) into the stored arrays, by key. Each is normalized separately."""
+    if not stream.vf_parts:
+        return {stream.key: values}
+    arrays = {}
+    start = 0
+    for key, shape in stream.vf_parts.items():
+        stop = start + math.prod(shape)
+        part = values[..., start:stop].reshape(*values.shape[:-1], *shape)
+        arrays[key] = to_unit_length(part) if stream.is_normalized else part.copy()  # a view would keep all parts
+        start = stop
+    return arrays
 
 
 def copy_with(original: T, changes: Mapping[str, Any]) -> T:

@@ -178,7 +178,7 @@ class StreamModel:
 
 def get_stream_model(stream: Stream) -> StreamModel:
     """Return the `StreamModel` of a stream and its `changed` copies. It is created on first use."""
-    slot = stream.model_slot
+    slot = stream.vf_model_slot
     if slot.runner is None:
         slot.runner = StreamModel(stream)
     return slot.runner

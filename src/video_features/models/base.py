@@ -20,7 +20,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
@@ -62,6 +62,13 @@ def _required() -> Any:
     return _Required()
 
 
+class _DefaultStructure:
+    """`structure` lacks the prefix `vf_`, so it yields to a plug-in's own, even from a mixin that follows our class."""
+
+    def __get__(self, instance: Any, owner: Any) -> object:
+        return getattr(super(ModelFamily, owner if instance is None else instance), "structure", ModelStructure())
+
+
 class ModelFamily(ABC):
     """A family of models. The class describes the family, and an instance one configured model.
 
@@ -95,7 +102,7 @@ class ModelFamily(ABC):
     selects_model: ClassVar[bool] = True
     accepts_unlisted_models: ClassVar[bool] = False
     returns_logits: ClassVar[bool] = False
-    structure: ModelStructure = ModelStructure()
+    structure: ModelStructure = cast(Any, _DefaultStructure())
     stream_class: type[Stream] = Stream
     is_normalized: bool = False
     tolerates_bf16: bool = False
@@ -204,7 +211,7 @@ class ModelFamily(ABC):
             "model": self.model_name,
             "weights": self.select_checkpoint(),
             "build_model": self._build_with_head,
-            "structure": self.structure,
+            "vf_structure": self.structure if isinstance(self.structure, ModelStructure) else ModelStructure(),
             "embedding_shape": self._get_shape(),
             "postprocess": self._check_shape,
             "is_normalized": self.is_normalized,

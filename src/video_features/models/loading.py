@@ -87,7 +87,7 @@ def _tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
         over = None if stream.over is None else tie(stream.over)
         return stream.changed(configuration=stream.configuration + feature.digest, over=over)
 
-    return extractor.changed(streams=[tie(stream) for stream in extractor.streams], model_file=feature.file)
+    return extractor.changed(streams=[tie(stream) for stream in extractor.streams], vf_model_file=feature.file)
 
 
 def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:

@@ -20,6 +20,7 @@ import numpy.typing as npt
 
 from ..errors import DamagedError, OutputError, SettingsError, WriteError, missing_extra_message
 from ..extraction import Extractor
+from ..extraction.stream import list_outputs
 from ..messages import Hint, Message
 from ..models.registry import names
 from ..outputs.formats import Format, list_array_formats
@@ -64,7 +65,7 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
         raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets"))
     crops = {}  # by feature and stream
     for extractor in extractors:
-        crops[extractor.feature] = {stream.key: stream.crops for stream in extractor.list_outputs()}
+        crops[extractor.feature] = {stream.key: stream.crops for stream in list_outputs(extractor.streams)}
     recipe.check(crops)
     if isinstance(run.output_path, str):
         log.warning(

@@ -12,7 +12,7 @@ from .._utils.hints import make_plain
 from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
-from ..extraction.stream import check_min_length, count_embeddings
+from ..extraction.stream import check_min_length, count_embeddings, list_outputs
 from ..inputs.videos import Task, flatten_tasks
 from ..media import MediaSource, ReadOptions, iter_samples
 from ..messages import Message, to_message
@@ -307,7 +307,9 @@ def _plan_source(
                 steps = sum(1 for segment_steps in steps_per_segment if segment_steps)
             else:
                 steps = sum(steps_per_segment)
-            plan.shapes[name] = {stream.key: (steps, *_step_shape(stream, size)) for stream in extractor.list_outputs()}
+            plan.shapes[name] = {
+                stream.key: (steps, *_step_shape(stream, size)) for stream in list_outputs(extractor.streams)
+            }
         except NotApplicableError as error:
             plan.not_applicable[name] = failure_reason(error, location)
         except MediaError as error:

@@ -23,6 +23,8 @@ from ..errors import (
     pluralize,
 )
 from ..extraction import Extractor
+from ..extraction.extractor import has_local_weights
+from ..extraction.stream import list_outputs
 from ..inputs.archive_scan import expand_archive, expand_listed, is_unlisted, is_whole_archive, sort_by_archive
 from ..inputs.similar_files import FileSuggester
 from ..inputs.videos import (
@@ -460,7 +462,9 @@ def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) ->
 def _check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
     """Fail before any download if the dataset format cannot hold an extractor's outputs."""
     # A callable shape depends on the size of the frames.
-    shapes = [None if callable(stream.output_shape) else stream.output_shape for stream in extractor.list_outputs()]
+    shapes = [
+        None if callable(stream.output_shape) else stream.output_shape for stream in list_outputs(extractor.streams)
+    ]
     sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
 
 
@@ -479,7 +483,7 @@ def check_inputs_before_download(paths: VideoInputs, extractors: Sequence[Extrac
     items = [paths] if isinstance(paths, (str, os.PathLike)) else paths
     if not isinstance(items, (list, tuple)) or not items:  # an iterator may be long
         return
-    if not all(extractor.has_local_weights() for extractor in extractors) and all(map(_is_missing_file, items)):
+    if not all(has_local_weights(extractor) for extractor in extractors) and all(map(_is_missing_file, items)):
         try:
             identify(items[0])
         except MediaError as error:

@@ -17,6 +17,7 @@ from ..extraction import Extractor
 from ..extraction.batching import Batcher
 from ..extraction.pipeline import FeaturePipeline, feed_pipelines
 from ..extraction.shot_follower import ShotFollower
+from ..extraction.stream import list_outputs
 from ..inputs.videos import Task
 from ..media import MediaSource
 from ..media.fingerprint import reads_most_of_file
@@ -364,7 +365,7 @@ class VideoInProgress:
 
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""
-        values = {stream.key: stream.make_empty_values() for stream in extractor.list_outputs()}
+        values = {stream.key: stream.make_empty_values() for stream in list_outputs(extractor.streams)}
         name = extractor.name
         shapes = {key: list(array.shape) for key, array in values.items()}
         metadata = {**self._decider.provenance[name].as_json(), "shapes": shapes}

@@ -130,7 +130,7 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
         requested = extractor.requested_settings or extractor.settings
-        selection = OutputSelection.from_settings(requested, redeclared=stream.structure.redeclared)
+        selection = OutputSelection.from_settings(requested, redeclared=stream.vf_structure.redeclared)
         if selection.has_layers or selection.modules or selection.pool == "tokens":
             cause = Message("{} has no text encoder for {}", stream.model, selection.setting)
             hints = either("extract the default embedding of a model such as clip", "search by an image or a moment")

@@ -17,9 +17,9 @@ from ...runtimes.base import Array, building_models
 from ...storage.disk_cache import disk_cached
 from ..batching import collate_crop
 from ..device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_item
-from ..extractor import Extractor, model_cache_key
+from ..extractor import Extractor, count_test_samples, model_cache_key
 from ..fast_mode import FastChoices
-from ..stream import Stream, normalize_embeddings
+from ..stream import Stream, normalize_embeddings, split_outputs
 from ..zero_shot import to_unit_length
 from .selection import ModuleOutput, OutputSelection
 
@@ -42,7 +42,7 @@ def select_outputs(extractor: Extractor) -> Extractor:
         SettingsError: The model has no such output.
         WeightsError: Its checkpoint cannot be loaded.
     """
-    structure = extractor.streams[0].structure
+    structure = extractor.streams[0].vf_structure
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
     if selection.is_default or (structure.selects_layers and not selection.modules):
         return extractor
@@ -81,7 +81,7 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
     selected = stream.changed(
         build_model=build_model,
         embedding_shape=shape,
-        parts=parts,
+        vf_parts=parts,
         is_normalized=stream.postprocess is normalize_embeddings,
         load_text_encoder=None,
     )
@@ -99,9 +99,9 @@ def _postprocess(stream: Stream, shape: tuple[int, ...], features: Array, input_
         )
     if not stream.is_normalized:
         return features
-    if not stream.parts:
+    if not stream.vf_parts:
         return to_unit_length(features)
-    parts = [part.reshape(*features.shape[:-1], -1) for part in stream.unpack(features).values()]
+    parts = [part.reshape(*features.shape[:-1], -1) for part in split_outputs(stream, features).values()]
     return np.concatenate(parts, axis=-1)
 
 
@@ -116,7 +116,7 @@ def _find_outputs(extractor: Extractor, stream: Stream, selection: OutputSelecti
         stream.check_memory(stream.window.size, item.nbytes)
         example = collate_crop(stream, [item] * stream.window.size, crop=0)
         with building_models(fixes_cores=False):
-            trace = ModelTrace(spec.build_model(), example, stream.model, stream.structure)
+            trace = ModelTrace(spec.build_model(), example, stream.model, stream.vf_structure)
         return {name: asdict(output) for name, output in trace.select(selection).items()}
 
     traced = trace_modules(spec.key, [stream.window.size, *item.shape])
@@ -127,7 +127,7 @@ def _find_outputs(extractor: Extractor, stream: Stream, selection: OutputSelecti
 
 def preprocess_test_item(extractor: Extractor, stream: Stream) -> Array:
     if stream.over is None:
-        item = make_test_item(0, extractor.audio is None, extractor.count_test_samples())
+        item = make_test_item(0, extractor.audio is None, count_test_samples(extractor))
     else:
         shape = stream.over.output_shape
         item = np.zeros(shape(FRAME_HEIGHT, FRAME_WIDTH) if callable(shape) else shape, np.float32)

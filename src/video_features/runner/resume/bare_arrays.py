@@ -6,7 +6,7 @@ import math
 from dataclasses import fields
 
 from ...extraction import Extractor
-from ...extraction.stream import count_embeddings
+from ...extraction.stream import count_embeddings, list_outputs
 from ...messages import Message, Setting
 from ...results import Features
 from .video_probe import VideoProbe
@@ -20,7 +20,7 @@ VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_to
 def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
     extractor = probe.extractor
-    for stream in extractor.list_outputs():
+    for stream in list_outputs(extractor.streams):
         if stream.key not in stored.values:
             return f"there is no {stream.key}"
         shape = stored.shapes[stream.key][1:]

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from ...errors import OutputError
 from ...extraction import Extractor
+from ...extraction.extractor import has_local_weights
 from ...inputs.videos import Task
 from ...outputs.base import NullSink
 from ...outputs.file_names import ExtraFiles
@@ -50,7 +51,7 @@ class PredictedFolder:
 
     def _get_weights(self, extractor: Extractor) -> dict[str, WeightsMetadata]:
         label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()
-        if self.has_outputs and extractor.has_local_weights():
+        if self.has_outputs and has_local_weights(extractor):
             return extractor.describe_weights()
         return self._saved_weights.get(label, {})
 
