@@ -5,6 +5,7 @@ import os
 import pickle
 import random
 import struct
+import sys
 import zipfile
 from collections import Counter
 
@@ -147,7 +148,38 @@ def test_no_code_runs(write, function, tmp_path):
     }[function]
     with pytest.raises(WeightsError, match=r"not a checkpoint that can be read safely \(it holds '"):
         read_checkpoint(write({"weight": np.ones(2), "bias": call}, tmp_path / "model.pt"))
+    beside = write({"model": {"weight": np.ones(2)}, "hook": call}, tmp_path / "model.pt")
+    assert read_checkpoint(beside)["weight"].tolist() == [1, 1]
     assert [file.name for file in tmp_path.iterdir()] == ["model.pt"]
+
+
+TRAINER = """
+import enum, functools, torch
+
+class Config(dict):
+    class Stage(enum.Enum):
+        FIT = 1
+
+    class History(list):
+        def mean(self): ...
+
+OBJECTS = [Config.Stage.FIT, Config.History([1]), Config.History.mean, functools.partial(torch.optim.Adam, lr=1)]
+"""
+
+
+@pytest.mark.parametrize("write", [write_legacy, write_zip])
+def test_objects_of_a_trainer_are_skipped_without_importing_it(write, tmp_path, monkeypatch, caplog):
+    (tmp_path / "lab_trainer.py").write_text(TRAINER)
+    monkeypatch.syspath_prepend(tmp_path)
+    import lab_trainer
+
+    teacher = torch.nn.Sequential(torch.nn.Linear(1, 1))
+    saved = lab_trainer.Config(state_dict=small_state(), hyper_parameters=lab_trainer.OBJECTS, teacher=teacher)
+    path = write(saved, tmp_path / "last.ckpt")
+    del sys.modules["lab_trainer"]
+    assert_same(read_checkpoint(path), saved["state_dict"])
+    assert "lab_trainer" not in sys.modules
+    assert "ignoring teacher" in caplog.text
 
 
 @pytest.mark.parametrize("write", [write_legacy, write_zip])

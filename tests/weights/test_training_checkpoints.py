@@ -53,7 +53,8 @@ def check_loads(request, tmp_path):
     [
         lambda state: {"model_state_dict": state, **TRAINING_STATE},
         lambda state: {"state": {"net": prefixed("module._orig_mod.", state)}, "epoch": 1},
-        lambda state: {"state_dict": prefixed("backbone.", state) | {"head.weight": torch.ones(1)}},
+        lambda state: {"state_dict": prefixed("backbone.", state) | {"head.mask": torch.tensor(-torch.inf)}},
+        lambda state: {name.replace("conv.", "conv._orig_mod."): tensor for name, tensor in state.items()},
         lambda state: {"encoder": state, "decoder": {"conv.weight": torch.ones(1)}},
     ],
 )
@@ -88,6 +89,15 @@ def test_several_candidates_need_a_key(check_loads, saved, listed, key):
     with pytest.raises(WeightsError, match="has no tensors under"):
         check_loads(saved, key="typo")
     check_loads(saved, key=key)
+
+
+def test_model_may_have_a_causal_mask(tmp_path):
+    model, mask = build(), nn.Transformer.generate_square_subsequent_mask(3)
+    model.register_buffer("mask", mask)
+    load_state_dict_strict(model, {**WANTED, "mask": mask}, tmp_path)
+    assert torch.equal(model.conv.weight, WANTED["conv.weight"])
+    with pytest.raises(WeightsError, match="NaN or infinity"):
+        load_state_dict_strict(model, {**WANTED, "mask": mask, "norm.running_var": mask[0, :2]}, tmp_path)
 
 
 def test_incomplete_copy_is_named(check_loads, caplog):

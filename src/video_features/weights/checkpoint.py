@@ -41,8 +41,7 @@ def read_checkpoint(path: Path) -> StateDict:
         user's `weights_key`. Other prefixes, such as `module.`, are left to `load_state_dict_strict`.
 
     Raises:
-        WeightsError: The file is corrupt or not a checkpoint, a tensor contains NaN or infinity, or a shard does not
-            match its index.
+        WeightsError: The file is corrupt or not a checkpoint, or a shard does not match its index.
     """
     import torch
 
@@ -65,7 +64,6 @@ def read_checkpoint(path: Path) -> StateDict:
         isinstance(name, str) and isinstance(value, torch.Tensor) for name, value in loaded.items()
     ):
         raise WeightsError(f"{path}: expected a checkpoint of named tensors, found {type(loaded).__name__}")
-    check_finite(loaded, path)
     return dict(loaded)
 
 
@@ -116,6 +114,11 @@ def _is_finite(tensor: torch.Tensor) -> bool:
         tensor = tensor.float()
     # One pass without a copy, about 20 times as fast as `torch.isfinite`: NaN makes both extremes NaN.
     return all(bool(torch.isfinite(extreme)) for extreme in torch.aminmax(tensor))
+
+
+def _is_mask(buffer: torch.Tensor) -> bool:
+    """Whether a model is built with infinity in this buffer, as in a causal mask."""
+    return not buffer.is_meta and not _is_finite(buffer) and not buffer.isnan().any()
 
 
 @legacy_fields({"networks": "models"})
@@ -183,7 +186,8 @@ def load_state_dict_strict(
             absent or different, unless their outputs are requested.
 
     Raises:
-        WeightsError: A key is missing or unexpected, a shape differs, or several prefixes fit.
+        WeightsError: A key is missing or unexpected, a shape differs, several prefixes fit, or one of the model's
+            tensors contains NaN or infinity.
     """
     prefix, state = select_backbone(state, get_backbone_shapes(model.state_dict(), classifier, published_name), path)
     aliases = {prefix + alias: prefix + name for alias, name in aliases.items()}
@@ -191,6 +195,8 @@ def load_state_dict_strict(
     def saved_name(name: str) -> str:
         return prefix + published_name(name)
 
+    masks = {saved_name(name) for name, buffer in model.named_buffers() if _is_mask(buffer)}
+    check_finite({name: tensor for name, tensor in state.items() if name not in masks}, path)
     problems = _load_matching(model, state, saved_name, aliases)
     if not problems:
         return

@@ -26,6 +26,7 @@ log = logging.getLogger(__name__)
 
 MAIN_WRAPPERS = ("state_dict", "model", "module", "model_state")  # DeepSpeed uses `module`
 ROOT_KEY = "."  # selects the tensors without a prefix
+COMPILE_WRAPPER = "_orig_mod"  # what torch.compile adds to the names of a model, or of each compiled block
 MAX_LISTED_CHOICES = 8
 NEAR_MISS = 0.8  # tensors that match this well, relative to the best, may be the ones that the user means
 
@@ -82,6 +83,8 @@ def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) 
         return main
     prefix = key.removesuffix(".") + "."
     selected = strip_prefix(main, prefix) or strip_prefix(tensors, prefix)
+    if not selected:  # `select_backbone` suggests keys without the wrappers of torch.compile
+        selected = strip_prefix(remove_compile_wrappers({**tensors, **main}), prefix)
     if not selected:
         keys = list(dict.fromkeys(name.partition(".")[0] for name in (*tensors, *main)))
         raise WeightsError(
@@ -104,6 +107,8 @@ def select_backbone(
     Raises:
         WeightsError: Several prefixes match equally well.
     """
+    if not has_component(shapes, COMPILE_WRAPPER):
+        state = remove_compile_wrappers(state)
     scores = _score_prefixes(state, shapes) or {"": 0}
     top_score = max(scores.values())
     best, *others = sorted(prefix for prefix, score in scores.items() if score == top_score)
@@ -151,6 +156,15 @@ def has_component(names: Iterable[str], component: str) -> bool:
 def strip_prefix(state: Mapping[str, Any], prefix: str) -> dict[str, Any]:
     """Return the tensors under a prefix, named without it."""
     return {name.removeprefix(prefix): tensor for name, tensor in state.items() if name.startswith(prefix)}
+
+
+def remove_compile_wrappers(state: Mapping[str, Any]) -> Mapping[str, Any]:
+    """`layer1._orig_mod.weight` → `layer1.weight`, unless two tensors would then have the same name."""
+    renamed = {}
+    for name, tensor in state.items():
+        components = [component for component in name.split(".") if component != COMPILE_WRAPPER]
+        renamed[".".join(components)] = tensor
+    return renamed if len(renamed) == len(state) else state
 
 
 def _iter_state_dicts(

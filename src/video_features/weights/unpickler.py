@@ -51,12 +51,6 @@ STORAGE_DTYPES = {
     "ComplexDoubleStorage": torch.complex128,
     "UntypedStorage": torch.uint8,
 }
-# Checkpoints use these for tensors, training state and configuration. Nothing is ever called, but a file that refers to
-# anything else, such as `os.system`, is rejected to alert the user.
-ALLOWED_PACKAGES = {"torch", "__torch__", "numpy", "collections", "argparse", "pathlib", "typing"}
-ALLOWED_PACKAGES |= {"omegaconf", "easydict", "yacs", "fvcore", "lightning", "lightning_fabric", "pytorch_lightning"}
-ALLOWED_BUILTINS = {"int", "long", "float", "complex", "bytes", "bytearray"}
-ALLOWED_BUILTINS |= {"set", "frozenset", "dict", "list", "tuple"}
 # Extension codes bypass `find_class`, and BYTEARRAY8 allocates its declared size before it reads.
 UNSUPPORTED_OPCODES = {opcode[0] for opcode in (pickle.EXT1, pickle.EXT2, pickle.EXT4, pickle.BYTEARRAY8)}
 MAX_EXPANDED_ELEMENTS = 1 << 24  # limit for tensors larger than their storage, as from `Tensor.expand`
@@ -72,22 +66,28 @@ class InvalidCheckpointError(pickle.UnpicklingError):
 
 
 class PickledObject:
-    """A recorded call. Each name in the file gets its own subclass, so the file cannot modify this class."""
+    """An inert placeholder for any object or call. Each name gets a subclass, so a file cannot modify this class."""
 
     name: ClassVar[str]
     args: tuple[Any, ...]
+    entries: dict[Any, Any]  # of a dict subclass
     state: Any = None
 
-    def __new__(cls, *args: Any, **kwargs: Any) -> PickledObject:
-        self = super().__new__(cls)
+    def __new__(cls, /, *args: Any, **kwargs: Any) -> PickledObject:
+        # A nested class is itself the result of a call: `getattr(Outer, "Inner")`.
+        self = object.__new__(cls if isinstance(cls, type) else type(cls))
         self.args = args
+        self.entries = {}
         return self
+
+    def __call__(self, *args: Any) -> PickledObject:
+        return type(self)(*args)
 
     def __setstate__(self, state: Any) -> None:
         self.state = state
 
     def __setitem__(self, key: Any, value: Any) -> None:
-        """Ignore the items of a dict subclass."""
+        self.entries[key] = value
 
     def extend(self, items: Any) -> None:
         """Ignore the items of a list subclass."""
@@ -124,15 +124,12 @@ class _Unpickler(pickle._Unpickler):
             return OrderedDict
         if (module, name) == ("_codecs", "encode"):  # bytes in pickle protocol 2
             return lambda text, _: str.encode(text, "latin1")
-        is_allowed_builtin = module in ("builtins", "__builtin__") and name in ALLOWED_BUILTINS
-        if is_allowed_builtin or module.partition(".")[0] in ALLOWED_PACKAGES:
-            return type("PickledObject", (PickledObject,), {"name": f"{module}.{name}"})
-        raise _unsupported_error(f"{module}.{name}")
+        return type("PickledObject", (PickledObject,), {"name": f"{module}.{name}"})
 
     def persistent_load(self, reference: Any) -> Any:
         """Parse a reference to data outside the pickle: ("storage", class, key, device, size[, view])."""
         if reference[0] == "module":  # the class and source code of a pickled `nn.Module`
-            raise _unsupported_error(reference[1].name)
+            return reference[1]
         _, cls, key, _, size, *view = reference
         dtype = STORAGE_DTYPES.get(cls.name.rpartition(".")[2])
         if dtype is None:
@@ -213,20 +210,36 @@ def _no_storage(storage: StorageRef) -> torch.Tensor:
 
 def _build_state_dict(pickled: Any, path: Path, read_storage: Callable[[StorageRef], torch.Tensor]) -> Any:
     """Unwrap the state dict and build its tensors. Optimizer state is never read."""
+    pickled = _as_plain_dict(pickled)
+    if isinstance(pickled, Mapping):
+        pickled = {key: _as_plain_dict(value) for key, value in pickled.items()}
     state = unwrap_state_dict(pickled, path, _is_pickled_tensor)
     if isinstance(state, PickledObject):
         return to_tensor(state, read_storage)
     if not isinstance(state, Mapping):
         return state
     read_once = functools.cache(read_storage)  # tied weights share a storage
-    return {
+    tensors = {
         name: to_tensor(value, read_once) if isinstance(value, PickledObject) else value
         for name, value in state.items()
     }
+    for key, value in pickled.items():
+        if _is_pickled_model(value):
+            log.warning("%s: ignoring %s, which is a pickled model; to use it, save its state_dict", path, key)
+    return tensors
+
+
+def _as_plain_dict(value: Any) -> Any:
+    return value.entries if isinstance(value, PickledObject) and value.entries else value
+
+
+def _is_pickled_model(value: Any) -> bool:
+    """A module without submodules, such as a loss, does not count."""
+    return isinstance(value, PickledObject) and isinstance(value.state, dict) and bool(value.state.get("_modules"))
 
 
 def _is_pickled_tensor(value: Any) -> bool:
-    if not isinstance(value, PickledObject):
+    if not isinstance(value, PickledObject) or not value.name.startswith(("torch.", "numpy.")):
         return False
     return value.name.rpartition(".")[2].startswith(("_rebuild_", "_reconstruct", "Parameter"))
 

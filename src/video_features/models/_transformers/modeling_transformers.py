@@ -29,9 +29,15 @@ from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction.layers.pooling import LayerTokens, capture_outputs, get_first_tensor, pool_layers, unflatten_patches
 from ...extraction.layers.selection import OutputSelection
 from ...extraction.zero_shot import Calibration
-from ...weights import StateDict, read_checkpoint
+from ...weights import StateDict, check_finite, read_checkpoint
 from ...weights.checkpoint import get_backbone_shapes
-from ...weights.selection import check_classifier_unused, is_within, select_backbone, strip_prefix
+from ...weights.selection import (
+    check_classifier_unused,
+    is_within,
+    remove_compile_wrappers,
+    select_backbone,
+    strip_prefix,
+)
 from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_transformers_tokenizer
 from .._text.text_tower import TextTower
 from . import OWN_MODEL_HINT, EncoderOutput
@@ -92,17 +98,19 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
         config = load_component("AutoConfig", folder)
         for name in without:
             setattr(config, name, None)
-        state = read_checkpoint(path)
+        state = dict(remove_compile_wrappers(read_checkpoint(path)))
         model, report = _load_state(config, state, path)
         # The library renames legacy keys, so only an attempt shows whether the names fit as they are.
         if _describe_report(report, config.model_type, CLASSIFIER_MODULES):
             selected = _select_model_tensors(model, state, path)
             if selected.keys() != state.keys():
                 del model
-                model, report = _load_state(config, selected, path)
+                state = selected
+                model, report = _load_state(config, state, path)
     problems = _describe_report(report, config.model_type, CLASSIFIER_MODULES)
     if problems:
         raise WeightsError(f"{path}: not the weights of {type(model).__name__}; {problems}")
+    check_finite({name: tensor for name, tensor in state.items() if name not in report["unexpected_keys"]}, path)
     classifier_problems = _describe_report(report, config.model_type)
     if classifier_problems:
         check_classifier_unused(path, CLASSIFIER_MODULES, classifier_problems)

@@ -21,7 +21,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import WeightsError, one_line_message
 from ...extraction.heads import TwoPassClassifier, WithHead
 from ...messages import Message
-from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
+from ...weights import ModelVariants, check_finite, load_state_dict_strict, read_checkpoint
 from ...weights.checkpoint import StateDict, get_backbone_shapes
 from ...weights.meta_init import build_without_init
 from ...weights.selection import has_component, is_within, select_backbone, strip_prefix
@@ -118,6 +118,7 @@ def _load_converted(name: str, state: StateDict, path: Path) -> Any:
         raise WeightsError(
             Message("{}: not the weights of {}{}; missing: {} …", path, name, hint, ", ".join(missing[:3]))
         )
+    check_finite(model.state_dict(), path)
     model.pretrained_cfg.pop("state_dict", None)
     return model
 
