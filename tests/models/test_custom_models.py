@@ -290,7 +290,6 @@ def test_plan_has_the_inferred_shape():
         (nn.Conv1d(1, 1, 1), {}, r"fails on a batch of shape \(1, 3, "),
         (nn.MaxPool2d(2, return_indices=True), {}, "returns tuple"),
         (nn.Flatten(0), {}, "batch of one input"),
-        (nn.Identity(), {}, "depends on the size"),
         (nn.Identity(), {"transform": lambda image: image - 0.5}, "ToTensor"),
         (nn.Identity(), {"weights": "color.pth"}, "load_state_dict"),
         (nn.Identity(), {"stack_size": 4, "sample_rate": 8000}, "only one"),

@@ -266,6 +266,9 @@ def compute_embeddings(
     if stream.is_autoregressive:
         pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
         return model.generate(stream.generate_embeddings, pairs, size)
+    probe = stream.vf_model_slot.probe
+    if probe is not None and not probe.run(tuple(shape)).is_batch_independent:
+        size = 1
     items = [[item.chunk.value(item.position) for item in window.items] for window in windows]
     crops = [(window, crop) for window in items for crop in range(stream.crops)]
     passes = []

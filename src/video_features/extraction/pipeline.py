@@ -84,6 +84,7 @@ class FeaturePipeline:
         self.on_frame: Callable[[Frame], object] | None = None
         self._streams = streams
         self._get_runner = inference.get_runner
+        self._item_shapes = inference.item_shapes
         self._source = source
         self._provenance = provenance
         self._name = name or provenance.feature  # for messages
@@ -235,7 +236,23 @@ class FeaturePipeline:
             else:
                 self._store(key, embedding)
 
+    def _fit_shapes(self, key: str, embedding: TimedEmbedding) -> None:
+        """Give a probed stream its shapes for this video, whose aspect ratio they may follow."""
+        stream = self._streams_by_key[key]
+        probe = stream.vf_model_slot.probe
+        if probe is None:
+            return
+        if not self._spans[key]:
+            stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
+        if embedding.value.shape != stream.output_shape:
+            raise MediaError(
+                f"the output of {stream.model} has the shape {embedding.value.shape} at "
+                f"{float(embedding.span.seconds):.2f} s, and {stream.output_shape} for other inputs",
+                hints=["give the inputs a fixed size in its transform, or pool the output"],
+            )
+
     def _store(self, key: str, embedding: TimedEmbedding) -> None:
+        self._fit_shapes(key, embedding)
         if self._checks[key].is_finite(len(self._spans[key]), embedding):
             for name, value in split_outputs(self._streams_by_key[key], embedding.value).items():
                 self._buffers[name].append(value)

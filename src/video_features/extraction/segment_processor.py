@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from .._utils.signals import raise_if_stopped, wait_for_result
@@ -46,6 +46,7 @@ class Inference:
     get_runner: Callable[[Stream], StreamModel]
     batcher: Batcher
     batch_size: int | None  # the user's
+    item_shapes: dict[str, tuple[int, ...]] = field(default_factory=dict)  # behind each stream's latest embedding
 
 
 class SegmentProcessor:
@@ -193,6 +194,7 @@ class StreamChain:
         self._num_retained = 0  # how many of the latest items to keep for `_repeat`
         if stream.window.tail == "cycle":
             self._first._num_retained = stream.frames_per_embedding
+        self._item_shapes = inference.item_shapes
         self._batcher = inference.batcher
         self._runner = inference.get_runner(stream)
         self._requested_batch_size = inference.batch_size
@@ -337,6 +339,8 @@ class StreamChain:
             if not isinstance(result, TimedEmbedding):
                 raise result or AssertionError("a canceled window has no result")
             excess -= 1
+            assert self._first_chunk is not None
+            self._item_shapes[self._stream.key] = tuple(self._first_chunk.result()[0].shape)
             yield result
 
     def _add(self, items: Sequence[ItemRef]) -> None:

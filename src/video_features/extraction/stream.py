@@ -76,6 +76,7 @@ class ModelSlot:
     """Holds the `StreamModel` that a stream shares with its `changed` copies. `get_stream_model` fills it."""
 
     runner: Any = None
+    probe: Any = None  # the `ModelProbe`, if the model needs one
 
 
 class _Inferred(int):

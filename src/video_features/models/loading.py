@@ -53,6 +53,7 @@ def build_extractors(
     predict: bool,
     source_fps: float | None = None,
     feature_by_name: Mapping[str, str] | None = None,
+    device: str | None = None,
 ) -> list[Extractor]:
     """Build the extractor of each name, without weights. Raises SettingsError if a table cannot be read."""
     requested = add_segmenting_features(features, None, feature_by_name)
@@ -63,7 +64,7 @@ def build_extractors(
             extractor = registry.family(feature).build(settings, predict=predict)
             if isinstance(feature, CustomFeature):
                 extractor = _tie_to_code(extractor, feature)
-            built[name] = infer_shapes(select_outputs(extractor))
+            built[name] = infer_shapes(select_outputs(extractor), device)
 
     @cache  # a segmenter is the same object for the run and for all extractors that use it
     def complete(name: str) -> Extractor:
@@ -260,7 +261,8 @@ def _rebuild(feature: str, pickled_settings: bytes) -> Extractor:
     extractor_name, values, device, show_pred, *_ = pickle.loads(pickled_settings)  # legacy: no fingerprint
     by_name = {name: feature if name == feature else name for name in values}  # keeps a `CustomFeature`
     features = {name: registry.family(by_name[name]).Settings(**settings) for name, settings in values.items()}
-    extractor = build_extractors(features, predict=show_pred, feature_by_name=by_name)[0].changed(name=extractor_name)
+    extractors = build_extractors(features, predict=show_pred, feature_by_name=by_name, device=device)
+    extractor = extractors[0].changed(name=extractor_name)
     restore = partial(restore_extractor, feature, pickled_settings)
     load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
     return extractor.with_loader(Loader(restore, load))

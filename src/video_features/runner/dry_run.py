@@ -10,7 +10,7 @@ from typing import Any
 
 from .._utils.hints import make_plain
 from .._utils.logs import log_and_ignore, log_traceback
-from ..errors import MediaError, NotApplicableError, OutputError, WeightsError, failure_reason
+from ..errors import MediaError, NotApplicableError, OutputError, SettingsError, WeightsError, failure_reason
 from ..extraction import Extractor, Stream
 from ..extraction.stream import check_min_length, count_embeddings, list_outputs
 from ..inputs.videos import Task, flatten_tasks
@@ -307,12 +307,11 @@ def _plan_source(
                 steps = sum(1 for segment_steps in steps_per_segment if segment_steps)
             else:
                 steps = sum(steps_per_segment)
-            plan.shapes[name] = {
-                stream.key: (steps, *_step_shape(stream, size)) for stream in list_outputs(extractor.streams)
-            }
+            streams = [_fit_to_frames(stream, size) for stream in extractor.streams]
+            plan.shapes[name] = {stream.key: (steps, *_step_shape(stream, size)) for stream in list_outputs(streams)}
         except NotApplicableError as error:
             plan.not_applicable[name] = failure_reason(error, location)
-        except MediaError as error:
+        except (MediaError, SettingsError) as error:  # a model may reject this frame size
             plan.reasons[name] = failure_reason(error, location)
     if len(plan.not_applicable) == len(extractors):  # the file is of no use to this run
         reasons: dict[str, str] = {
@@ -322,6 +321,11 @@ def _plan_source(
         plan = replace(plan, reasons=reasons, not_applicable={})
     duration = None if seconds is None else float(seconds)
     return replace(plan, seconds=duration, fps=fps, is_estimate=is_estimate)
+
+
+def _fit_to_frames(stream: Stream, frame_size: Callable[[], tuple[int, int]]) -> Stream:
+    probe = stream.vf_model_slot.probe
+    return stream if probe is None else probe.fit_to_frames(stream, frame_size)
 
 
 def _step_shape(stream: Stream, frame_size: Callable[[], tuple[int, int]]) -> tuple[int, ...]:

@@ -112,7 +112,11 @@ class Request:
 
         run = self.run
         return build_extractors(
-            self.features, predict=run.show_pred, source_fps=run.source_fps, feature_by_name=self.feature_by_name
+            self.features,
+            predict=run.show_pred,
+            source_fps=run.source_fps,
+            feature_by_name=self.feature_by_name,
+            device=run.device_names[0],
         )
 
     def _check_distinct_models(self) -> None:
@@ -245,7 +249,12 @@ def _split_settings(
             shared[name] = value
     for name in sorted(shared, key=lambda name: name in DEPENDENT_SETTINGS):
         owners = _find_owners(name, classes, values, shared)
-        if 0 < len(owners) < len(classes):
+        left_out = [feature for feature in _list_features_with(name, classes) if feature not in owners]
+        unset = [feature for feature in left_out if name not in values[feature]]
+        if unset and name not in RATE_SETTINGS:  # those that get no rate have been given another
+            hint = Hint("for {} too, give {}", unset[0], Setting(f"{unset[0]}.{name}", shared[name]))
+            log.warning(Message("{} applies only to {}", Setting(name), " and ".join(owners), hints=[hint]))
+        elif 0 < len(owners) < len(classes):
             log.info(Message("{} applies only to {}", Setting(name), " and ".join(owners)))
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values[feature].setdefault(name, shared[name])
@@ -256,11 +265,15 @@ def _split_settings(
     return parse_settings(RunSettings, run, owner="the run"), by_name
 
 
+def _list_features_with(name: str, classes: Mapping[str, type[Any]]) -> list[str]:
+    return [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
+
+
 def _find_owners(
     name: str, classes: Mapping[str, type[Any]], values: Mapping[str, Mapping[str, Any]], shared: Collection[str]
 ) -> list[str]:
     """Return the features that one of the `shared` settings is meant for, given the `values` that each has so far."""
-    owners = [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
+    owners = _list_features_with(name, classes)
 
     def prefer(condition: Callable[[str], bool]) -> list[str]:
         return list(filter(condition, owners)) or owners

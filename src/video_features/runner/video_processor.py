@@ -95,7 +95,11 @@ class WorkerConfig:
         run = self.run
         settings = {name: self._unpack_settings(name) for name in self.by_feature}
         extractors = build_extractors(
-            settings, predict=run.show_pred, source_fps=run.source_fps, feature_by_name=self.feature_by_name
+            settings,
+            predict=run.show_pred,
+            source_fps=run.source_fps,
+            feature_by_name=self.feature_by_name,
+            device=run.device_names[0],
         )
         if self.has_several_videos:
             match_labels_by_stem(extractors)
