@@ -160,7 +160,7 @@ FAULTS = [
     Fault(
         "a truncated video counts as complete",
         "media/file_track.py",
-        "if self._is_data_missing(declared, end, MAX_MISSING_SECONDS):",
+        "if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):",
         "if False:",
         "media/test_video.py",
     ),

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
         Pair,
         Plan,
         Prediction,
+        Run,
+        RunSummary,
         SavedVideo,
         Score,
         SegmentRow,
@@ -75,6 +77,8 @@ __all__ = [
     "Pair",
     "Plan",
     "Prediction",
+    "Run",
+    "RunSummary",
     "SavedVideo",
     "Score",
     "SegmentRow",
@@ -118,11 +122,15 @@ _READER_MODULES = {
 sys.meta_path.insert(0, LegacyModuleFinder())
 
 
-def __getattr__(name: str) -> Any:
+def _import_public_name(name: str) -> Any:
     """Import a public name on its first use."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(_READER_MODULES.get(name, ".api"), __name__), name)
+
+
+if not TYPE_CHECKING:  # a type checker would accept any misspelled name
+    __getattr__ = _import_public_name
 
 
 def __dir__() -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from os import PathLike, fspath
@@ -11,7 +10,6 @@ from typing import Any, Literal, overload
 import numpy as np
 import numpy.typing as npt
 
-from ._utils.iterators import warn_if_unconsumed
 from ._utils.option_names import ALIASES
 from .analysis.classification.classification import Classification, Evaluation
 from .analysis.classification.classify import classify
@@ -45,6 +43,7 @@ from .results import Features, Outcome, Prediction, align
 from .runner.convert import convert
 from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
+from .runner.lazy_run import Run, RunSummary
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
@@ -65,6 +64,8 @@ __all__ = [
     "Pair",
     "Plan",
     "Prediction",
+    "Run",
+    "RunSummary",
     "SavedVideo",
     "Score",
     "SegmentRow",
@@ -117,6 +118,8 @@ def extract(
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
     frame_step: int | None = DEFAULT,
+    extraction_total: int | None = DEFAULT,
+    keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
     every: str | None = DEFAULT,
     steps: int | None = DEFAULT,
@@ -125,6 +128,7 @@ def extract(
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     layers: Sequence[int] | str | None = DEFAULT,
@@ -133,11 +137,13 @@ def extract(
     normalize: bool = DEFAULT,
     colors: Literal["bt601", "tagged"] = DEFAULT,
     device: str | None = DEFAULT,
+    devices: Sequence[str] | str | None = DEFAULT,
     batch_size: int | None = DEFAULT,
     fast: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
+    recursive: bool = DEFAULT,
     source_fps: float | str | None = DEFAULT,
     output: str | PathLike[str] | None = DEFAULT,
     format: OutputFormat | str | None = DEFAULT,
@@ -145,11 +151,11 @@ def extract(
     show_pred: bool = DEFAULT,
     progress: bool = False,
     **settings: Any,
-) -> Iterator[Outcome]:
+) -> Run:
     """Extract features from videos.
 
-    Extraction is lazy: it runs while you iterate over the result. A video that fails does not raise an exception; its
-    outcome holds the reason, and the run continues.
+    Extraction is lazy: it runs while you iterate over the result, or when you call its `run()`. A video that fails
+    does not raise an exception; its outcome holds the reason, and the run continues.
 
     A setting applies to every feature that has it. One that is not given has the value of the recipe, or else the
     feature's own default.
@@ -168,6 +174,8 @@ def extract(
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
+        keyframes: Whether to decode only keyframes, for frame models. Each embedding lasts until the next.
         sampling: Which frame stands for each interval of `fps`, `extraction_total` or a clip's `window`.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
         steps: Divide the video into this many equal steps, in place of `every`.
@@ -176,6 +184,7 @@ def extract(
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
+        segments: Process each segment independently: "shots", "sentences", or the file of a segment table.
         per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
         pool: How tokens or feature maps are pooled. Each feature supports some choices.
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
@@ -184,11 +193,13 @@ def extract(
         normalize: Whether to scale embeddings to unit length, for models with a text encoder.
         colors: The matrix that converts YUV to RGB: always BT.601, or the one that the video is tagged with.
         device: "cpu", "cuda:N" or "mps". By default, a GPU if one is available.
+        devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
         runtime: The inference runtime. "auto" is OpenVINO on a CPU if it is installed, and otherwise PyTorch.
         dtype: The data type of the stored values. `Features.embeddings` is always float32.
+        recursive: Whether a folder stands for all videos in it and in its subfolders.
         source_fps: The frame rate of arrays and folders of images.
         output: The folder or URL to save to. By default, nothing is saved.
         format: The output format. By default, "numpy". Plug-ins may add formats.
@@ -213,9 +224,11 @@ def extract(
         for outcome in extract(["a.mp4", "b.mp4"], "clip", model="ViT-B/32", fps=1):
             if outcome.features is not None:
                 print(outcome.location, outcome.features.embeddings.shape)
+
+        summary = extract("videos", "clip", recursive=True, fps=1, output="features").run()
+        print(summary.failures)
         ```
     """
-    began = time.monotonic()
     _check_argument_order("extract", paths, features)
     settings |= _drop_defaults(
         model=model,
@@ -223,6 +236,8 @@ def extract(
         recipe=recipe,
         fps=fps,
         frame_step=frame_step,
+        extraction_total=extraction_total,
+        keyframes=keyframes,
         sampling=sampling,
         every=every,
         steps=steps,
@@ -231,6 +246,7 @@ def extract(
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
+        segments=segments,
         per=per,
         pool=pool,
         layers=layers,
@@ -239,11 +255,13 @@ def extract(
         normalize=normalize,
         colors=colors,
         device=device,
+        devices=devices,
         batch_size=batch_size,
         fast=fast,
         precision=precision,
         runtime=runtime,
         dtype=dtype,
+        recursive=recursive,
         source_fps=source_fps,
         output=output,
         format=format,
@@ -251,8 +269,12 @@ def extract(
         show_pred=show_pred,
     )
     job = Job(_create_request(features, settings, paths))
-    observer = ProgressObserver(job.total, began, job.suggest_fast) if progress else None
-    return warn_if_unconsumed(job.restore_order(job.outcomes(observer)), "extract")
+
+    def start(shows_progress: bool) -> Iterator[Outcome]:
+        observer = ProgressObserver(job.total, on_long_run=job.suggest_fast) if shows_progress else None
+        return job.restore_order(job.outcomes(observer))
+
+    return Run("extract", start, job.root, num_features=len(job.names), progress=progress)
 
 
 def load(
@@ -264,6 +286,8 @@ def load(
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
     frame_step: int | None = DEFAULT,
+    extraction_total: int | None = DEFAULT,
+    keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
     every: str | None = DEFAULT,
     steps: int | None = DEFAULT,
@@ -272,6 +296,7 @@ def load(
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     layers: Sequence[int] | str | None = DEFAULT,
@@ -303,6 +328,8 @@ def load(
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". None is every frame.
         frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
+        keyframes: Whether to decode only keyframes, for frame models. Each embedding lasts until the next.
         sampling: Which frame stands for each interval of `fps`, `extraction_total` or a clip's `window`.
         every: One embedding per step of this length, in seconds ("1.5s") or source frames ("16f").
         steps: Divide the video into this many equal steps, in place of `every`.
@@ -311,6 +338,7 @@ def load(
         stack_size: Frames per clip, for clip models.
         step_size: Frames between the starts of consecutive clips.
         tail: What to do with the frames or audio after the last full window. Each feature supports some choices.
+        segments: Process each segment independently: "shots", "sentences", or the file of a segment table.
         per: Keep one embedding per shot or spoken sentence: the mean, or the middle one.
         pool: How tokens or feature maps are pooled. Each feature supports some choices.
         layers: Layers of a transformer, starting at 1, or "all". The embeddings have the shape (N, layers, …).
@@ -340,6 +368,8 @@ def load(
         recipe=recipe,
         fps=fps,
         frame_step=frame_step,
+        extraction_total=extraction_total,
+        keyframes=keyframes,
         sampling=sampling,
         every=every,
         steps=steps,
@@ -348,6 +378,7 @@ def load(
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
+        segments=segments,
         per=per,
         pool=pool,
         layers=layers,
@@ -387,6 +418,8 @@ def plan(
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
     frame_step: int | None = DEFAULT,
+    extraction_total: int | None = DEFAULT,
+    keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
     every: str | None = DEFAULT,
     steps: int | None = DEFAULT,
@@ -395,6 +428,7 @@ def plan(
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
     tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["mean", "cls", "tokens", "embedding", "step"] | None = DEFAULT,
     layers: Sequence[int] | str | None = DEFAULT,
@@ -403,6 +437,7 @@ def plan(
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
     runtime: Literal["auto", "torch", "compile", "openvino"] = DEFAULT,
     dtype: Literal["float32", "float16", "int8"] = DEFAULT,
+    recursive: bool = DEFAULT,
     source_fps: float | str | None = DEFAULT,
     **settings: Any,
 ) -> Iterator[Plan]:
@@ -432,6 +467,8 @@ def plan(
         recipe=recipe,
         fps=fps,
         frame_step=frame_step,
+        extraction_total=extraction_total,
+        keyframes=keyframes,
         sampling=sampling,
         every=every,
         steps=steps,
@@ -440,6 +477,7 @@ def plan(
         stack_size=stack_size,
         step_size=step_size,
         tail=tail,
+        segments=segments,
         per=per,
         pool=pool,
         layers=layers,
@@ -448,6 +486,7 @@ def plan(
         precision=precision,
         runtime=runtime,
         dtype=dtype,
+        recursive=recursive,
         source_fps=source_fps,
     )
     return plan_videos(_create_request(features, settings, paths))

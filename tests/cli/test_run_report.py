@@ -15,8 +15,8 @@ from support.media_files import gray_frames, write_video
 from video_features import WeightsError, extract
 from video_features.cli.error_handling import _TextFormatter
 from video_features.cli.main import cli
-from video_features.cli.report import RunSummary, format_duration
 from video_features.results import Outcome
+from video_features.runner.run_counter import RunCounter, format_duration
 from video_features.runner.video_processor import VideoProcessor
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -118,7 +118,7 @@ def test_one_video_needs_no_summary(video: Path, tmp_path: Path) -> None:
 
 
 def build_summary(*outcomes: Outcome, features: int = 1, elapsed: float = 1.0) -> str:
-    summary = RunSummary(len(outcomes), features, time.monotonic() - elapsed, None)
+    summary = RunCounter(len(outcomes), features, time.monotonic() - elapsed, None)
     for outcome in outcomes:
         summary.add(outcome)
     summary.finish()

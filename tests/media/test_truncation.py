@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from support.media_files import gray_frames, tones, write_audio, write_video
-from video_features import Extractor, MediaError
+from video_features import Extractor, MediaError, align, extract, load
 from video_features.media import iter_samples, open_source
 
 SECONDS = 4
@@ -121,3 +123,32 @@ def test_an_mp4_without_its_index_is_incomplete(tmp_path: Path) -> None:
         path.write_bytes(whole[:size])
         with pytest.raises(MediaError, match=r"a\.mp4: incomplete: the index .* is missing; download .* again$"):
             open_source(path)
+
+
+@pytest.mark.parametrize("name", ["v.mp4", "v.mkv", "v.avi", "a.wav", "a.mka", "a.flv", "a.mp3", "a.flac"])
+def test_less_than_a_second_may_not_be_missing(tmp_path: Path, name: str) -> None:
+    path = tmp_path / name
+    if name.startswith("v"):
+        noise = np.random.default_rng(0).integers(0, 256, (50, 48, 64, 3), np.uint8)  # frames of similar sizes
+        write_video(path, list(noise), codec="mpeg4", options={"movflags": "faststart"} if name == "v.mp4" else {})
+    else:
+        codec = {"a.wav": "pcm_s16le", "a.flv": "aac", "a.mp3": "libmp3lame"}.get(name, "flac")
+        write_audio(path, tones(2, RATE), rate=RATE, codec=codec)
+    path.write_bytes(path.read_bytes()[: path.stat().st_size * 3 // 4])
+    with pytest.raises(MediaError, match=r"truncated|decod"):
+        seconds_of(path)
+
+
+def test_features_have_the_warnings_of_their_own_call(tmp_path: Path, installed_families: None) -> None:
+    intact = video_writer("v.mkv")(tmp_path).read_bytes()
+    content = bytearray(intact)
+    matroska(content)
+    overstated = bytes(content)
+    extractor = load("colour", fps=1, device="cpu")
+    with ThreadPoolExecutor(4) as threads:
+        results = list(threads.map(extractor.extract, [intact, overstated] * 6))
+    assert [features.warnings for features in results[::2]] == [()] * 6
+    (saved,) = extract([overstated], "colour", fps=1, device="cpu", output=tmp_path / "out")
+    for features in (*results[1::2], saved.features, results[1][:2], align([results[1]], steps=2)):
+        assert "the video ends at 4.00 s of the declared 8.00 s" in features.warnings
+        assert {type(warning) for warning in features.warnings} == {str}

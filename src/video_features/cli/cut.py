@@ -15,11 +15,12 @@ from .._utils.hints import render
 from .._utils.signals import EXIT_INTERRUPTED
 from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
+from ..runner.run_counter import format_duration
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from .hidden_aliases import AliasedOption
 from .option_groups import PRECUT_HELP
-from .report import format_duration, progress_bar_hidden
+from .report import progress_bar_hidden
 
 if TYPE_CHECKING:
     from ..cutting.clip import Clip

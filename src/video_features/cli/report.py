@@ -21,14 +21,13 @@ from ..inputs.similar_files import FileSuggester
 from ..messages import to_message
 from ..results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
 from ..runner.request import Request
-from ..storage.locations import Location, display_location
+from ..runner.run_counter import RunCounter, describe_changes, format_duration
+from ..storage.locations import display_location
 from .error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
 
 if TYPE_CHECKING:
     from ..runner.dry_run import Plan
 
-STATUSES = ("done", "skipped", "failed")  # always reported, even if the count is 0
-CHANGES = ("new", "moved", "changed")
 # {key in the JSON output of --profile: name in its text output}
 ACTIVITY_NAMES = {"network": "model inference", "loading networks": "loading models"}
 
@@ -51,7 +50,7 @@ def run_and_report(
     from ..runner.engines.base import Observer
     from ..runner.progress import ProgressObserver
 
-    summary = RunSummary(job.total, len(job.names), began, job.root)
+    summary = RunCounter(job.total, len(job.names), began, job.root)
     observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
     printer = OutcomePrinter(quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
     extracted: dict[str, Outcome] = {}
@@ -152,7 +151,7 @@ def report_dry_run(request: Request) -> int:
     for removal in removals:
         click.echo(f"would remove {removal}")
     if dry_run.has_outputs:
-        click.echo(_describe_changes(changes))
+        click.echo(describe_changes(changes))
     return EXIT_FAILED if failures else EXIT_OK
 
 
@@ -191,135 +190,6 @@ def progress_bar_hidden() -> Iterator[None]:
         yield
 
 
-def format_duration(seconds: float) -> str:
-    """Format a duration as `4.7 s`, `12 min 30 s` or `3 h 20 min`."""
-    if seconds < 59.95:  # more would be rounded to 60.0 s
-        return f"{seconds:.1f} s"
-    minutes, whole_seconds = divmod(round(seconds), 60)
-    if minutes < 60:
-        return f"{minutes} min {whole_seconds} s"
-    return f"{minutes // 60} h {minutes % 60} min"
-
-
-class RunSummary:
-    """Accumulates the outcomes of a run.
-
-    Args:
-        videos: The number of videos, if known.
-        features: The number of features per video.
-        began: The start of the run, from `time.monotonic()`.
-        root: The output folder, if files are written.
-    """
-
-    def __init__(self, videos: int | None, features: int, began: float, root: Location | None) -> None:
-        self._total = None if videos is None else videos * features
-        self._num_features = features
-        self._began = began
-        self._root = root
-        self._counts: Counter[str] = Counter()
-        self._failures: Counter[str] = Counter()
-        self._examples: dict[str, str] = {}
-        self._changes: Counter[str] = Counter()  # videos, not outcomes
-        self._latest_change = ""
-        self._num_steps = 0
-        self._video_seconds = 0.0
-        self._latest_seconds = 0.0  # already counted for the current video; its features may report different lengths
-
-    def add(self, outcome: Outcome) -> None:
-        is_next_video = self._counts.total() % self._num_features == 0
-        if is_next_video:
-            self._latest_seconds = 0.0
-            self._latest_change = ""
-        if outcome.change and not self._latest_change:
-            self._latest_change = outcome.change
-            self._changes[outcome.change] += 1
-        self._counts[outcome.status] += 1
-        self._video_seconds += max(0.0, outcome.video_seconds - self._latest_seconds)
-        self._latest_seconds = max(self._latest_seconds, outcome.video_seconds)
-        if outcome.status == "done" and outcome.features is not None:
-            self._num_steps += len(outcome.features)
-        if outcome.status == "failed":
-            category = failure_category(outcome.reason, outcome.location)
-            self._failures[category] += 1
-            self._examples.setdefault(category, outcome.location)
-
-    def finish(self, missing: int | None = None, pruned: int = 0) -> None:
-        """Mark the run as complete. Inputs without an outcome were duplicates."""
-        self._total = self._counts.total()
-        self._changes["pruned"] = pruned
-        if missing is not None:
-            self._changes["missing"] = missing
-
-    @property
-    def has_news(self) -> bool:
-        """Whether the summary says more than the line of a single outcome. That of a skip names no folder."""
-        return not self.is_single or bool(
-            self._counts["skipped"] or self._changes["missing"] or self._changes["pruned"]
-        )
-
-    @property
-    def has_failures(self) -> bool:
-        return self._counts["failed"] > 0
-
-    @property
-    def has_outcomes(self) -> bool:
-        return bool(self._counts)
-
-    @property
-    def is_single(self) -> bool:
-        """Whether the run has exactly one video and one feature."""
-        return self._total == 1
-
-    def as_json(self) -> dict[str, Any]:
-        elapsed = time.monotonic() - self._began
-        ended = self._counts.total()
-        return {
-            **{status: self._counts[status] for status in STATUSES},
-            "not_applicable": self._counts[NOT_APPLICABLE],
-            **{change: self._changes[change] for change in (*CHANGES, "pruned")},
-            "missing": self._changes.get("missing"),  # None if they were not counted
-            "left": None if self._total is None else max(0, self._total - ended),
-            "rows": self._num_steps,
-            "video_seconds": round(self._video_seconds, 3),
-            "elapsed_seconds": round(elapsed, 3),
-            "videos_per_second": round(ended / self._num_features / elapsed, 4),
-            "hours_of_video_per_hour": round(self._video_seconds / elapsed, 4),
-            "failures": {render(category): count for category, count in self._failures.most_common()},
-        }
-
-    def counts(self) -> str:
-        statuses = (*STATUSES, NOT_APPLICABLE) if self._counts[NOT_APPLICABLE] else STATUSES
-        return ", ".join(f"{self._counts[status]} {status}" for status in statuses)
-
-    def left(self) -> str:
-        if self._total is None:
-            return "an unknown number left"
-        return f"{self.as_json()['left']} of {self._total} left"
-
-    def lines(self) -> Iterator[str]:
-        """Yield the final summary: a line with the counts, speed and output folder, then the failures by cause."""
-        counts = self.counts()
-        if self._num_features > 1:
-            counts += f" ({self._num_features} features of each video)"
-        where = f", in {escape_unprintable(display_location(self._root))}" if self._root is not None else ""
-        if self._counts["done"]:
-            elapsed = time.monotonic() - self._began
-            steps = pluralize(self._num_steps, "time step")
-            video = format_duration(self._video_seconds)
-            speed = f" ({format_realtime_factor(self._video_seconds, elapsed)})" if self._video_seconds else ""
-            yield f"{counts}: {steps} from {video} of video in {format_duration(elapsed)}{speed}{where}"
-        elif self._counts["skipped"]:
-            yield f"{counts}: nothing new{where}"
-        else:
-            yield counts
-        is_first_run = self._changes.total() == self._changes["new"] and not self._counts["skipped"]
-        if self._root is not None and self._changes.total() and not is_first_run:
-            yield _describe_changes(self._changes)
-        for category, count in self._failures.most_common():
-            cause = render(to_message(category).cause)  # the hints were printed with each video
-            yield escape_unprintable(f"{count:8} failed: {cause} (e.g. {self._examples[category]})")
-
-
 def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
     """Merge a video's outcomes that failed, or were not applicable, for the same reason."""
     merged: dict[tuple[str, ...], Outcome] = {}
@@ -334,7 +204,7 @@ def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
     return list(merged.values())
 
 
-def _print_summary(text: str, summary: RunSummary, as_json: bool, event: str) -> None:
+def _print_summary(text: str, summary: RunCounter, as_json: bool, event: str) -> None:
     click.echo(dump_json({"event": event, **summary.as_json()}) if as_json else text, err=True)
 
 
@@ -406,15 +276,3 @@ def _print_problem(status: str, name: str, reason: str) -> None:
 def _output_name(name: str, feature: str, key: str) -> str:
     """Return the extractor's name, plus the key if the feature has several outputs: `clip`, or `i3d rgb`."""
     return escape_unprintable(name if key == feature else f"{name} {key}")
-
-
-def _describe_changes(counts: Mapping[str, int]) -> str:
-    """Return `videos: 2 new, 1 moved, 0 changed, 0 missing`."""
-    changes = list(CHANGES)
-    if "missing" in counts:  # not every run counts them
-        changes.append("missing")
-    if counts["pruned"]:
-        changes.append("pruned")
-    text = ", ".join(f"{counts[change]} {change}" for change in changes)
-    note = "; `extract --prune` on their folder removes the outputs of those that were deleted"
-    return f"videos: {text}{note if counts['missing'] else ''}"

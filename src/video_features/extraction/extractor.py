@@ -116,35 +116,44 @@ class _ModelState:
 )
 @dataclass(kw_only=True)
 class Extractor:
-    """Extracts one feature. A model family builds the extractor, and `load` puts its models on a device.
+    """A loaded model with its settings. Get one from `load`, and call `extract` for each video.
+
+    The model stays in memory between calls, and nothing is saved. Threads may share an extractor. It can be pickled
+    for worker processes, which load the model on first use.
+
+    Examples:
+        ```python
+        clip = load("clip", fps=1)
+        features = clip.extract("a.mp4")
+        features.embeddings, features.start_seconds  # (N, 512) and (N,)
+        ```
 
     Attributes:
         feature: The feature name, such as "clip".
         name: The name that selected the extractor: the feature, or a model such as "siglip". Unique within a run.
         settings: Model name, sampling rate, batch size and so on.
-        streams: The outputs. All have the same number of embeddings, with the same timestamps.
-        audio: For audio models, the window of audio behind each embedding.
-        audio_rate: For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
-        splitting: For audio models whose windows depend on the content. `audio` is then the longest window.
-        requested_settings: What it was built from. `settings` adds defaults, and names a checkpoint folder without
-            its path.
-        fast_choices: What the setting `fast` changes, or would change.
-        segmenter: The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
-        table: The segment table, if `segments` is a file.
-        vf_model_file: The Python file that defines the model, as the user named it, if no package does.
     """
 
     feature: str
     settings: FeatureSettings
+    # The outputs. All have the same number of embeddings, with the same timestamps.
     streams: Sequence[Stream] = field(repr=False)
+    # For audio models, the window of audio behind each embedding.
     audio: AudioWindow | None = None
+    # For audio-visual models, the sample rate in Hz of the audio that accompanies each frame.
     audio_rate: int | None = None
+    # For audio models whose windows depend on the content. `audio` is then the longest window.
     splitting: AudioSplitting | None = field(default=None, repr=False)
     name: str = field(default="", repr=False, compare=False)
+    # What it was built from. `settings` adds defaults, and names a checkpoint folder without its path.
     requested_settings: FeatureSettings | None = field(default=None, repr=False, compare=False)
+    # What the setting `fast` changes, or would change.
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
+    # The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
     segmenter: Extractor | None = field(default=None, repr=False)
+    # The segment table, if `segments` is a file.
     table: SegmentProvider | None = field(default=None, repr=False)
+    # The Python file that defines the model, as the user named it, if no package does.
     vf_model_file: str = field(default="", repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 

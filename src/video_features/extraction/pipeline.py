@@ -328,6 +328,7 @@ class FeaturePipeline:
             record=OutputMetadata(self._provenance, source, shapes, runtimes).as_json(),
             scales=scales or None,
             texts=[span.text for span in spans] if has_texts else None,
+            warnings=tuple(map(str, self._source.warnings.texts())),
         )
 
     def _list_predictions(self, stream: Stream) -> list[Prediction]:

@@ -16,7 +16,7 @@ import av.error
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError
 from .checks.encryption import EncryptionGuard
-from .checks.truncation import is_truncated
+from .checks.truncation import can_prove_truncation, is_truncated
 from .container import FFMPEG_ERRORS, MP4, Container, decoding_error, ffmpeg_error_text, iter_packets
 from .source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, Track, TrackMetadata
 
@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 S = TypeVar("S")
 TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 
-# A stream of a truncated file is an error if it ends this many seconds before its declared end.
+# Without proof that bytes are missing, a stream may end this many seconds before its declared end.
 MAX_MISSING_SECONDS = 1
 # This much may be undecodable at either end of a stream, because recordings are cut mid-packet.
 MAX_LOST_SECONDS = Fraction(1, 4)
@@ -204,9 +204,13 @@ class FileTrack(Generic[S]):
         if declared is None or self.is_end_estimated or end + MAX_LOST_SECONDS >= declared:
             return
         ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
-        if self._is_data_missing(declared, end, MAX_MISSING_SECONDS):
+        if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):
             raise MediaError(f"{location}: truncated: it {ends_early}")
         self.container.warnings.add(f"the {self.kind} {ends_early}")
+
+    def lacks_bytes(self) -> bool:
+        """Return whether the structure of the file proves that its end is missing."""
+        return can_prove_truncation(self.container) and is_truncated(self.container, self._last_packet)
 
     def _is_data_missing(self, declared: Fraction | int, end: Fraction, tolerance: Fraction | int) -> bool:
         """Return whether more than `tolerance` seconds are really missing. The header alone is not trusted."""

@@ -20,7 +20,7 @@ import numpy.typing as npt
 
 from ..errors import SettingsError, short_repr
 from ..messages import Message
-from .features import Features, Outcome
+from .features import Array, Features, Outcome
 from .lazy_arrays import LazyArrays
 from .selectors import matches_selector
 from .time_ranges import NANOSECONDS, Times, check_timestamps, has_uneven_steps, to_nanosecond_ranges
@@ -34,17 +34,18 @@ EDGE_TOLERANCE = 2  # nanoseconds; the edges of equal cells are rounded
 
 
 def align(
-    features: Iterable[Features | Outcome] | Mapping[str, Features | Outcome],
+    features: Iterable[Features[Array] | Outcome] | Mapping[str, Features[Array] | Outcome],
     *,
     step_seconds: float | None = None,
     steps: int | None = None,
     like: str | None = None,
     method: Method = "mean",
     missing: Missing = "error",
-) -> Features:
+) -> Features[Array]:
     """Put several features of one video on one time grid, such as those of its frames and its audio.
 
-    A feature covers a cell of the grid if one of its time steps overlaps the cell, however briefly.
+    A feature covers a cell of the grid if one of its time steps overlaps the cell, however briefly. Features that
+    already have the same time steps need no `step_seconds`, `steps` or `like`, and keep their values.
 
     Args:
         features: The features, or the outcomes of `extract` for one video. Each keeps the name that was given to
@@ -80,10 +81,17 @@ def align(
     _check_choice("missing", missing, get_args(Missing))
     named = _name_features(features)
     like = None if like is None else _resolve_like(named, like)
+    on_grid = {like}  # these keep their values: resampling would mix time steps that overlap each other
+    if (step_seconds, steps, like) == (None, None, None):
+        _check_same_steps(named)
+        like = next(iter(named))
+        on_grid = set(named)
     start_seconds, end_seconds, fps = _make_grid(named, step_seconds, steps, like)
     cells = to_nanosecond_ranges(start_seconds, end_seconds)
     resamplers = {
-        name: _Resampler(item, *cells, by_start=steps is not None) for name, item in named.items() if name != like
+        name: _Resampler(item, *cells, by_start=steps is not None)
+        for name, item in named.items()
+        if name not in on_grid
     }
 
     keep = np.ones(len(start_seconds), bool)
@@ -100,7 +108,7 @@ def align(
     for name, item in named.items():
         for key in item.values:
             array = item.read_float32(key)
-            aligned = array[kept] if name == like else resamplers[name].resample(array, kept, method, missing)
+            aligned = array[kept] if name in on_grid else resamplers[name].resample(array, kept, method, missing)
             aligned_key = name if len(item.values) == 1 else f"{name}_{key}"
             if aligned_key in values:
                 raise SettingsError(f"two arrays would have the key {aligned_key!r}; choose other names in the dict")
@@ -119,7 +127,8 @@ def align(
     grid_texts = None if like is None else named[like].texts
     texts = None if grid_texts is None else [grid_texts[index] for index in kept]
     times = start_seconds[kept], end_seconds[kept]
-    return Features(arrays, *times, fps, record=record, texts=texts, output_name=first.name)
+    warnings = tuple(dict.fromkeys(warning for item in named.values() for warning in item.warnings))
+    return Features(arrays, *times, fps, record=record, texts=texts, output_name=first.name, warnings=warnings)
 
 
 class _Resampler:
@@ -191,7 +200,7 @@ def _check_choice(name: str, value: object, choices: tuple[str, ...]) -> None:
         raise SettingsError(f"{name} must be one of {', '.join(choices)}, got {short_repr(value)}")
 
 
-def _name_features(inputs: Iterable[Features | Outcome] | Mapping[str, Features | Outcome]) -> dict[str, Features]:
+def _name_features(inputs: Iterable[object] | Mapping[str, object]) -> dict[str, Features]:
     """Return the features by name, after checking that they have timestamps and are of one video."""
     if not isinstance(inputs, Iterable) or isinstance(inputs, str):
         raise SettingsError(f"align takes a list of features, as in align([frames, audio]), got {short_repr(inputs)}")
@@ -236,6 +245,17 @@ def _check_same_video(first: Features, other: Features) -> None:
             "`for video in videos: align(extract(video, names), …)`, or for saved features, "
             "`align([load_features(folder, video=video, feature=name) for name in names], …)`"
         )
+
+
+def _check_same_steps(named: dict[str, Features]) -> None:
+    ranges = {name: to_nanosecond_ranges(item.start_seconds, item.end_seconds) for name, item in named.items()}
+    first, *others = ranges
+    for other in others:
+        if not np.array_equal(ranges[first], ranges[other]):
+            raise SettingsError(
+                f"{first} and {other} have different time steps, so align needs exactly one grid: "
+                f"steps=32, step_seconds=1 or like={other!r}"
+            )
 
 
 def _are_rounded(starts: Times) -> bool:

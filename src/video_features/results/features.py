@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from numbers import Real
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, Final, Literal, SupportsIndex, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, SupportsIndex, cast, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -27,6 +27,13 @@ from .vectors import SPEECH, get_measurement
 if TYPE_CHECKING:
     import pandas as pd
     from matplotlib.figure import Figure
+    from typing_extensions import TypeVar  # that of `typing` has no default before Python 3.13
+
+    Array = TypeVar("Array", default=npt.NDArray[np.floating[Any]])
+else:
+    from typing import TypeVar
+
+    Array = TypeVar("Array")
 
 log = logging.getLogger(__name__)
 
@@ -47,11 +54,12 @@ class _DictMethod:
 
 
 @dataclass(frozen=True, eq=False)
-class Features:
+class Features(Generic[Array]):
     """One feature of one video, as a sequence of N time steps. Axis 0 of every array is the time step.
 
     `np.asarray(features)` is `embeddings`, `features[2]` one embedding, and `features[1:3]` the `Features` of those
     steps. `==` compares the arrays, timestamps and texts, or only the metadata if the arrays are loaded lazily.
+    With `to="torch"`, the type is `Features[torch.Tensor]`.
 
     Attributes:
         values: `{key: (N, …)}` as stored: float32 by default, and memory-mapped if loaded from `.npy` files. For a
@@ -71,9 +79,11 @@ class Features:
         texts: One string per step, or None. For `speech`, the word; with `segments="sentences"`, the sentence that is
             spoken.
         extractor_name: The name that was given to `extract`, `load` or `load_features`, such as "siglip", or "".
+        warnings: One sentence for each thing in the video that this extraction repaired, skipped or found inconsistent.
+            They are not part of the saved features, so `load_features` returns none.
     """
 
-    values: Mapping[str, npt.NDArray[np.floating[Any]]]
+    values: Mapping[str, Array]
     start_seconds: npt.NDArray[np.float64]
     end_seconds: npt.NDArray[np.float64]
     fps: float
@@ -84,6 +94,7 @@ class Features:
     texts: list[str] | None = field(default=None, kw_only=True)
     output_name: str = field(default="", kw_only=True, compare=False)  # see `name`; old pickles lack it
     extractor_name: str = field(default="", kw_only=True, compare=False)
+    warnings: tuple[str, ...] = field(default=(), kw_only=True, compare=False)
 
     __array_priority__ = 1  # `array == features` then calls our `__eq__`, and does not read the embeddings
 
@@ -109,20 +120,20 @@ class Features:
         return embeddings.copy() if copy else embeddings
 
     @overload
-    def __getitem__(self, index: slice | list[int] | npt.NDArray[Any]) -> Features: ...  # type: ignore[overload-overlap]
+    def __getitem__(self, index: slice | list[int] | npt.NDArray[Any]) -> Features[Array]: ...  # type: ignore[overload-overlap]
     @overload
-    def __getitem__(self, index: SupportsIndex | str | tuple[Any, ...]) -> npt.NDArray[Any]: ...
-    def __getitem__(self, index: Any) -> Features | npt.NDArray[Any]:
+    def __getitem__(self, index: SupportsIndex | str | tuple[Any, ...]) -> Array: ...
+    def __getitem__(self, index: Any) -> Features[Array] | Array:
         """Return the `Features` of a slice, a list of steps or a mask, one step's embedding, or an array by its key."""
         if isinstance(index, str):
             if index not in self.values:
                 raise KeyError(f"{index} is not among the feature arrays ({', '.join(self.values)}); {DICT_HINT}")
             return self.values[index]
         if isinstance(index, tuple):
-            return self.embeddings[index]
+            return cast(Any, self.embeddings)[index]
         steps = np.arange(len(self))[index]
         features = self._take(list(self.values), steps.reshape(-1))
-        return features if steps.ndim else features.embeddings[0]
+        return features if steps.ndim else cast(Any, features.embeddings)[0]
 
     items = _DictMethod()
     keys = _DictMethod()
@@ -149,7 +160,7 @@ class Features:
 
     def __repr__(self) -> str:
         parts = {"name": self.name, "feature": self.feature, "model_name": self.model_name}
-        return _format_repr("Features", {**parts, "shapes": self._get_known_shapes()})
+        return _format_repr("Features", {**parts, "shapes": self._get_known_shapes(), "warnings": self.warnings})
 
     def _get_known_shapes(self) -> dict[str, tuple[int, ...]] | None:
         """Return `shapes`, or None if a file is unreadable. `LazyFeatures` overrides this to read no files."""
@@ -159,7 +170,7 @@ class Features:
             return None
 
     @property
-    def embeddings(self) -> npt.NDArray[np.float32]:
+    def embeddings(self) -> Array:
         """The values as float32 (N, …), with int8 rescaled. A tensor if they were loaded with `to="torch"`.
 
         Each access reads or converts the values again, so assign the result to a variable before a loop. Modifying it
@@ -203,7 +214,7 @@ class Features:
         """The shapes of `values`, as `{key: (N, …)}`."""
         if isinstance(self.values, LazyArrays):
             return {key: self.values.shape(key) for key in self.values}
-        return {key: array.shape for key, array in self.values.items()}
+        return {key: cast(Any, array).shape for key, array in self.values.items()}
 
     @property
     def feature(self) -> str:
@@ -231,7 +242,7 @@ class Features:
         """The end of each step in milliseconds, float64 (N,)."""
         return _to_milliseconds(self.end_seconds)
 
-    def between(self, start: float, end: float, *, rule: Literal["overlap", "midpoint"] = "overlap") -> Features:
+    def between(self, start: float, end: float, *, rule: Literal["overlap", "midpoint"] = "overlap") -> Features[Array]:
         """Return the time steps of a time range. There may be none.
 
         Args:
@@ -258,7 +269,7 @@ class Features:
         range_start, range_end = to_nanosecond_ranges(start, end)
         return self._take(list(self.values), np.flatnonzero((starts < range_end) & (ends > range_start)))
 
-    def select(self, key: str) -> Features:
+    def select(self, key: str) -> Features[Array]:
         """Return the features with only one of their arrays, such as "rgb" of I3D.
 
         Raises:
@@ -269,7 +280,7 @@ class Features:
             raise SettingsError(f"{self._label} has no array {key!r}; choose from {choices}")
         return self._take([key], np.arange(len(self)))
 
-    def _take(self, keys: Sequence[str], indices: npt.NDArray[np.intp]) -> Features:
+    def _take(self, keys: Sequence[str], indices: npt.NDArray[np.intp]) -> Features[Array]:
         """Return some arrays at these time steps. Consecutive steps of a large file stay memory-mapped."""
         is_consecutive = len(indices) and (np.diff(indices) == 1).all()
         steps = slice(indices[0], indices[-1] + 1) if is_consecutive else indices
@@ -288,13 +299,20 @@ class Features:
             texts=None if self.texts is None else [self.texts[index] for index in indices],
             output_name=self.name,
             extractor_name=self.extractor_name,
+            warnings=self.warnings,
         )
 
-    def with_name(self, name: str, extractor_name: str | None = None) -> Features:
+    def with_name(self, name: str, extractor_name: str | None = None) -> Features[Array]:
         """Return the same features with another `name`, and `extractor_name` if given. No array is read or copied."""
         features = copy.copy(self)
         vars(features)["output_name"] = name
         vars(features)["extractor_name"] = extractor_name or self.extractor_name
+        return features
+
+    def with_warnings(self, warnings: Sequence[str]) -> Features[Array]:
+        """Return the same features with other `warnings`. No array is read or copied."""
+        features = copy.copy(self)
+        vars(features)["warnings"] = tuple(warnings)
         return features
 
     def read_float32(self, key: str) -> npt.NDArray[np.float32]:
@@ -453,7 +471,7 @@ def _to_milliseconds(seconds: npt.NDArray[np.float64]) -> npt.NDArray[np.float64
     return np.round(seconds * 1000, 9)  # 0.28 s is 280 ms, not 280.00000000000006
 
 
-def _to_data_frame(features: Features) -> pd.DataFrame:
+def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
     """Return one row per time step. See `Features.to_pandas` for the columns."""
     embeddings = {key: features.read_float32(key) for key in features.values}
     try:

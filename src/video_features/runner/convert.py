@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 from os import PathLike, fspath
 from pathlib import Path
 
-from .._utils.iterators import warn_if_unconsumed
+from tqdm import tqdm
+
 from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
@@ -28,6 +29,7 @@ from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
 from ..storage.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
+from .lazy_run import Run
 from .resume.update_decision import Verb, decide_by_name
 
 log = logging.getLogger(__name__)
@@ -42,7 +44,7 @@ def convert(
     overwrite: bool = False,
     verify: bool = False,
     per: Per | None = None,
-) -> Iterator[Outcome]:
+) -> Run:
     """Convert the finished outputs in a folder to another format, and yield an outcome for each.
 
     Conversions are resumable: outputs that are already converted are skipped. An output that cannot be read or written,
@@ -85,14 +87,23 @@ def convert(
         outcomes = export_segments(
             index.outputs, format, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite
         )
-        return warn_if_unconsumed(outcomes, "convert")
+        return _as_run(outcomes, target)
     if format == "print":
         format = "save_print"  # printing is no conversion, so let it be reported as an unknown format
     on_extraction = normalize_format(format)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     warn_if_named_like_a_file(target)
     outputs = [*index.outputs, *index.former_outputs]
-    return warn_if_unconsumed(_convert_all(outputs, create_sink(run, cache_listings=True), run), "convert")
+    return _as_run(_convert_all(outputs, create_sink(run, cache_listings=True), run), target)
+
+
+def _as_run(outcomes: Iterator[Outcome], target: Location) -> Run:
+    def start(shows_progress: bool) -> Iterator[Outcome]:
+        if not shows_progress:
+            return outcomes
+        return iter(tqdm(outcomes, unit=" outputs", leave=False, delay=1))
+
+    return Run("convert", start, target)
 
 
 def _is_inside(inner: Location, outer: Location) -> bool:

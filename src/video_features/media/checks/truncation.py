@@ -25,6 +25,7 @@ ELEMENT_PARSERS: dict[str, container_elements.ElementParser] = {
     "asf": container_elements.parse_asf_object,
     "flv": container_elements.parse_flv_tag,
 }
+WAV_FORMATS = ("wav", "w64")
 ID3_TAG_BYTES = 128  # an ID3v1 tag at the end of a file
 FLAC_CRC_POLYNOMIAL = 0x8005
 # kbit/s by an MP3 frame's bit rate index, for MPEG-2 and for MPEG-1.
@@ -32,6 +33,11 @@ MP3_BIT_RATES = (
     (0, 8, 16, 24, 32, 40, 48, 56, 64, 80, 96, 112, 128, 144, 160, 0),
     (0, 32, 40, 48, 56, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320, 0),
 )
+
+
+def can_prove_truncation(container: Container) -> bool:
+    """Return whether the format's index, element sizes or last packet reveal missing bytes."""
+    return container.format in (*ELEMENT_PARSERS, *LAST_PACKET_CHECKS, *WAV_FORMATS)
 
 
 def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
@@ -42,7 +48,7 @@ def is_truncated(container: Container, last_packet: Packet[Any] | None) -> bool:
         return last_packet is None or not LAST_PACKET_CHECKS[container.format](last_packet)
     with container.open_binary() as file:
         size = file.seek(0, io.SEEK_END)
-        if container.format in ("wav", "w64"):
+        if container.format in WAV_FORMATS:
             header = WavHeader.read(file)
             return header is not None and header.start + header.size > size
         if container.format not in ELEMENT_PARSERS:

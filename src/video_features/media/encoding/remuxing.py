@@ -30,7 +30,7 @@ from ...messages import Hint
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import detach_custom_layouts
 from ..container import MP4, iter_packets
-from ..file_track import MAX_MISSING_SECONDS, FileTrack, decode_track
+from ..file_track import MAX_LOST_SECONDS, MAX_MISSING_SECONDS, FileTrack, decode_track
 from ..parsers.container_elements import Element, find_matroska_track, iter_elements, parse_ebml_element, unpack_at
 from ..rendering.alpha import has_webm_alpha
 from ..rendering.container_crop import MATROSKA_FIELDS, MATROSKA_VIDEO
@@ -113,7 +113,8 @@ class CopyPlanner:
         index = self._index
         times = self._times
         container = self._track.container
-        is_truncated = index.file_end + MAX_MISSING_SECONDS < (self._track.declared_end() or 0)
+        missing = (self._track.declared_end() or 0) - index.file_end
+        is_truncated = missing > MAX_MISSING_SECONDS or (missing > MAX_LOST_SECONDS and self._track.lacks_bytes())
         if is_truncated and (segment.end is None or segment.end > times.end):
             raise MediaError(f"{container.location}: truncated: it ends at {float(times.end):.2f} s")
         wanted = FrameRange(segment, self._track.fps).indices(len(times.starts), times.start_of)

@@ -10,7 +10,7 @@ from itertools import islice
 from operator import attrgetter
 from os import PathLike, fspath
 from pathlib import PurePath
-from typing import Any, Literal, get_args
+from typing import TYPE_CHECKING, Any, Literal, get_args, overload
 
 from ..._utils.model_catalog import WELL_KNOWN
 from ...errors import OutputError, SettingsError, short_repr
@@ -33,6 +33,9 @@ from .namesakes import find_namesake
 from .saved_videos import SavedVideo, drop_copies
 from .video_names import list_likely_output_names
 
+if TYPE_CHECKING:
+    import torch
+
 log = logging.getLogger(__name__)
 
 ArrayLibrary = Literal["numpy", "torch"]
@@ -40,13 +43,29 @@ ARRAY_LIBRARIES = get_args(ArrayLibrary)
 MAX_HINT_OUTPUTS = 1000  # searched for a similar name
 
 
+@overload
+def load_features(
+    path: str | PathLike[str],
+    *,
+    video: str | PathLike[str] | None = ...,
+    feature: str | None = ...,
+    to: Literal["numpy"] = ...,
+) -> Features: ...
+@overload
+def load_features(
+    path: str | PathLike[str],
+    *,
+    video: str | PathLike[str] | None = ...,
+    feature: str | None = ...,
+    to: Literal["torch"],
+) -> Features[torch.Tensor]: ...
 def load_features(
     path: str | PathLike[str],
     *,
     video: str | PathLike[str] | None = None,
     feature: str | None = None,
     to: ArrayLibrary = "numpy",
-) -> Features:
+) -> Features[Any]:
     """Load the saved features of one video.
 
     Values in `.npy` files are memory-mapped, so they may be larger than RAM. From object storage, each is downloaded on
@@ -198,9 +217,17 @@ def _describe_ambiguity(first: SavedOutput, second: SavedOutput) -> str:
     return f"has several {first.feature} outputs of {first.name!r}, such as {files}; pass one of these as the path"
 
 
+@overload
+def iter_features(
+    folder: str | PathLike[str], feature: str | None = ..., *, to: Literal["numpy"] = ...
+) -> Iterator[Features]: ...
+@overload
+def iter_features(
+    folder: str | PathLike[str], feature: str | None = ..., *, to: Literal["torch"]
+) -> Iterator[Features[torch.Tensor]]: ...
 def iter_features(
     folder: str | PathLike[str], feature: str | None = None, *, to: ArrayLibrary = "numpy"
-) -> Iterator[Features]:
+) -> Iterator[Features[Any]]:
     """Iterate over all finished outputs in a folder, sorted by subfolder and name.
 
     A video that was renamed and extracted again is yielded once, under its new name.

@@ -78,10 +78,13 @@ def describe_source_conflict(
 ) -> str | None:
     """Return an error message, unless the stored output belongs to this video."""
     if match is SourceMatch.OTHER_VIDEO:
+        rename = Hint("give its folder with {recursive}", recursive=True)
+        if current.path.startswith("array sha256:"):  # in memory, and so in no folder
+            rename = Hint("give each video its own name, as in {}", 'extract({"upload-2": video}, …)')
         return Message(
             "the outputs of this name belong to another video, {}",
             redact_location(stored.path),
-            hints=[either(Hint("give its folder with {recursive}", recursive=True), *CONFLICT_HINTS)],
+            hints=[either(rename, *CONFLICT_HINTS)],
         )
     if match is SourceMatch.OTHER_SEGMENT:
         return Message(

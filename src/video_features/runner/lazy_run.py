@@ -1,0 +1,155 @@
+"""`Run`, which `extract` and `convert` return, and its `RunSummary`."""
+
+from __future__ import annotations
+
+import time
+import warnings
+import weakref
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from .._utils.hints import make_plain
+from ..results import Features, Outcome
+from ..storage.locations import Location
+from .run_counter import RunCounter
+
+
+@dataclass(frozen=True)
+class RunSummary:
+    """What `Run.run` returns. It prints the summary of the command.
+
+    Attributes:
+        done: The number of outputs that were computed. Each feature of each video counts as one.
+        skipped: The number of outputs that already existed.
+        failed: The number of outputs that failed.
+        not_applicable: The number of outputs whose video lacks the frames or the audio for the feature.
+        failures: The outcomes that failed, each with its `location` and `reason`.
+        features: Without `output`, the features that `run` has computed. Saved features are not kept in memory.
+        text: The printed summary.
+    """
+
+    done: int
+    skipped: int
+    failed: int
+    not_applicable: int
+    failures: list[Outcome]
+    features: list[Features]
+    text: str
+
+    def __repr__(self) -> str:
+        return self.text
+
+
+class Run(Generator[Outcome, None, None]):
+    """The lazy result of `extract` or `convert`. Iterate over its outcomes, or call `run` to do all the work.
+
+    It is consumed once, like a generator, and `close` stops it. Discarding it unstarted emits a RuntimeWarning.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        start: Callable[[bool], Iterator[Outcome]],
+        root: Location | None,
+        *,
+        num_features: int = 1,
+        progress: bool = False,
+    ) -> None:
+        self._name = name
+        self._start = start  # takes whether to show progress
+        self._root = root
+        self._num_features = num_features
+        self._progress = progress
+        self._state: Literal["not started", "started", "stopped", "finished"] = "not started"
+        self._outcomes: Iterator[Outcome] = iter(())
+        self._counter = self._create_counter()
+        self._failures: list[Outcome] = []
+        self._summary: RunSummary | None = None
+        self._finalizer = weakref.finalize(self, _warn_unstarted, name)
+
+    def __repr__(self) -> str:
+        if self._state == "not started":
+            return f"<{self._name}(…) is lazy, and nothing has run yet: call .run(), or iterate over its outcomes>"
+        return f"<{self._name}(…), {self._state}: {self._counter.counts()}>"
+
+    def run(self, *, progress: bool = True) -> RunSummary:
+        """Do the work that is left, and summarize the whole run. A video that fails raises no exception.
+
+        Args:
+            progress: Whether to report progress on standard error. A run that has started keeps its own choice.
+
+        Raises:
+            RuntimeError: The run was closed or interrupted before.
+        """
+        if self._state == "stopped":
+            raise RuntimeError(f"this run was stopped; call {self._name}(…) again, which skips finished outputs")
+        if self._summary is None:
+            self._progress = progress
+            unsaved = []
+            for outcome in self:
+                if self._root is None and outcome.features is not None:
+                    unsaved.append(outcome.features)
+            self._summary = self._summarize(unsaved)
+        return self._summary
+
+    def send(self, value: None) -> Outcome:
+        """Return the next outcome, as `next` does."""
+        try:
+            if self._state == "not started":
+                self._state = "started"
+                self._finalizer.detach()
+                self._counter = self._create_counter()  # the elapsed time counts from here
+                self._outcomes = self._start(self._progress)
+            outcome = next(self._outcomes)
+        except StopIteration:
+            self._end("finished")
+            raise
+        except BaseException:
+            self._end("stopped")
+            raise
+        self._counter.add(outcome)
+        make_plain(outcome, "reason", "warnings")
+        if outcome.status == "failed":
+            self._failures.append(outcome)
+        if outcome.warnings and outcome.features is not None:  # saved features are read back without them
+            outcome = replace(outcome, features=outcome.features.with_warnings(outcome.warnings))
+        return outcome
+
+    def throw(self, typ: Any, val: Any = None, tb: Any = None) -> Outcome:
+        """Stop the run, and raise the exception."""
+        self._end("stopped")
+        return super().throw(typ, val, tb)  # type: ignore[safe-super]
+
+    def _end(self, state: Literal["stopped", "finished"]) -> None:
+        if self._state in ("stopped", "finished"):
+            return
+        if isinstance(self._outcomes, Generator):
+            self._outcomes.close()
+        self._state = state
+        self._finalizer.detach()
+        self._outcomes = iter(())
+        del self._start  # it holds the models, and a notebook keeps the result of every cell
+
+    def _create_counter(self) -> RunCounter:
+        return RunCounter(None, self._num_features, time.monotonic(), self._root)
+
+    def _summarize(self, unsaved: list[Features]) -> RunSummary:
+        lines = list(self._counter.lines())
+        if unsaved:
+            lines.append("Nothing is saved without output=…; the results are in .features")
+        counts = self._counter.statuses
+        return RunSummary(
+            done=counts["done"],
+            skipped=counts["skipped"],
+            failed=counts["failed"],
+            not_applicable=counts["not applicable"],
+            failures=self._failures,
+            features=unsaved,
+            text="\n".join(lines),
+        )
+
+
+def _warn_unstarted(name: str) -> None:
+    message = f"{name}(…) is lazy and was never iterated, so it did nothing: iterate over it, or call {name}(…).run()"
+    warnings.warn(message, RuntimeWarning, stacklevel=3)  # the line that discarded the run

@@ -1,0 +1,158 @@
+"""Counts the outcomes of a run, and formats its summary for the command and for Python."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from .._utils.hints import render
+from ..errors import escape_unprintable, failure_category, pluralize
+from ..messages import to_message
+from ..results import NOT_APPLICABLE, Outcome, format_realtime_factor
+from ..storage.locations import Location, display_location
+
+STATUSES = ("done", "skipped", "failed")  # always reported, even if the count is 0
+CHANGES = ("new", "moved", "changed")
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration as `4.7 s`, `12 min 30 s` or `3 h 20 min`."""
+    if seconds < 59.95:  # more would be rounded to 60.0 s
+        return f"{seconds:.1f} s"
+    minutes, whole_seconds = divmod(round(seconds), 60)
+    if minutes < 60:
+        return f"{minutes} min {whole_seconds} s"
+    return f"{minutes // 60} h {minutes % 60} min"
+
+
+class RunCounter:
+    """Accumulates the outcomes of a run.
+
+    Args:
+        videos: The number of videos, if known.
+        features: The number of features per video.
+        began: The start of the run, from `time.monotonic()`.
+        root: The output folder, if files are written.
+    """
+
+    def __init__(self, videos: int | None, features: int, began: float, root: Location | None) -> None:
+        self._total = None if videos is None else videos * features
+        self._num_features = features
+        self._began = began
+        self._root = root
+        self.statuses: Counter[str] = Counter()
+        self._failures: Counter[str] = Counter()
+        self._examples: dict[str, str] = {}
+        self._changes: Counter[str] = Counter()  # videos, not outcomes
+        self._latest_change = ""
+        self._num_steps = 0
+        self._video_seconds = 0.0
+        self._latest_seconds = 0.0  # already counted for the current video; its features may report different lengths
+
+    def add(self, outcome: Outcome) -> None:
+        is_next_video = self.statuses.total() % self._num_features == 0
+        if is_next_video:
+            self._latest_seconds = 0.0
+            self._latest_change = ""
+        if outcome.change and not self._latest_change:
+            self._latest_change = outcome.change
+            self._changes[outcome.change] += 1
+        self.statuses[outcome.status] += 1
+        self._video_seconds += max(0.0, outcome.video_seconds - self._latest_seconds)
+        self._latest_seconds = max(self._latest_seconds, outcome.video_seconds)
+        if outcome.status == "done" and outcome.features is not None:
+            self._num_steps += len(outcome.features)
+        if outcome.status == "failed":
+            category = failure_category(outcome.reason, outcome.location)
+            self._failures[category] += 1
+            self._examples.setdefault(category, outcome.location)
+
+    def finish(self, missing: int | None = None, pruned: int = 0) -> None:
+        """Mark the run as complete. Inputs without an outcome were duplicates."""
+        self._total = self.statuses.total()
+        self._changes["pruned"] = pruned
+        if missing is not None:
+            self._changes["missing"] = missing
+
+    @property
+    def has_news(self) -> bool:
+        """Whether the summary says more than the line of a single outcome. That of a skip names no folder."""
+        return not self.is_single or bool(
+            self.statuses["skipped"] or self._changes["missing"] or self._changes["pruned"]
+        )
+
+    @property
+    def has_failures(self) -> bool:
+        return self.statuses["failed"] > 0
+
+    @property
+    def has_outcomes(self) -> bool:
+        return bool(self.statuses)
+
+    @property
+    def is_single(self) -> bool:
+        """Whether the run has exactly one video and one feature."""
+        return self._total == 1
+
+    def as_json(self) -> dict[str, Any]:
+        elapsed = time.monotonic() - self._began
+        ended = self.statuses.total()
+        return {
+            **{status: self.statuses[status] for status in STATUSES},
+            "not_applicable": self.statuses[NOT_APPLICABLE],
+            **{change: self._changes[change] for change in (*CHANGES, "pruned")},
+            "missing": self._changes.get("missing"),  # None if they were not counted
+            "left": None if self._total is None else max(0, self._total - ended),
+            "rows": self._num_steps,
+            "video_seconds": round(self._video_seconds, 3),
+            "elapsed_seconds": round(elapsed, 3),
+            "videos_per_second": round(ended / self._num_features / elapsed, 4),
+            "hours_of_video_per_hour": round(self._video_seconds / elapsed, 4),
+            "failures": {render(category): count for category, count in self._failures.most_common()},
+        }
+
+    def counts(self) -> str:
+        statuses = (*STATUSES, NOT_APPLICABLE) if self.statuses[NOT_APPLICABLE] else STATUSES
+        return ", ".join(f"{self.statuses[status]} {status}" for status in statuses)
+
+    def left(self) -> str:
+        if self._total is None:
+            return "an unknown number left"
+        return f"{self.as_json()['left']} of {self._total} left"
+
+    def lines(self) -> Iterator[str]:
+        """Yield the final summary: a line with the counts, speed and output folder, then the failures by cause."""
+        counts = self.counts()
+        if self._num_features > 1:
+            counts += f" ({self._num_features} features of each video)"
+        where = f", in {escape_unprintable(display_location(self._root))}" if self._root is not None else ""
+        if self.statuses["done"]:
+            elapsed = max(time.monotonic() - self._began, 1e-3)  # Windows' clock is coarse
+            steps = pluralize(self._num_steps, "time step")
+            video = f" from {format_duration(self._video_seconds)} of video" if self._video_seconds else ""
+            speed = f" ({format_realtime_factor(self._video_seconds, elapsed)})" if self._video_seconds else ""
+            yield f"{counts}: {steps}{video} in {format_duration(elapsed)}{speed}{where}"
+        elif self.statuses["skipped"]:
+            yield f"{counts}: nothing new{where}"
+        else:
+            yield counts
+        is_first_run = self._changes.total() == self._changes["new"] and not self.statuses["skipped"]
+        if self._root is not None and self._changes.total() and not is_first_run:
+            yield describe_changes(self._changes)
+        for category, count in self._failures.most_common():
+            cause = render(to_message(category).cause)  # each video's outcome has the hints
+            yield escape_unprintable(f"{count:8} failed: {cause} (e.g. {self._examples[category]})")
+
+
+def describe_changes(counts: Mapping[str, int]) -> str:
+    """Return `videos: 2 new, 1 moved, 0 changed, 0 missing`."""
+    changes = list(CHANGES)
+    if "missing" in counts:  # not every run counts them
+        changes.append("missing")
+    if counts["pruned"]:
+        changes.append("pruned")
+    text = ", ".join(f"{counts[change]} {change}" for change in changes)
+    note = "; `extract --prune` on their folder removes the outputs of those that were deleted"
+    return f"videos: {text}{note if counts['missing'] else ''}"
