@@ -9,8 +9,7 @@ from ..errors import SettingsError
 from ..models.registry import family, names
 from ..outputs.provenance import Provenance
 from ..results.vectors import SHOTS, SPEECH
-from ..settings.validation import FRAME_SETTINGS, STEP_SETTINGS
-from ..settings.visual_settings import is_sampling_setting
+from ..settings.shared import Group, is_shared, list_settings
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 
@@ -52,5 +51,5 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
 def drop_timing_settings(feature: str, settings: dict[str, Any]) -> dict[str, Any]:
     """Return the settings without `frame_step`, `every` and the like, for an input that does not change over time."""
     cls = family(feature).Settings
-    dropped = [name for name in (*FRAME_SETTINGS, *STEP_SETTINGS) if is_sampling_setting(cls, name)]
+    dropped = [name for name in list_settings(Group.FRAMES, Group.STEPS) if is_shared(cls, name)]
     return {name: value for name, value in settings.items() if name not in dropped}

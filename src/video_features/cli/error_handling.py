@@ -33,7 +33,7 @@ from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
 from ..settings.sampling_choices import explain_missing_setting
-from ..settings.validation import SAMPLING_SETTINGS
+from ..settings.shared import SAMPLING_GROUPS, get_group
 
 log = logging.getLogger(__name__)
 
@@ -238,8 +238,9 @@ def _explain_unknown_option(option: str, context: click.Context) -> str:
                 f"{feature} has no choice of models: remove {option}, or put the model in place of {feature}, as in "
                 "`video-features extract MODEL PATH…`"
             )
-        if setting in SAMPLING_SETTINGS:
-            return explain_missing_setting(setting, feature, option)
+        explanation = explain_missing_setting(setting, feature, option)
+        if explanation is not None and get_group(setting) in SAMPLING_GROUPS:
+            return explanation
         owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
         if owners:
             others = ", ".join(owners[:MAX_NAMED_FEATURES])

@@ -2,29 +2,43 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 import click
 
+from ..settings.shared import Group, list_settings
+
 COMMON_GROUP = "Common options"
 MODEL_GROUP = "Model"  # also takes the settings that no group lists, which are specific to a family
-# {title: settings, in the order shown}
-GROUPS = {
-    COMMON_GROUP: "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths "
-    "recursive overwrite prune dry_run",
-    MODEL_GROUP: "weights weights_key pool layer layers modules token_grid normalize show_pred pred_texts",
-    "Sampling and preprocessing": "frame_step extraction_total sampling keyframes min_gap_seconds max_gap_seconds "
-    "min_change every steps window anchor stack_size step_size hop_seconds tail first_clip segments per resize "
-    "crop_size crops pad_to_square mean std side_size resize_to_smaller_edge preprocessing",
-    "Input": "pattern video_root precut source_fps config recipe",
-    "Output": "dtype flow_dtype preview layout input_root verify quiet verbose log_json profile",
-    "Devices and speed": "devices batch_size precision tf32 runtime decoder batch_across_videos memory_limit",
-    "Large runs and clusters": "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds engine "
-    "address workers cpus_per_worker gpus_per_worker",
-    "Unusual files": "colours tone_map bit_depth background container_crop square_pixels deinterlace gaps damaged "
-    "video_stream audio_stream channels",
+# {title: its options, in the order shown}. A group stands for its shared settings, except for the common ones.
+GROUPS: dict[str, list[str | Group]] = {
+    COMMON_GROUP: [
+        "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths",
+        "recursive overwrite prune dry_run",
+    ],
+    MODEL_GROUP: [Group.WEIGHTS, Group.LAYERS, "normalize show_pred pred_texts"],
+    "Sampling and preprocessing": [
+        Group.RATE,
+        Group.FRAMES,
+        Group.SKIPPING,
+        Group.STEPS,
+        Group.CLIPS,
+        "hop_seconds",
+        Group.SEGMENTS,
+        Group.SIZE,
+        Group.PIXELS,
+        "side_size resize_to_smaller_edge preprocessing",
+    ],
+    "Input": ["pattern video_root precut source_fps config recipe"],
+    "Output": [Group.STORAGE, "flow_dtype preview layout input_root verify quiet verbose log_json profile"],
+    "Devices and speed": ["devices", Group.SPEED, "batch_across_videos memory_limit"],
+    "Large runs and clusters": [
+        "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds",
+        "engine address workers cpus_per_worker gpus_per_worker",
+    ],
+    "Unusual files": [Group.RENDERING, Group.DECODING],
 }
-POSITIONS = {name: (title, index) for title, names in GROUPS.items() for index, name in enumerate(names.split())}
 SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
 PRECUT_HELP = "The listed files are already cut to their rows: read each whole.  [default: decided by their lengths]"
 
@@ -64,7 +78,19 @@ def _show_help(context: click.Context, option: click.Parameter, is_given: bool) 
 
 def _position(option: click.Parameter) -> tuple[str, int]:
     """Return the title of an option's group, and its rank there. Unlisted options come last."""
+    positions = _list_positions()
     if option.callback is _show_help:
-        return COMMON_GROUP, len(POSITIONS)
+        return COMMON_GROUP, len(positions)
     setting = (option.name or "").rpartition(".")[2]  # without the name of `--NAME.SETTING`
-    return POSITIONS.get(setting, (MODEL_GROUP, len(POSITIONS)))
+    return positions.get(setting, (MODEL_GROUP, len(positions)))
+
+
+@cache
+def _list_positions() -> dict[str, tuple[str, int]]:
+    positions: dict[str, tuple[str, int]] = {}
+    for title, entries in GROUPS.items():
+        for entry in entries:
+            names = list_settings(entry) if isinstance(entry, Group) else entry.split()
+            for name in names:
+                positions.setdefault(name, (title, len(positions)))
+    return positions

@@ -36,9 +36,10 @@ from ..runtimes.devices import CPU, Device, is_out_of_memory
 from ..runtimes.model_runner import resolve_runtime, starts_in_pytorch
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
-from ..settings.feature_settings import get_segmentation_settings, get_weights_key, is_fast, is_output_setting
+from ..settings.feature_settings import get_segmentation_settings, is_fast
 from ..settings.parsing import get_model_name, parse_settings
 from ..settings.sampling_choices import SamplingChoices, list_unused_settings
+from ..settings.shared import get_shared
 from ..settings.visual_settings import FirstClipSettings, get_keyframe_gaps
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
@@ -262,9 +263,9 @@ class Extractor:
     def __get_load_options(self, stream: Stream) -> LoadOptions:
         # If the user replaces only some of a feature's checkpoints, the key is meant for those.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
-        modules = vars(self.settings)["modules"] if is_output_setting(self.settings, "modules") else None
+        modules = get_shared(self.settings, "modules")
         return LoadOptions(
-            key=None if keeps_published else get_weights_key(self.settings),
+            key=None if keeps_published else get_shared(self.settings, "weights_key"),
             predicts=stream.labels is not None,
             modules=modules or (),
         )

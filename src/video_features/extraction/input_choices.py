@@ -13,13 +13,11 @@ from ..media.timeline.windows import AudioWindow
 from ..media.timestamps import FrameTimes
 from ..messages import Hint, Message, Setting
 from ..settings import ClipSettings, FeatureSettings, FrameSettings
-from ..settings.sampling_choices import SamplingChoices
+from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
+from ..settings.shared import get_shared, is_set
 from ..settings.visual_settings import (
     FirstClipSettings,
-    explain_per_frame_setting,
-    get_extraction_total,
     get_keyframe_gaps,
-    get_min_change,
 )
 from .preprocessing.image_transform import ImageTransform
 from .sampling.frame_sampler import FrameSampler
@@ -34,7 +32,7 @@ def choose_frame_sampler(settings: FeatureSettings) -> type[FrameSampler]:
     choices = SamplingChoices.from_settings(settings)
     if choices.frame_step is not None:
         return StrideSampler
-    if get_extraction_total(settings) is not None and choices.sampling != "middle":
+    if is_set(settings, "extraction_total") and choices.sampling != "middle":
         return TotalSampler
     return FrameSampler
 
@@ -91,11 +89,11 @@ def create_audio_step_sampler(
 
 def apply_normalization(feature: str, settings: FeatureSettings, streams: Sequence[Stream]) -> Sequence[Stream]:
     """Return the streams with the user's `mean` and `std`. Raises SettingsError if none of them can take these."""
-    choices = SamplingChoices.from_settings(settings)
-    if choices.mean is None and choices.std is None:
+    mean, std = get_shared(settings, "mean"), get_shared(settings, "std")
+    if mean is None and std is None:
         return streams
     if not any(map(_get_normalizing_transform, flatten_streams(streams))):
-        setting = Setting("std" if choices.mean is None else "mean")
+        setting = Setting("std" if mean is None else "mean")
         cause = Message("{}: the normalization of {} is part of its own code, and cannot be changed", setting, feature)
         raise SettingsError(cause, hints=[Hint("remove {}", setting)])
 
@@ -105,7 +103,7 @@ def apply_normalization(feature: str, settings: FeatureSettings, streams: Sequen
         transform = _get_normalizing_transform(stream)
         if transform is None:
             return stream
-        return stream.changed(preprocess=transform.with_normalization(choices.mean, choices.std))
+        return stream.changed(preprocess=transform.with_normalization(mean, std))
 
     return [apply(stream) for stream in streams]
 
@@ -124,11 +122,11 @@ def check_input_choices(
     choices = SamplingChoices.from_settings(settings)
     frame_skipping = _find_frame_skipping(settings)
     if frame_skipping and (has_audio or _has_windows(streams)):  # a plug-in may have `FrameSettings` nonetheless
-        raise SettingsError(explain_per_frame_setting(frame_skipping, feature))
+        raise SettingsError(explain_missing_setting(frame_skipping, feature))
     has_clips = has_frames and (has_audio or takes_clips(settings, streams))
     if choices.frame_step is not None and has_audio:
         _refuse("frame_step", feature, "its audio needs a fixed frame rate")
-    if choices.pad_to_square and not has_frames:
+    if is_set(settings, "pad_to_square") and not has_frames:
         _refuse("pad_to_square", feature, "it takes no frames")
     if choices.sampling != "middle" and not has_frames:
         _refuse("sampling", feature, "it takes no frames")
@@ -142,7 +140,7 @@ def check_input_choices(
         _refuse_together(name, frame_skipping, "both choose the time steps")
     if isinstance(settings, FirstClipSettings) and settings.first_clip:
         _refuse_together(name, "first_clip", "both choose the clips")
-    if has_clips and get_extraction_total(settings) is not None:
+    if has_clips and is_set(settings, "extraction_total"):
         _refuse_together(name, "extraction_total", "both choose the frames of a clip")
     if has_frames and has_audio and choices.spreads_clips:
         reason = Message("with audio, its window is always {stack_size} frames at {extraction_fps}")
@@ -154,11 +152,11 @@ def check_input_choices(
 def _find_frame_skipping(settings: FeatureSettings) -> str | None:
     if get_keyframe_gaps(settings) is not None:
         return "keyframes"
-    return None if get_min_change(settings) is None else "min_change"
+    return None if get_shared(settings, "min_change") is None else "min_change"
 
 
 def _check_frames(feature: str, choices: SamplingChoices, settings: FeatureSettings, *, has_step_clips: bool) -> None:
-    has_total = get_extraction_total(settings) is not None
+    has_total = is_set(settings, "extraction_total")
     has_keyframes = get_keyframe_gaps(settings) is not None
     if choices.frame_step is not None and (has_total or has_keyframes):
         _refuse_together("frame_step", "extraction_total" if has_total else "keyframes", "both choose the frames")

@@ -10,7 +10,7 @@ import numpy as np
 from ..extraction import ImageTransform, StreamFields, Window
 from ..messages import Message
 from ..settings import Bounds, FrameSettings, setting
-from ..settings.validation import OUTPUT_SETTINGS, STEP_SETTINGS
+from ..settings.shared import Group, list_settings
 from .base import ModelFamily
 
 FLOW_DESCRIPTION = "Two consecutive frames: the displacement of each pixel to the right (x) and down (y), in pixels."
@@ -18,7 +18,7 @@ FRAME_PAIRS = Window(size=2, step=1)
 
 
 @dataclass(frozen=True, kw_only=True)
-class FlowSettings(FrameSettings, without=(*OUTPUT_SETTINGS, *STEP_SETTINGS, "mean", "std")):
+class FlowSettings(FrameSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "mean", "std")):
     """Settings of optical flow features. N frames yield N − 1 flow fields (2, H, W): x and y displacement in pixels."""
 
     side_size: int | None = setting(

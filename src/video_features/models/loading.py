@@ -32,7 +32,8 @@ from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
-from ..settings.visual_settings import RENDERING_SETTINGS, VisualSettings
+from ..settings.shared import Group, get_shared, list_settings
+from ..settings.visual_settings import VisualSettings
 from ..storage.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
 from . import registry
@@ -289,8 +290,8 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     if feature == SHOTS and recorded:
         recorded.setdefault("decoder", "cpu")  # the default is not recorded
     if feature == SHOTS and isinstance(consumer, VisualSettings):
-        names = sorted(set(RENDERING_SETTINGS) - consumer.shadowed_settings)
-        rendering = {name: getattr(consumer, name) for name in names}
+        names = sorted(list_settings(Group.RENDERING))
+        rendering = {name: get_shared(consumer, name) for name in names}
         ignored = [name for name, value in rendering.items() if value and name not in recorded]
         if not recorded:  # new shots are detected in the same frames
             inherited |= rendering

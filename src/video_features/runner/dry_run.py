@@ -23,8 +23,7 @@ from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
-from ..settings.sampling_choices import SamplingChoices
-from ..settings.visual_settings import get_min_change
+from ..settings.shared import get_shared, is_set
 from ..storage.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .job import check_distinct_folders, collect_request_videos, iter_named_tasks, resolve_folders
@@ -212,7 +211,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
         log.info("A dry run does not detect shots: a video whose shots are not saved yet counts as one shot")
     if any(get_segmentation_settings(settings)[0] == SENTENCES for settings in features.values()):
         log.info("A dry run does not transcribe: a video whose speech is not saved yet counts as one sentence")
-    if any(get_min_change(extractor.settings) is not None for extractor in extractors):
+    if any(is_set(extractor.settings, "min_change") for extractor in extractors):
         log.info(Message("A dry run does not compare frames: with {min_change}, the numbers are upper bounds"))
     return extractors, weights_errors
 
@@ -298,7 +297,7 @@ def _plan_source(
                 sampler.check_start(track.end_seconds)
             if counts:  # a video without speech has no sentences
                 check_min_length(name, extractor.streams, sampler, max(counts))
-            is_padded = SamplingChoices.from_settings(extractor.settings).pad_to_square
+            is_padded = get_shared(extractor.settings, "pad_to_square")
             size = partial(frame_size, ReadOptions.of(extractor.settings), is_padded)
             steps_per_segment = list(map(partial(count_embeddings, extractor.streams), samplers, counts))
             if feature in segmenting_outputs:

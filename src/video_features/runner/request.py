@@ -15,12 +15,12 @@ from ..models.registry import family, names
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
-from ..settings.feature_settings import is_output_setting, keep_given_settings
+from ..settings.feature_settings import keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.sampling_choices import REPLACED_SETTINGS
-from ..settings.validation import ADDED_SETTINGS, OUTPUT_SETTINGS
-from ..settings.visual_settings import has_clip_total, is_sampling_setting
+from ..settings.shared import is_recent, is_shared
+from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
     from ..extraction import Extractor
@@ -167,7 +167,7 @@ def _drop_replaced(
     kept = dict(recipe)
     for given_name, value in given.items():
         given_owner, given_setting = split_setting_name(given_name, prefixes)
-        if value is None or not any(is_sampling_setting(cls, given_setting) for cls in classes):
+        if value is None or not any(is_shared(cls, given_setting) for cls in classes):
             continue
         for name in recipe:
             owner, setting = split_setting_name(name, prefixes)
@@ -283,13 +283,10 @@ def _find_owners(
 
     def has_other_rate(feature: str) -> bool:
         others = RATE_SETTINGS.difference(shared)
-        return is_sampling_setting(classes[feature], "frame_step") and has_any(feature, others)
+        return is_shared(classes[feature], "frame_step") and has_any(feature, others)
 
     # A plug-in's own `window` means something else, and in `dinov2,r21d --pool cls`, only the first family is meant.
-    is_inherited = is_output_setting if name in OUTPUT_SETTINGS else is_sampling_setting
-    declaring = [feature for feature in owners if not is_inherited(classes[feature], name)]
-    if name in ADDED_SETTINGS and declaring:
-        return declaring
+    owners = prefer(lambda feature: not (is_shared(classes[feature], name) and is_recent(classes[feature], name)))
     if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
         return prefer(lambda feature: not has_clip_total(classes[feature]))
     if name == "sampling" and "extraction_total" in shared:

@@ -17,7 +17,8 @@ from .feature_settings import CheckpointDefault, FastFlag
 from .parsing import check_not_empty, get_ordered_fields
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
-from .validation import ADDED_SETTINGS, list_choices
+from .shared import is_recent
+from .validation import list_choices
 
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")
@@ -206,7 +207,7 @@ class ConfigSnapshot:
                 value = getattr(settings, field.name)
                 if isinstance(value, CheckpointDefault) and settings.weights:
                     continue  # in the file, it would count as given
-                if _is_saved(field, value) and field.name not in omitted:
+                if _is_saved(settings, field) and field.name not in omitted:
                     self._settings[name][field.name] = _to_yaml_value(value)
         digest = short_hash(json.dumps(self._settings, sort_keys=True), 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
@@ -218,10 +219,11 @@ class ConfigSnapshot:
         return comment + yaml.safe_dump(self._settings, sort_keys=False, allow_unicode=True, width=LINE_WIDTH)
 
 
-def _is_saved(field: dataclasses.Field[Any], value: Any) -> bool:
+def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
+    value = getattr(settings, field.name)
     if field.name == "weights":
         return value is not None
-    if field.name in ADDED_SETTINGS and not field.metadata["is_recorded_by_default"]:
+    if is_recent(settings, field.name) and not field.metadata["is_recorded_by_default"]:
         return bool(value != field.default)  # a resumed run keeps the file that an earlier release has saved
     return bool(field.metadata["changes_values"]) or value != field.default
 

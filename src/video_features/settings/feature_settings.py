@@ -17,7 +17,8 @@ from .._utils.legacy_names import legacy_keywords
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .lengths import parse_length
-from .validation import ADDED_SETTINGS, BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
+from .shared import Group, get_shared, list_yielding, shared_settings
+from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
@@ -41,6 +42,7 @@ def setting(
     changes_model: bool = True,
     is_recorded_by_default: bool = True,
     bounds: Bounds | None = None,
+    group: Group | None = None,
 ) -> Any:
     """Declare a field of a settings dataclass. Annotate it with `Literal` if it has a fixed set of choices.
 
@@ -59,6 +61,7 @@ def setting(
         is_recorded_by_default: If False, the default value is left out of the metadata, so that outputs that predate
             the setting still match. Not needed if the default is None.
         bounds: The valid range of a number. A redeclared setting inherits its bounds.
+        group: For the settings of the base classes: what they control.
     """
     metadata = {
         "help": help,
@@ -70,6 +73,7 @@ def setting(
         "changes_model": changes_model and changes_values,
         "is_recorded_by_default": is_recorded_by_default,
         "bounds": bounds,
+        "group": group,
     }
     return dataclasses.field(default=default, metadata=metadata)
 
@@ -78,6 +82,7 @@ def setting(
 processing_setting = partial(setting, changes_model=False, is_recorded_by_default=False)
 
 
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class FeatureSettings:
     """Base class of every family's settings. A family with several models adds `model_name`."""
@@ -85,11 +90,13 @@ class FeatureSettings:
     weights: Path | None = setting(
         None,
         "Checkpoint to load instead of the pretrained weights, in the original format (PyTorch or safetensors).",
+        group=Group.WEIGHTS,
         metavar="FILE",
     )
     weights_key: str | None = setting(
         None,
         "Which weights to load if the checkpoint has several sets, such as teacher or model_ema.",
+        group=Group.WEIGHTS,
         metavar="KEY",
         is_recorded_by_default=False,
     )
@@ -97,6 +104,7 @@ class FeatureSettings:
         None,
         "Inputs per forward pass.  [default: on a GPU, up to 128 frames or seconds of audio, and fewer if frames are "
         "large or memory runs out; on a CPU 1, because larger batches are no faster, or 8 frames' worth in bf16]",
+        group=Group.SPEED,
         metavar="N",
         changes_values=False,
         bounds=BATCH_SIZE_BOUNDS,
@@ -105,34 +113,40 @@ class FeatureSettings:
         False,
         "Use the fastest settings that give practically the same results: bf16 if the device has it "
         "and the model tolerates it (cosine of at least 0.999), and longer windows for shots. Samples the same frames.",
+        group=Group.SPEED,
         changes_values=False,
     )
     runtime: Literal["auto", "torch", "compile", "openvino"] = setting(
         "auto",
         "Inference runtime: torch, compile (torch.compile) or openvino. auto selects OpenVINO on a CPU if it is "
         "installed, and PyTorch otherwise.",
+        group=Group.SPEED,
         changes_values=False,
     )
     precision: Precision = setting(
         "fp32",
         "Inference precision: fp32, bf16 or fp16. bf16 is for GPUs and for CPUs with AVX-512 BF16 or AMX: faster "
         "there, but most models are accurate to only 2 or 3 digits. fp16 is for GPUs: about 3 digits.",
+        group=Group.SPEED,
         changes_model=False,
     )
     tf32: bool = setting(
         False,
         "Allow TF32 matrix multiplication on GPUs (10 mantissa bits): faster, but accurate to about 3 digits.",
+        group=Group.SPEED,
         changes_model=False,
     )
     dtype: Literal["float32", "float16", "int8"] = processing_setting(
         "float32",
         "Data type of the saved features. float16 keeps about 3 digits. int8 takes a quarter of the space: each "
         "embedding is quantized with its own scale, with an error of at most 0.4 % of its largest value.",
+        group=Group.STORAGE,
     )
     segments: str | None = processing_setting(
         None,
         "Process each segment independently: shots, spoken sentences, or a table with path, start_seconds and "
         "end_seconds. Sampling and windows restart in each segment.",
+        group=Group.SEGMENTS,
         metavar="shots|sentences|FILE",
     )
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = processing_setting(
@@ -142,16 +156,19 @@ class FeatureSettings:
             "sentence-middle do the same with {segments}. video keeps the mean of each video or listed time range.",
             segments="sentences",
         ),
+        group=Group.SEGMENTS,
     )
     every: str | None = processing_setting(
         None,
         "One embedding per step of this length, in seconds (1.5s) or source frames (16f). The steps are the same for "
         "every feature.",
+        group=Group.STEPS,
         metavar="LENGTH",
     )
     steps: int | None = processing_setting(
         None,
         "Divide each video or segment into this many equal steps, with one embedding each.",
+        group=Group.STEPS,
         metavar="N",
         bounds=Bounds(1, 1_000_000, "a million frames are 11 hours at 25 fps"),
     )
@@ -161,19 +178,22 @@ class FeatureSettings:
             "With {every} or {steps}: the footage that each embedding sees, such as 2s or 64f.  [default: the step; "
             "for a clip model with {every}, its own clip]"
         ),
+        group=Group.STEPS,
         metavar="LENGTH",
     )
     anchor: Literal["start", "center", "end"] = processing_setting(
-        "start", Message("With {every} or {steps}: the point at which a window lines up with its step.")
+        "start",
+        Message("With {every} or {steps}: the point at which a window lines up with its step."),
+        group=Group.STEPS,
     )
 
     def __init_subclass__(cls, without: Iterable[str] = (), **keywords: Any) -> None:
         """Remove the inherited settings `without`: in a run with several features, they only apply to the others.
 
-        A plug-in's constant, property or method that is named like one of `ADDED_SETTINGS` removes that setting too.
+        A plug-in's constant, property or method that is named like a shared setting removes that setting too.
         """
         super().__init_subclass__(**keywords)
-        shadowed = [name for name in ADDED_SETTINGS if name in vars(cls)]
+        shadowed = [name for name in list_yielding(cls) if name in vars(cls)]
         for name in (*without, *shadowed):
             cls.__annotations__.setdefault(name, ClassVar[Any])
 
@@ -203,34 +223,23 @@ class FeatureSettings:
         return False
 
 
-def _get_base_setting(settings: FeatureSettings, name: str) -> Any:
-    """Return a setting of `FeatureSettings`, or None if a plug-in has an unrelated one of the same name."""
-    is_inherited = settings.__dataclass_fields__.get(name) is FeatureSettings.__dataclass_fields__[name]
-    return getattr(settings, name) if is_inherited else None
-
-
 def _check_steps(settings: FeatureSettings) -> None:
     """Check the settings of time steps, and give their lengths the spelling that is saved."""
     for name in ("every", "window"):
-        length = _get_base_setting(settings, name)
+        length = get_shared(settings, name)
         if length is not None:
             object.__setattr__(settings, name, str(parse_length(name, length)))
-    every, steps = _get_base_setting(settings, "every"), _get_base_setting(settings, "steps")
+    every, steps = get_shared(settings, "every"), get_shared(settings, "steps")
     if every and steps:
         raise SettingsError(Message("{every} and {steps} both choose the time steps"), hints=["give only one of them"])
     for name in ("window", "anchor"):
-        if not every and not steps and _get_base_setting(settings, name) not in (None, "start"):
+        if not every and not steps and get_shared(settings, name) not in (None, "start"):
             raise SettingsError(Message("{} needs time steps", Setting(name)), hints=[Hint("give {every} or {steps}")])
 
 
 def is_fast(settings: FeatureSettings) -> bool:
     """Whether the setting `fast` is on."""
-    return bool(_get_base_setting(settings, "fast"))
-
-
-def get_weights_key(settings: FeatureSettings) -> str | None:
-    """Return the setting `weights_key`."""
-    return _get_base_setting(settings, "weights_key")
+    return bool(get_shared(settings, "fast"))
 
 
 class CheckpointDefault(float):
@@ -258,7 +267,7 @@ def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, st
     per=sentence is short for segments=sentences with per=shot, and is returned as that. per=video is returned as
     per=shot too: without segments, that pools all that is read.
     """
-    segments, per = _get_base_setting(settings, "segments"), _get_base_setting(settings, "per")
+    segments, per = get_shared(settings, "segments"), get_shared(settings, "per")
     if per == "video":
         return segments or None, "shot"
     if per and per.startswith("sentence"):
@@ -268,6 +277,7 @@ def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, st
     return segments or None, per
 
 
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class OutputSettings(FeatureSettings):
     """Selects which output of the model is saved. The settings of frame, clip and audio features include these."""
@@ -277,11 +287,13 @@ class OutputSettings(FeatureSettings):
         "Output of the selected layers or modules, or else of the last feature map: the mean over its positions, the "
         "class token (cls), or all of it with channels last (tokens).  [default: the model's embedding; for layers "
         "and modules, mean]",
+        group=Group.LAYERS,
         is_recorded_by_default=False,
     )
     layer: int | None = setting(
         None,
         "For a transformer: the layer to save, starting at 1.",
+        group=Group.LAYERS,
         metavar="N",
         is_recorded_by_default=False,
         bounds=Bounds(1, 1000, "no model has more layers"),
@@ -289,6 +301,7 @@ class OutputSettings(FeatureSettings):
     layers: LayerNumbers | Literal["all"] | None = setting(
         None,
         "For a transformer: several layers from one forward pass, such as 4,8,12 or all, as one array (N, layers, …).",
+        group=Group.LAYERS,
         metavar="N,N…|all",
         is_recorded_by_default=False,
     )
@@ -296,23 +309,21 @@ class OutputSettings(FeatureSettings):
         None,
         "Save the outputs of these submodules, such as layer3,layer4, each under its name. A wrong name lists the "
         "candidates.",
+        group=Group.LAYERS,
         metavar="NAME,NAME…",
         is_recorded_by_default=False,
     )
     token_grid: int | None = setting(
         None,
         Message("With {pool}: average the tokens to a grid of N × N, like adaptive_avg_pool2d.", pool="tokens"),
+        group=Group.LAYERS,
         metavar="N",
         bounds=Bounds(1, 256, "few feature maps are finer"),
         is_recorded_by_default=False,
     )
 
 
-def is_output_setting(settings: Any, name: str) -> bool:
-    """Return whether a settings object or class inherits this one of `OUTPUT_SETTINGS`, without redeclaring it."""
-    return settings.__dataclass_fields__.get(name) is OutputSettings.__dataclass_fields__[name]
-
-
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class AudioSettings(OutputSettings):
     """Settings of audio features.
@@ -326,6 +337,7 @@ class AudioSettings(OutputSettings):
         None,
         "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: the "
         "default stream, then the one with the most channels]",
+        group=Group.DECODING,
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )
@@ -333,6 +345,7 @@ class AudioSettings(OutputSettings):
         "mean",
         "How to convert to mono: the mean of all channels, the left or right one, the loudest one (decodes the audio "
         "twice), or a downmix weighted by channel layout, like ffmpeg -ac 1.",
+        group=Group.DECODING,
     )
 
     def __post_init__(self) -> None:

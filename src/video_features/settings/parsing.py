@@ -18,8 +18,7 @@ from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .sampling_choices import check_given_settings, explain_missing_setting
-from .validation import OUTPUT_SETTINGS, SAMPLING_SETTINGS, literal_values, union_members, unknown_name_message
-from .visual_settings import FRAME_SKIPPING_SETTINGS, explain_per_frame_setting
+from .validation import literal_values, union_members, unknown_name_message
 from .yaml_values import QuotedString, RawMapping
 
 log = logging.getLogger(__name__)
@@ -310,15 +309,9 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
     parsed: dict[str, Any] = {}
     for name, value in _flatten_parts(values, main_parts):
         if name not in names:
-            if name in FRAME_SKIPPING_SETTINGS:
-                raise SettingsError(explain_per_frame_setting(name, owner))
-            if name in SAMPLING_SETTINGS:
-                raise SettingsError(explain_missing_setting(name, owner))
-            if name in OUTPUT_SETTINGS:
-                cause = Message("{} applies only to models that compute embeddings, not to {}", Setting(name), owner)
-                raise SettingsError(cause, hints=["remove it"])
             see = f"video-features config {owner}"
-            raise SettingsError(unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see))
+            unknown = unknown_name_message(f"setting of {owner}", name, [*names, *extra_names], see=see)
+            raise SettingsError(explain_missing_setting(name, owner) or unknown)
         field, _, part = name.partition(".")
         if field not in main_parts:
             parsed[field] = coerce(Setting(name), value, hints[field])

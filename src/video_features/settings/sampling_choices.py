@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
-from dataclasses import dataclass
-from typing import Literal
+from dataclasses import dataclass, fields
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
-from .validation import SAMPLING_SETTINGS, STEP_SETTINGS
-from .visual_settings import ClipSettings, is_sampling_setting
+from .shared import Group, get_group, get_shared, is_set, is_shared
+from .visual_settings import ClipSettings
 
 log = logging.getLogger(__name__)
 
@@ -23,23 +22,20 @@ REPLACED_SETTINGS = {"every": STRIDE_SETTINGS, "steps": STRIDE_SETTINGS, "frame_
 
 @dataclass(frozen=True)
 class SamplingChoices:
-    """The parsed `SAMPLING_SETTINGS` of a feature. One that it lacks, or that a plug-in redefines, has its default."""
+    """The shared settings that samplers read, parsed."""
 
-    frame_step: int | None = None
-    sampling: Literal["middle", "first", "linspace"] = "middle"
-    pad_to_square: bool = False
-    mean: tuple[float, ...] | None = None
-    std: tuple[float, ...] | None = None
-    every: Length | None = None
-    steps: int | None = None
-    window: Length | None = None
-    anchor: Literal["start", "center", "end"] = "start"
+    frame_step: int | None
+    sampling: str
+    every: Length | None
+    steps: int | None
+    window: Length | None
+    anchor: str
 
     @classmethod
     def from_settings(cls, settings: FeatureSettings) -> SamplingChoices:
-        values = {name: getattr(settings, name) for name in SAMPLING_SETTINGS if is_sampling_setting(settings, name)}
+        values = {field.name: get_shared(settings, field.name) for field in fields(cls)}
         for name in ("every", "window"):
-            if values.get(name) is not None:
+            if values[name] is not None:
                 values[name] = parse_length(name, values[name])
         return cls(**values)
 
@@ -72,20 +68,27 @@ def check_given_settings(settings: FeatureSettings, given: Collection[str], owne
             )
 
 
-def explain_missing_setting(name: str, feature: str, option: str | None = None) -> Message:
-    """Return the error message for one of `SAMPLING_SETTINGS` that a feature lacks, or for its `option`."""
-    if name in STEP_SETTINGS:
-        reason = "its outputs are not embeddings, and have their own time steps"
+def explain_missing_setting(name: str, feature: str, option: str | None = None) -> Message | None:
+    """Return why a feature lacks a shared setting, or its `option`. None if its group has no common reason."""
+    group = get_group(name)
+    if group is Group.SKIPPING:
+        reason = f"applies only to models that embed single frames, such as clip, and not to {feature}"
+    elif group is Group.LAYERS:
+        reason = f"applies only to models that compute embeddings, not to {feature}"
+    elif group is Group.STEPS:
+        reason = f"does not apply to {feature}: its outputs are not embeddings, and have their own time steps"
+    elif group in (Group.FRAMES, Group.PIXELS):
+        reason = f"does not apply to {feature}: it takes no frames, or needs them as they are"
     else:
-        reason = "it takes no frames, or needs them as they are"
-    return Message("{} does not apply to {}: {}", option or Setting(name), feature, reason, hints=["remove it"])
+        return None
+    return Message("{} {}", option or Setting(name), reason, hints=["remove it"])
 
 
 def _find_replacements(settings: FeatureSettings) -> dict[str, str]:
     """Return {replaced setting: the setting that replaces it}."""
     replacements = {}
     for name, replaced in REPLACED_SETTINGS.items():
-        if is_sampling_setting(settings, name) and getattr(settings, name) is not None:
+        if is_set(settings, name):
             replacements.update(dict.fromkeys(replaced, name))
     return replacements
 
@@ -95,4 +98,4 @@ def _list_unused_rates(settings: FeatureSettings) -> list[str]:
     is_clip_model = isinstance(settings, ClipSettings) and not isinstance(settings, AudioSettings)
     if not is_clip_model or not SamplingChoices.from_settings(settings).spreads_clips:
         return []
-    return ["extraction_fps", "frame_step"] if is_sampling_setting(settings, "frame_step") else ["extraction_fps"]
+    return ["extraction_fps", "frame_step"] if is_shared(settings, "frame_step") else ["extraction_fps"]

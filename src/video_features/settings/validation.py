@@ -22,16 +22,8 @@ from typing import Any, Literal, Union, get_args, get_origin
 from .._utils.option_names import ALIASES, to_option
 from ..errors import SettingsError, short_repr
 from ..messages import Message, Setting, to_message
+from .shared import is_shadowed
 
-FRAME_SETTINGS = ("frame_step", "sampling")
-PIXEL_SETTINGS = ("pad_to_square", "mean", "std")
-STEP_SETTINGS = ("every", "steps", "window", "anchor")
-SAMPLING_SETTINGS = (*FRAME_SETTINGS, *PIXEL_SETTINGS, *STEP_SETTINGS)
-OUTPUT_SETTINGS = ("pool", "layer", "layers", "modules", "token_grid")
-# Plug-ins may be older than these settings of the base classes, and use their names for other things.
-ADDED_SETTINGS = (*SAMPLING_SETTINGS, *OUTPUT_SETTINGS, "weights_key")
-# A plug-in that redeclares one of these as `str` has choices of its own, or means something else by the name.
-REDEFINABLE_SETTINGS = ("per", "tail", "tone_map", *ADDED_SETTINGS)
 MAX_LISTED_NAMES = 12
 MIN_SIMILARITY = 0.75  # two swapped letters in a word of four
 MIN_SHORT_SIMILARITY = 0.66  # one wrong letter in a word of three
@@ -64,12 +56,12 @@ STEP_SIZE_BOUNDS = Bounds(1, 10_000_000, "ten million frames are four days at 25
 
 
 def get_bounds(cls: type, name: str) -> Bounds | None:
-    """Return the bounds of a setting. A redeclared setting inherits them, unless it is one of `ADDED_SETTINGS`."""
+    """Return the bounds of a setting. A redeclared setting inherits them, unless it only shares the name."""
     for base in cls.__mro__:
         field = base.__dict__.get("__dataclass_fields__", {}).get(name)
         if field is not None and field.metadata.get("bounds") is not None:
             return typing.cast(Bounds, field.metadata["bounds"])
-        if field is not None and name in ADDED_SETTINGS:
+        if field is not None and is_shadowed(cls, name):
             break
     return None
 
@@ -132,7 +124,7 @@ def get_choices(cls: type) -> dict[str, tuple[Any, ...]]:
     for name, annotation in inspect.get_annotations(cls, eval_str=True).items():
         if values := literal_values(annotation):
             choices[name] = values
-        elif name in REDEFINABLE_SETTINGS:
+        elif name == "tail" or is_shadowed(cls, name):  # see `check_tail`
             choices.pop(name, None)
     return choices
 

@@ -10,20 +10,18 @@ from typing import Any, Literal
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .feature_settings import FeatureSettings, OutputSettings, check_stream_selector, processing_setting, setting
+from .shared import Group, get_shared, is_set, is_shadowed, is_shared, list_settings, shared_settings
 from .validation import (
     EXTRACTION_TOTAL_BOUNDS,
     FPS_BOUNDS,
-    SAMPLING_SETTINGS,
     STACK_SIZE_BOUNDS,
     STEP_SIZE_BOUNDS,
     Bounds,
     check_tail,
 )
 
-RENDERING_SETTINGS = ("tone_map", "bit_depth", "background", "container_crop")
 MAX_NORMALIZATION = 10  # a larger mean or std was meant for pixels up to 255
 MAX_SMALL_CLIP_FRAMES = 64
-FRAME_SKIPPING_SETTINGS = ("keyframes", "min_gap_seconds", "max_gap_seconds", "min_change")
 DEFAULT_MIN_GAP_SECONDS = 1.0
 DEFAULT_MAX_GAP_SECONDS = 10.0
 RATE_AND_TOTAL_MESSAGE = Message(
@@ -31,6 +29,7 @@ RATE_AND_TOTAL_MESSAGE = Message(
 )
 
 
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class VisualSettings(FeatureSettings):
     """Settings of all features that are computed from video frames."""
@@ -38,6 +37,7 @@ class VisualSettings(FeatureSettings):
     extraction_fps: float | None = setting(
         None,
         "Frames sampled per second, exactly as by FFmpeg's fps filter.  [default: every frame]",
+        group=Group.RATE,
         metavar="FPS",
         changes_model=False,
         bounds=FPS_BOUNDS,
@@ -45,6 +45,7 @@ class VisualSettings(FeatureSettings):
     frame_step: int | None = processing_setting(
         None,
         Message("Take the frames 0, N, 2N and so on, in place of {extraction_fps}."),
+        group=Group.FRAMES,
         metavar="N",
         bounds=STEP_SIZE_BOUNDS,
     )
@@ -54,22 +55,28 @@ class VisualSettings(FeatureSettings):
             "Which frame stands for each interval of {extraction_fps}, {extraction_total} or a clip's {window}: the "
             "middle or the first one. linspace spreads the frames from the very first to the very last."
         ),
+        group=Group.FRAMES,
     )
-    pad_to_square: bool = processing_setting(False, "Before preprocessing, center each frame on a black square.")
+    pad_to_square: bool = processing_setting(
+        False, "Before preprocessing, center each frame on a black square.", group=Group.PIXELS
+    )
     mean: tuple[float, ...] | None = processing_setting(
         None,
         "Mean to subtract from pixels in 0 … 1: one number, or one per channel.  [default: the model's]",
+        group=Group.PIXELS,
         metavar="R,G,B",
     )
     std: tuple[float, ...] | None = processing_setting(
         None,
         "Standard deviation to divide the pixels by: one number, or one per channel.  [default: the model's]",
+        group=Group.PIXELS,
         metavar="R,G,B",
     )
     video_stream: str | None = setting(
         None,
         "Video stream to read: its index in ffprobe, or its language, such as eng.  [default: as ffmpeg selects: the "
         "default stream, then the one with the highest resolution]",
+        group=Group.DECODING,
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )
@@ -77,47 +84,56 @@ class VisualSettings(FeatureSettings):
         False,
         "Before preprocessing, rescale anamorphic video (as on DVDs) to its display width.  [default: ignore the "
         "sample aspect ratio]",
+        group=Group.DECODING,
     )
     deinterlace: bool = processing_setting(
         False,
         "Before preprocessing, deinterlace with FFmpeg's yadif filter. The number of frames does not change.",
+        group=Group.DECODING,
     )
     gaps: Literal["skip", "hold", "fail"] = processing_setting(
         "skip",
         "How to handle forward jumps in timestamps, as in transport streams: skip (no features for the gap), hold "
         "(repeat the previous frame, like FFmpeg's fps filter) or fail.",
+        group=Group.DECODING,
     )
     colours: Literal["bt601", "tagged"] = processing_setting(
         "bt601",
         "Matrix for YUV to RGB conversion: bt601 for every video, or tagged, the one declared in the file, which "
         "players and ffmpeg use. They differ for most HD videos, which are tagged BT.709.",
+        group=Group.DECODING,
     )
     tone_map: Literal["mobius", "hable"] | None = processing_setting(
         None,
         "Tone-map HDR frames (HLG, PQ) to SDR: mobius keeps midtones and compresses highlights; hable is darker, with "
         "more highlight detail. SDR frames are not affected.  [default: read HDR as SDR, which looks washed out]",
+        group=Group.RENDERING,
     )
     bit_depth: int | None = processing_setting(
         None,
         "Significant bits in 16-bit frames, such as 12 for a camera whose values end at 4095. Other frames are not "
         "affected.  [default: all 16]",
+        group=Group.RENDERING,
         metavar="BITS",
         bounds=Bounds(8, 16, "it applies to 16-bit samples, and models take 8 bits"),
     )
     background: str | None = processing_setting(
         None,
         "Color behind transparent pixels: a CSS name such as white, or #rrggbb.  [default: ignore the alpha channel]",
+        group=Group.RENDERING,
         metavar="COLOR",
     )
     container_crop: bool = processing_setting(
         False,
         "Apply the crop that the container declares: the clean aperture of MP4, MOV, HEIC and AVIF, or Matroska's "
         "PixelCrop.",
+        group=Group.RENDERING,
     )
     damaged: Literal["keep", "drop", "fail"] = processing_setting(
         "keep",
         "How to handle frames that the decoder flags as corrupt, as after packet loss: keep (with a warning), drop "
         "(use the previous frame instead) or fail.",
+        group=Group.DECODING,
     )
     decoder: Literal["cpu", "nvdec"] = processing_setting(
         "cpu",
@@ -127,29 +143,22 @@ class VisualSettings(FeatureSettings):
             "fail, fall back to the CPU.",
             damaged="drop",
         ),
+        group=Group.SPEED,
     )
 
     def __post_init__(self) -> None:
         super().__post_init__()
         check_stream_selector(self, "video_stream")
-        if "background" not in self.shadowed_settings and self.background is not None:
+        if is_shared(self, "background") and self.background is not None:
             check_background(self.background)
         for name in ("mean", "std"):
-            if is_sampling_setting(self, name) and getattr(self, name) is not None:
+            if is_set(self, name):
                 object.__setattr__(self, name, _to_channel_values(name, getattr(self, name)))
 
     @property
     def shadowed_settings(self) -> set[str]:
         """The rendering settings that a plug-in redeclares. It may predate them and use the names for other things."""
-        shared = VisualSettings.__dataclass_fields__
-        return {name for name in RENDERING_SETTINGS if self.__dataclass_fields__[name] is not shared[name]}
-
-
-def is_sampling_setting(settings: Any, name: str) -> bool:
-    """Return whether a settings object or class has this one of `SAMPLING_SETTINGS`, and not a plug-in's own."""
-    if name not in SAMPLING_SETTINGS:
-        return False
-    return settings.__dataclass_fields__.get(name) is VisualSettings.__dataclass_fields__[name]
+        return {name for name in list_settings(Group.RENDERING) if is_shadowed(self, name)}
 
 
 def _to_channel_values(name: str, values: tuple[float, ...]) -> tuple[float, ...]:
@@ -178,6 +187,7 @@ def check_background(color: str) -> None:
     )
 
 
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class CropSettings(VisualSettings):
     """Adds `crops`, for multi-crop extraction. Combine it with `FrameSettings` or `ClipSettings`."""
@@ -186,10 +196,12 @@ class CropSettings(VisualSettings):
         1,
         "Crops per frame: 1 (center), 3 (center and both ends of the longer side) or 5 (corners and center); 2, 6 and "
         "10 add their horizontal flips. With several crops, features have the shape (N, crops, …).",
+        group=Group.SIZE,
         bounds=Bounds(1, 10, "four corners and the center, and their flips"),
     )
 
 
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class SizeSettings(CropSettings):
     """Adds `resize`, which overrides the frame size of the original preprocessing."""
@@ -198,6 +210,7 @@ class SizeSettings(CropSettings):
         None,
         "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the aspect "
         "ratio.  [default: the model's original preprocessing]",
+        group=Group.SIZE,
         metavar="SIDE|WIDTHxHEIGHT",
         changes_model=False,
     )
@@ -218,6 +231,7 @@ class SizeSettings(CropSettings):
         return tuple(int(side) for side in reversed(self.resize.split("x"))) if self.resize else ()
 
 
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ResizeSettings(SizeSettings):
     """Adds `crop_size`, which overrides the crop of the original preprocessing."""
@@ -228,6 +242,7 @@ class ResizeSettings(SizeSettings):
             "Side of the square crop that is fed to the model, in pixels. Unless {resize} is given, frames are "
             "resized to at least this side.  [default: the model's training resolution]"
         ),
+        group=Group.SIZE,
         metavar="PIXELS",
         bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
     )
@@ -272,6 +287,7 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
         )
 
 
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class FrameSettings(VisualSettings, OutputSettings):
     """Settings of per-frame features and optical flow."""
@@ -279,6 +295,7 @@ class FrameSettings(VisualSettings, OutputSettings):
     extraction_total: int | None = setting(
         None,
         "Number of frames to sample, evenly spaced over the video.",
+        group=Group.RATE,
         metavar="N",
         changes_model=False,
         bounds=EXTRACTION_TOTAL_BOUNDS,
@@ -289,6 +306,7 @@ class FrameSettings(VisualSettings, OutputSettings):
             "Decode only keyframes; each embedding lasts until the next. With {extraction_fps}, at most that many per "
             "second."
         ),
+        group=Group.SKIPPING,
     )
     min_gap_seconds: float | None = processing_setting(
         None,
@@ -296,6 +314,7 @@ class FrameSettings(VisualSettings, OutputSettings):
             "With {keyframes}: skip those that follow the last selected frame sooner than this.  [default: 1, or as "
             "{extraction_fps} implies; at most half of {max_gap_seconds}]"
         ),
+        group=Group.SKIPPING,
         metavar="SECONDS",
         bounds=Bounds(0, 1_000_000, "that is one frame in eleven days"),
     )
@@ -305,6 +324,7 @@ class FrameSettings(VisualSettings, OutputSettings):
             "With {keyframes}: add frames where they are further apart than this.  [default: 10; at least twice "
             "{min_gap_seconds}]"
         ),
+        group=Group.SKIPPING,
         metavar="SECONDS",
         bounds=Bounds(0.001, 2_000_000, "from one frame a millisecond to one in three weeks"),
     )
@@ -313,6 +333,7 @@ class FrameSettings(VisualSettings, OutputSettings):
         "Skip a frame, and extend the previous embedding, unless the mean brightness or color of some small region "
         "has changed by this fraction of the full range since the last embedded frame, or one pixel by ten times as "
         "much. 0.04 suits most videos.",
+        group=Group.SKIPPING,
         metavar="FRACTION",
         bounds=Bounds(0, 1, "it is a fraction of the range from black to white; try 0.04"),
     )
@@ -324,7 +345,7 @@ class FrameSettings(VisualSettings, OutputSettings):
         gaps = get_keyframe_gaps(self)
         if gaps is None:
             for name in ("min_gap_seconds", "max_gap_seconds"):
-                if _get_frame_setting(self, name) is not None:
+                if get_shared(self, name) is not None:
                     raise SettingsError(
                         Message("{} applies only to keyframes", Setting(name)),
                         hints=[Hint("add {keyframes}, or remove it", keyframes=True)],
@@ -336,16 +357,16 @@ class FrameSettings(VisualSettings, OutputSettings):
             )
         # Record the gaps in effect, so that giving a default explicitly changes nothing.
         for name, seconds in zip(("min_gap_seconds", "max_gap_seconds"), gaps, strict=True):
-            if _is_frame_setting(self, name):
+            if is_shared(self, name):
                 object.__setattr__(self, name, seconds)
 
 
 def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
     """Return the minimum and maximum gap in seconds, or None without `keyframes`. Raises SettingsError on conflict."""
-    if not _get_frame_setting(settings, "keyframes"):
+    if not get_shared(settings, "keyframes"):
         return None
-    shortest = _get_frame_setting(settings, "min_gap_seconds")
-    longest = _get_frame_setting(settings, "max_gap_seconds")
+    shortest = get_shared(settings, "min_gap_seconds")
+    longest = get_shared(settings, "max_gap_seconds")
     cause = Message("{min_gap_seconds}", min_gap_seconds=shortest or 0)
     fps = getattr(settings, "extraction_fps", None)
     if fps is not None and 1 / fps > (shortest or 0):
@@ -363,31 +384,7 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
     return float(shortest), float(longest)
 
 
-def get_min_change(settings: FeatureSettings) -> float | None:
-    """Return `min_change`, or None if it is not set or the feature has no such setting."""
-    min_change: float | None = _get_frame_setting(settings, "min_change")
-    return min_change
-
-
-def explain_per_frame_setting(name: str, feature: str) -> str:
-    """Return the error message for one of `FRAME_SKIPPING_SETTINGS` on a clip, flow or audio model."""
-    return Message(
-        "{} applies only to models that embed single frames, such as clip, and not to {}",
-        Setting(name),
-        feature,
-        hints=["remove it"],
-    )
-
-
-def _get_frame_setting(settings: FeatureSettings, name: str) -> Any:
-    return getattr(settings, name) if _is_frame_setting(settings, name) else None
-
-
-def _is_frame_setting(settings: FeatureSettings, name: str) -> bool:
-    """Return False if the feature lacks the setting, or if a plug-in has an unrelated one of the same name."""
-    return settings.__dataclass_fields__.get(name) is FrameSettings.__dataclass_fields__[name]
-
-
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ClipSettings(VisualSettings, OutputSettings):
     """Settings of clip features. Families redeclare `stack_size` and `step_size` with their own defaults."""
@@ -395,12 +392,14 @@ class ClipSettings(VisualSettings, OutputSettings):
     stack_size: int | None = setting(
         None,
         "Frames per clip. Each clip yields one embedding.  [default: the model's training clip length]",
+        group=Group.CLIPS,
         metavar="N",
         bounds=STACK_SIZE_BOUNDS,
     )
     step_size: int | None = setting(
         None,
         "Stride between consecutive clips, in frames.  [default: the model's training clip length]",
+        group=Group.CLIPS,
         metavar="N",
         bounds=STEP_SIZE_BOUNDS,
     )
@@ -408,6 +407,7 @@ class ClipSettings(VisualSettings, OutputSettings):
         "drop",
         "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last frame. "
         "With pad, the file NAME_padded_frames holds the number of repeated frames per clip.",
+        group=Group.CLIPS,
         changes_model=False,
     )
     extraction_total: int | None = processing_setting(
@@ -416,6 +416,7 @@ class ClipSettings(VisualSettings, OutputSettings):
             "Number of frames to sample, evenly spaced over the video or segment, in place of a frame rate. As many "
             "as {stack_size} give one clip."
         ),
+        group=Group.RATE,
         metavar="N",
         bounds=EXTRACTION_TOTAL_BOUNDS,
     )
@@ -423,7 +424,7 @@ class ClipSettings(VisualSettings, OutputSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         check_tail(self)  # a plug-in may redeclare `tail` as `str`
-        if get_extraction_total(self) is not None and self.extraction_fps is not None:
+        if is_set(self, "extraction_total") and self.extraction_fps is not None:
             if self.extraction_fps != self.__dataclass_fields__["extraction_fps"].default:
                 raise SettingsError(RATE_AND_TOTAL_MESSAGE)
             object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
@@ -435,11 +436,7 @@ def has_clip_total(settings: Any) -> bool:
     return declared is ClipSettings.__dataclass_fields__["extraction_total"]
 
 
-def get_extraction_total(settings: Any) -> int | None:
-    """Return `extraction_total`, or None if it is not set or the feature has no such setting."""
-    return settings.extraction_total if isinstance(settings, FrameSettings) or has_clip_total(settings) else None
-
-
+@shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class FirstClipSettings(ClipSettings):
     """Adds `first_clip`, for metrics that use one embedding per video."""
@@ -447,6 +444,7 @@ class FirstClipSettings(ClipSettings):
     first_clip: bool = processing_setting(
         False,
         "Extract only the first clip of each video, as for FVD. The rest of the video is not decoded.",
+        group=Group.CLIPS,
     )
 
 

@@ -8,10 +8,10 @@ from ...errors import OutputError, SettingsError
 from ...messages import Hint, either
 from ...outputs.provenance import Provenance
 from ...outputs.readers.feature_set import FeatureSet
-from ...settings.validation import OUTPUT_SETTINGS
+from ...settings.shared import Group, list_settings
 from ...storage.locations import canonical_location, display_location
 
-SPACE_SETTINGS = ("weights", *OUTPUT_SETTINGS)  # prefixes of the settings that select the embedding space
+SPACE_SETTINGS = ("weights", *list_settings(Group.LAYERS))  # prefixes of the settings that select the embedding space
 SHOWN_HASH_DIGITS = 12
 
 

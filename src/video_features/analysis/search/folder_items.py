@@ -19,7 +19,7 @@ from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title
 from ...results.time_ranges import starts_with_frame
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
-from ...settings.validation import OUTPUT_SETTINGS
+from ...settings.shared import Group, list_settings
 from ...storage.atomic_write import short_hash
 from ...storage.locations import is_remote
 
@@ -41,7 +41,7 @@ class EmbeddingSpace:
     def from_metadata(cls, metadata: OutputMetadata) -> EmbeddingSpace:
         provenance = metadata.provenance
         shapes = list(metadata.shapes.values())
-        settings = [provenance.settings.get(name) for name in ("model_name", *OUTPUT_SETTINGS)]
+        settings = [provenance.settings.get(name) for name in ("model_name", *list_settings(Group.LAYERS))]
         hashes = {key: weights.sha256 for key, weights in provenance.weights.items()}
         key = json.dumps([provenance.feature, settings, hashes, [shape[1:] for shape in shapes]], sort_keys=True)
         return cls(key, get_vector_dim(shapes[0]), has_vector_shapes(metadata.shapes, provenance.settings))

@@ -46,7 +46,7 @@ from ...results import Features
 from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
-from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
+from ...settings.shared import Group, list_settings
 from ...storage.disk_cache import CacheMissError, cached_only
 from ...storage.locations import Location, display_location, is_remote, split_location, to_local_path, why_not_a_file
 from ..saved_model import drop_timing_settings, restore_model_settings
@@ -62,7 +62,7 @@ log = logging.getLogger(__name__)
 
 MATCH_PROBABILITY = 1e-3  # if even the best hit of a text is less probable, users are warned
 # These do not apply to a query image.
-VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *FRAME_SKIPPING_SETTINGS)
+VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *list_settings(Group.SKIPPING))
 
 MAX_QUERY_PIXELS = 50_000_000
 UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"

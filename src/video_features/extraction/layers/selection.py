@@ -8,8 +8,7 @@ from typing import Any, Literal
 
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message, Setting, either
-from ...settings.feature_settings import is_output_setting
-from ...settings.validation import OUTPUT_SETTINGS
+from ...settings.shared import Group, is_shared, list_settings
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,7 +53,7 @@ class OutputSelection:
     @classmethod
     def from_settings(cls, settings: Any, *, redeclared: Sequence[str] = ()) -> OutputSelection:
         """Ignore a plug-in's own settings of the same names. Those in `redeclared` keep the usual meaning."""
-        names = [name for name in OUTPUT_SETTINGS if name in redeclared or is_output_setting(settings, name)]
+        names = [name for name in list_settings(Group.LAYERS) if name in redeclared or is_shared(settings, name)]
         return cls(**{name: getattr(settings, name) for name in names})
 
     def __post_init__(self) -> None:

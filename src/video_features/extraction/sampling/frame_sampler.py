@@ -17,7 +17,8 @@ from ...media.timestamps import FrameTimes, GapFinder, TimestampFaults
 from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices
-from ...settings.visual_settings import get_extraction_total, get_min_change, has_clip_total
+from ...settings.shared import get_shared
+from ...settings.visual_settings import has_clip_total
 from ..preprocessing.image_transform import pad_to_square
 from .base import Sampler
 from .change_filter import ChangeFilter
@@ -64,7 +65,7 @@ class FrameSampler(Sampler):
         self._early_ticks = range(0)  # ticks in the segment that wait for its first frame
         self._has_all_ticks = False
         self.can_pad_windows = isinstance(settings, ClipSettings)
-        self._total = get_extraction_total(settings)
+        self._total = get_shared(settings, "extraction_total")
         self.can_spread_clip = has_clip_total(settings) and self._total is None
         self.choices = SamplingChoices.from_settings(settings)
         rate = None if self.choices.frame_step else settings.extraction_fps
@@ -75,10 +76,11 @@ class FrameSampler(Sampler):
         self._read_frame_times = read_frame_times
         self._has_own_grid = has_own_grid
         self._limit = limit
+        self._pads_to_square = get_shared(settings, "pad_to_square")
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = TimestampFaults("gap")
-        min_change = get_min_change(settings)
+        min_change = get_shared(settings, "min_change")
         self.change_filter = None if min_change is None else ChangeFilter(min_change)
         self.has_uneven_steps = min_change is not None
 
@@ -199,7 +201,7 @@ class FrameSampler(Sampler):
 
     def _filter(self, frames: Iterator[Frame]) -> Iterator[Frame]:
         frames = self._apply_limit(frames)
-        if self.choices.pad_to_square:
+        if self._pads_to_square:
             frames = map(pad_to_square, frames)
         return frames if self.change_filter is None else self.change_filter.push(frames)
 

@@ -25,7 +25,7 @@ from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, Setting, either
 from ...runtimes.base import Array
 from ...settings import AudioSettings, ClipSettings, FrameSettings, setting
-from ...settings.visual_settings import FRAME_SKIPPING_SETTINGS
+from ...settings.shared import Group, list_settings
 from ...weights import Weights
 from .._text.text_encoder import TextEncoder
 from .._transformers.checkpoint import TransformersCheckpoint, TransformersModel
@@ -114,7 +114,7 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         if self.modality == "frames":
             unused = ["stack_size", "step_size"]
         else:
-            unused = ["extraction_total", *FRAME_SKIPPING_SETTINGS]
+            unused = ["extraction_total", *list_settings(Group.SKIPPING)]
         if self.modality == "audio":
             unused.append("image_tokens")
         for name in unused:

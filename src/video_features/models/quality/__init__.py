@@ -26,7 +26,7 @@ from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
-from ...settings.validation import SAMPLING_SETTINGS
+from ...settings.shared import SAMPLING_GROUPS, list_settings
 from ...weights import Weights
 from ..base import ModelFamily
 
@@ -52,7 +52,7 @@ STEPS_PER_SECOND = 5
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(VisualSettings, without=(*SAMPLING_SETTINGS, "weights_key")):
+class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weights_key")):
     is_small = True
     audio_stream: str | None = setting(
         None,

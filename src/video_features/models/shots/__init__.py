@@ -37,7 +37,7 @@ from ...media.timeline.shot_boundaries import (
 from ...messages import Hint, Message
 from ...settings import Bounds, VisualSettings, setting
 from ...settings.feature_settings import processing_setting
-from ...settings.validation import SAMPLING_SETTINGS
+from ...settings.shared import SAMPLING_GROUPS, list_settings
 from ...weights import Weights
 from ...weights.resolve import find_packaged_file
 from ..base import ModelFamily
@@ -66,7 +66,7 @@ AUTHORS_WINDOW, FAST_WINDOW = 100, 300  # frames
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(VisualSettings, without=SAMPLING_SETTINGS):
+class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
     is_small = True
     threshold: float = setting(
         0.5,

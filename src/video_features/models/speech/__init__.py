@@ -24,7 +24,7 @@ from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
 from ...runtimes.base import Array, Session
 from ...settings import AudioSettings, setting
-from ...settings.validation import OUTPUT_SETTINGS, STEP_SETTINGS
+from ...settings.shared import Group, list_settings
 from ...weights import LocalWeights, Weights
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import find_packaged_file
@@ -76,7 +76,7 @@ WORDS_PER_SECOND = Fraction(5, 2)  # in a typical talk
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings, without=(*OUTPUT_SETTINGS, *STEP_SETTINGS)):
+class Settings(AudioSettings, without=list_settings(Group.LAYERS, Group.STEPS)):
     model_name: str = setting(
         "openai/whisper-small",
         "Whisper checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",

@@ -50,7 +50,7 @@ from ...results import Features
 from ...results.vectors import SHOTS
 from ...settings import ResizeSettings, SizeSettings
 from ...settings.feature_settings import CheckpointDefault, get_segmentation_settings
-from ...settings.visual_settings import get_min_change
+from ...settings.shared import get_shared
 from ...storage.locations import is_remote
 from .video_probe import VideoProbe
 
@@ -180,7 +180,7 @@ def _lacks_unit_length(probe: VideoProbe, features: Features) -> bool:
 
 
 def _compares_pixels(extractor: Extractor) -> bool:
-    min_change = get_min_change(extractor.settings)
+    min_change = get_shared(extractor.settings, "min_change")
     return min_change is not None and 0 < min_change <= PIXEL_WEIGHT
 
 
