@@ -17,7 +17,7 @@ from .._utils.legacy_names import legacy_keywords
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .lengths import parse_length
-from .shared import Group, get_shared, list_yielding, shared_settings
+from .shared import Group, get_shared, keep_own_names, shared_settings
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 Precision = Literal["fp32", "bf16", "fp16"]
@@ -188,13 +188,10 @@ class FeatureSettings:
     )
 
     def __init_subclass__(cls, without: Iterable[str] = (), **keywords: Any) -> None:
-        """Remove the inherited settings `without`: in a run with several features, they only apply to the others.
-
-        A plug-in's constant, property or method that is named like a shared setting removes that setting too.
-        """
+        """Remove the inherited settings `without`: in a run with several features, they only apply to the others."""
         super().__init_subclass__(**keywords)
-        shadowed = [name for name in list_yielding(cls) if name in vars(cls)]
-        for name in (*without, *shadowed):
+        keep_own_names(cls)
+        for name in without:
             cls.__annotations__.setdefault(name, ClassVar[Any])
 
     def __post_init__(self) -> None:

@@ -18,7 +18,7 @@ from ..messages import Message, Setting
 from ..storage.locations import Location, parse_location
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .sampling_choices import check_given_settings, explain_missing_setting
-from .validation import literal_values, union_members, unknown_name_message
+from .validation import get_type_hints, literal_values, union_members, unknown_name_message
 from .yaml_values import QuotedString, RawMapping
 
 log = logging.getLogger(__name__)
@@ -283,12 +283,6 @@ def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
     return field.metadata.get("parts", ())
 
 
-@functools.cache
-def _get_type_hints(cls: type) -> dict[str, Any]:
-    """Return {field: type}. Cached, because resolving annotations takes as long as decoding a small video."""
-    return typing.get_type_hints(cls)
-
-
 def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra_names: Iterable[str] = ()) -> T:
     """Build a settings object from values that may be command-line strings.
 
@@ -300,7 +294,7 @@ def parse_settings(cls: type[T], values: Mapping[str, Any], *, owner: str, extra
         SettingsError: A name is unknown, or a value is invalid.
     """
     names = get_setting_names(cls)
-    hints = _get_type_hints(cls)  # type: ignore[arg-type]  # every class is hashable
+    hints = get_type_hints(cls)  # type: ignore[arg-type]  # every class is hashable
     main_parts = {  # of the settings that hold several files
         field.name: field.metadata["main_part"]
         for field in dataclasses.fields(cls)  # type: ignore[arg-type]

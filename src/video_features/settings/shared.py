@@ -1,16 +1,17 @@
 """The settings that model families share, and the one rule that tells them from a plug-in's own.
 
 A shared setting is a field of a `@shared_settings` class, and has a `Group`. A plug-in may be older than such a
-setting, and use its name for something else. So a name that a family declares belongs to that family, and the shared
-setting keeps its default. Read shared settings with `get_shared`, which applies this rule.
+setting, and use its name for something else. So a name that a family declares, in any of its bases, belongs to that
+family, and the shared setting keeps its default. `get_shared` reads a setting by this rule.
 """
 
 from __future__ import annotations
 
+import copy
 import inspect
 from dataclasses import Field
 from enum import Enum, auto
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar, get_type_hints
 
 Class = TypeVar("Class", bound=type[Any])
 
@@ -107,10 +108,30 @@ def is_set(settings: Any, name: str) -> bool:
     return bool(get_shared(settings, name) != _get_field(name).default)
 
 
-def list_yielding(cls: type) -> list[str]:
-    """Return the shared settings in the bases of a class that give way if it uses their name."""
-    bases = {name: _find_base(cls, name) for name in _declarations}
-    return [name for name, base in bases.items() if base is not None and not _is_listed(REDECLARABLE, base, name)]
+def keep_own_names(cls: type[Any]) -> None:
+    """Make a new subclass prefer its family's settings, constants and methods to shared settings of the same names.
+
+    `@dataclass` takes each field from the first base that has it, so in `Settings(FrameSettings, Mixin)`, the shared
+    one would win. This declares the mixin's again in the subclass.
+    """
+    for name, shared in _declarations.items():
+        base = _find_base(cls, name)
+        owner = next((other for other in cls.__mro__ if name in vars(other) and other not in shared), None)
+        if base is None or owner is None or _is_listed(REDECLARABLE, base, name):
+            continue
+        if owner is cls:
+            cls.__annotations__.setdefault(name, ClassVar[Any])
+            continue
+        own = vars(owner).get("__dataclass_fields__", {}).get(name, vars(owner)[name])
+        inherited = [getattr(other, "__dataclass_fields__", {}).get(name) for other in cls.__mro__[1:]]
+        if own is next(filter(None, inherited)):
+            continue
+        if isinstance(own, Field) and own.metadata:
+            cls.__annotations__[name] = get_type_hints(owner)[name]
+            setattr(cls, name, copy.copy(own))
+        else:
+            cls.__annotations__[name] = ClassVar[Any]
+            setattr(cls, name, vars(owner)[name])
 
 
 def is_shadowed(settings: Any, name: str) -> bool:

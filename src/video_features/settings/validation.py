@@ -102,6 +102,12 @@ def check_number(
     raise SettingsError(Message("{} must be {}, got {}", Setting(name), expected, short_repr(value)))
 
 
+@functools.cache
+def get_type_hints(cls: type) -> dict[str, Any]:
+    """Return {field: type}. Cached, because resolving annotations takes as long as decoding a small video."""
+    return typing.get_type_hints(cls)
+
+
 def union_members(annotation: Any) -> tuple[Any, ...]:
     """Return the members of a union type, or the type itself if it is not a union."""
     return get_args(annotation) if get_origin(annotation) in (Union, types.UnionType) else (annotation,)
@@ -124,9 +130,12 @@ def get_choices(cls: type) -> dict[str, tuple[Any, ...]]:
     for name, annotation in inspect.get_annotations(cls, eval_str=True).items():
         if values := literal_values(annotation):
             choices[name] = values
-        elif name == "tail" or is_shadowed(cls, name):  # see `check_tail`
+        elif name == "tail":  # see `check_tail`
             choices.pop(name, None)
-    return choices
+    for name in list(choices):
+        if is_shadowed(cls, name):  # only the family's own declaration counts, whichever base has it
+            choices[name] = literal_values(get_type_hints(cls)[name])
+    return {name: values for name, values in choices.items() if values}
 
 
 def list_choices(cls: type, name: str) -> list[str]:
