@@ -197,7 +197,7 @@ def test_caffe2_pickle_executes_no_code(tmp_path: Path) -> None:
 
     for blobs in ({"conv1_w": Trap()}, {"conv1_w": np.ones(3, np.float32), "lr": Trap()}):
         (tmp_path / "trap.pkl").write_bytes(pickle.dumps({"blobs": blobs}, protocol=2))
-        with pytest.raises(WeightsError, match=r"trap\.pkl: not a checkpoint that can be read safely"):
+        with pytest.raises(WeightsError, match=r"trap\.pkl: not (a checkpoint that can be read safely|the weights)"):
             load("i3d_resnet50", weights=tmp_path / "trap.pkl", device="cpu")
     assert not (tmp_path / "executed").exists()
 

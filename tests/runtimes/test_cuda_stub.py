@@ -242,6 +242,15 @@ def test_channels_last_is_only_for_tensor_cores() -> None:
         assert runtime.model.weight.is_contiguous(memory_format=torch.channels_last) == expected
 
 
+@on_stub()
+def test_model_that_views_its_feature_map_runs_in_half_precision() -> None:
+    model = nn.Conv2d(3, 4, 3)
+    model.register_forward_hook(lambda layer, inputs, maps: maps.view(len(maps), -1))
+    runtime = TorchRuntime(WithHead(model, None), Placement(GPU, precision="fp16"))
+    features, _ = runtime.forward([np.zeros((3, 8, 8), np.float32)] * 2)
+    assert features.shape == (2, 4 * 6 * 6)
+
+
 @on_stub(capability=80)
 def test_whisper_decodes_without_spinning_graphs_or_casts_in_fp16() -> None:
     from transformers import WhisperConfig, WhisperForConditionalGeneration

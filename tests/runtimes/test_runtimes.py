@@ -96,6 +96,25 @@ def test_gelu_matches_pytorch(runtime: str, approximate: str) -> None:
     np.testing.assert_allclose(found, model(batch.double()), rtol=1e-6, atol=1e-6)
 
 
+class ResizedPositions(nn.Module):
+    def __init__(self) -> None:
+        super().__init__()
+        self.positions = nn.Parameter(torch.randn(1, 2, 4, 13))
+
+    def forward(self, batch: Tensor) -> tuple[Tensor, None]:
+        resize = partial(nn.functional.interpolate, mode="bicubic", antialias=True)
+        return resize(batch + resize(self.positions, size=(7, 9)), scale_factor=0.6), None
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_antialiased_resizing_matches_pytorch(runtime: str) -> None:
+    model, batch = ResizedPositions(), torch.randn(1, 2, 7, 9)
+    run = ModelRunner(spec(lambda: model), CPU)
+    found, _ = run(list(batch.numpy()))
+    assert run.runtime.name.startswith("openvino")
+    np.testing.assert_allclose(found, model(batch)[0], atol=1e-5)
+
+
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_bf16_needs_cpu_support(runtime: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bf16 = replace(CPU, precision="bf16")

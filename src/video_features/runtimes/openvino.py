@@ -210,7 +210,7 @@ class OpenVinoRuntime:
             if self._precision == "fp32":
                 rewrite_convolutions(model)
         compiled = self._compile(model, "fp32")
-        verify_export(compiled, leaves, expected)
+        verify_export(model, compiled, leaves, expected)
         self._cache.save(shape, model)
         return compiled if self._precision == "fp32" else self._compile(model, self._precision)
 

@@ -19,17 +19,52 @@ from openvino.frontend.pytorch.fx_decoder import TorchFXPythonDecoder
 from openvino.passes import ConstantFolding, Manager
 from torch import Tensor, nn
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
+from torch.overrides import TorchFunctionMode
 
 from .._utils.log_once import only_errors_logged
 from .base import Array, iter_leaves, map_leaves
 from .forward_lock import exclusive_forward
 from .thread_pools import limit_torch_threads
 
-RELATIVE_TOLERANCE = 0.01  # of PyTorch's largest output; fp32 rounding stays below 0.001
-ABSOLUTE_TOLERANCE = 0.001  # for outputs near zero, such as the flow between two equal frames
+log = logging.getLogger(__name__)
+
+# Relative to PyTorch's largest output, and absolute for outputs near zero, such as the flow between two equal frames.
+TOLERANCES = (2e-4, 1e-6)
+WARPING_TOLERANCES = (1e-2, 1e-3)  # flow models sample at their own estimates, which amplifies rounding
 MASKED_LOGIT = -1e30  # as good as minus infinity beside any unmasked logit
 MAX_UNROLLED_BATCH = 64
 NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their warnings do not help users
+
+
+class _ResizeAsMatmul(TorchFunctionMode):
+    """Exports antialiased resizing as `rows @ x @ columns.T`, with matrices that PyTorch computes in a real pass.
+
+    OpenVINO's bicubic filter has other coefficients. For position embeddings, the product is folded into a constant.
+    """
+
+    def __init__(self) -> None:
+        self._matrices: dict[str, list[Array]] = {}
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        if func is nn.functional.interpolate and kwargs["antialias"] and args[0].is_floating_point():
+            (images,) = args
+            key = repr((images.shape, kwargs))
+            if not torch.compiler.is_compiling():
+                self._matrices[key] = [_compute_resize_matrix(images, axis, kwargs) for axis in (-2, -1)]
+            elif key in self._matrices:  # not for a dynamic size
+                rows, columns = (torch.tensor(matrix, dtype=images.dtype) for matrix in self._matrices[key])
+                return rows @ images @ columns.T
+        return func(*args, **kwargs)
+
+
+def _compute_resize_matrix(images: Tensor, axis: int, options: dict[str, Any]) -> Array:
+    """Return (new length, old length), by resizing the height of an identity matrix as `options` resize this axis."""
+    length = images.shape[axis]
+    name, same_width = ("scale_factor", 1.0) if options["size"] is None else ("size", length)
+    height = options[name][axis] if isinstance(options[name], Sequence) else options[name]
+    resized: Tensor = nn.functional.interpolate(torch.eye(length)[None, None], **options | {name: (height, same_width)})
+    return resized[0, 0].numpy()
 
 
 class _FlatMethod(nn.Module):
@@ -40,12 +75,14 @@ class _FlatMethod(nn.Module):
         self.model = model
         self._method = method
         self._structure = structure
+        self._resize_as_matmul = _ResizeAsMatmul()
 
     def forward(self, *inputs: Tensor) -> tuple[Tensor, ...]:
         remaining = iter(inputs)
         batch = map_leaves(self._structure, lambda _: next(remaining))
         try:
-            outputs = getattr(self.model, self._method)(batch)
+            with self._resize_as_matmul:
+                outputs = getattr(self.model, self._method)(batch)
         except GuardOnDataDependentSymNode:  # for this error, `torch.export` would print the whole graph
             raise RuntimeError("its control flow depends on the input values") from None
         return tuple(output * 1 for output in iter_leaves(outputs))  # OpenVINO 2026.4 fails if two outputs are one node
@@ -168,13 +205,16 @@ def _hide_shape(x: Any) -> Any:
     return opset.reshape(x, opset.add(zero, np.array(list(x.shape), np.int64)), special_zero=False)
 
 
-def verify_export(compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
+def verify_export(model: Any, compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
     """Raise RuntimeError if a converted model disagrees with PyTorch. Compile it in fp32: bf16 would hide errors."""
     outputs = compiled.create_infer_request().infer(list(leaves)).to_tuple()
+    warps = any(node.get_type_name() == "GridSample" for node in model.get_ops())
+    relative, absolute = WARPING_TOLERANCES if warps else TOLERANCES
     for reference, output in zip(expected, outputs, strict=True):
         if np.isfinite(reference).all() and not np.isfinite(output).all():
             raise RuntimeError("its results contain NaN or infinity, unlike PyTorch's")
-        difference = float(np.abs(reference - output).max(initial=0))
+        difference = float(np.abs(reference.astype(np.float64) - output).max(initial=0))
         largest = float(np.abs(reference).max(initial=0))
-        if difference > RELATIVE_TOLERANCE * largest + ABSOLUTE_TOLERANCE:  # False where PyTorch gives NaN
+        log.debug("The converted model differs from PyTorch by %.3g of %.3g", difference, largest)
+        if difference > relative * largest + absolute:  # False where PyTorch gives NaN
             raise RuntimeError(f"its results differ from PyTorch's by {difference:.3g} of {largest:.3g}")

@@ -55,7 +55,8 @@ class TorchRuntime:
         with self._device_lock():
             self.model = retry_with_spilling(lambda: model.eval().to(self._device))
         # Without tensor cores, channels-last is slower: https://github.com/pytorch/pytorch/issues/44943
-        if placement.device.type == "cuda" and (placement.precision != "fp32" or placement.tf32):
+        self._is_channels_last = placement.device.type == "cuda" and (placement.precision != "fp32" or placement.tf32)
+        if self._is_channels_last:
             to_channels_last(self.model)
         # An explicit `runtime=torch` means plain PyTorch, without CUDA graphs.
         self.graphs = CudaGraphRunner() if placement.device.type == "cuda" and placement.runtime == "auto" else None
@@ -87,6 +88,25 @@ class TorchRuntime:
     def _run(self, method: str, inputs: Sequence[Any]) -> Any:
         # Outside the lock, so that the copy overlaps with another pass.
         batch = retry_on_oom(lambda: stack_inputs(inputs, partial(stack_on_device, self._device)))
+        with exclusive_forward():
+            try:
+                return self._run_batch(method, batch)
+            except RuntimeError as error:
+                if not self._is_channels_last or is_out_of_memory(error):
+                    raise
+                log.debug("Retrying without channels-last, which `Tensor.view` may not support: %s", error)
+            self._undo_channels_last()
+        return self._run(method, inputs)  # with a new batch: the model may have modified this one
+
+    def _undo_channels_last(self) -> None:
+        self._is_channels_last = False
+        for parameter in self.model.parameters():
+            if parameter.dim() in CHANNELS_LAST_FORMATS:
+                parameter.data = parameter.data.clone(memory_format=torch.contiguous_format)
+        if self.graphs is not None:
+            self.graphs = CudaGraphRunner()  # captured graphs refer to the old weights
+
+    def _run_batch(self, method: str, batch: Any) -> Any:
         with self._forward_context():
             run = partial(self._call_model, method)
             return run(batch) if self.graphs is None else self.graphs.run(method, run, batch)
