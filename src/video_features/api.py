@@ -40,6 +40,7 @@ from .outputs.readers.load_features import iter_features, load_features
 from .outputs.readers.saved_videos import SavedVideo
 from .outputs.segments import SegmentRow, SegmentTable
 from .results import Features, Outcome, Prediction, align
+from .runner.background_conversion import defer_conversions
 from .runner.convert import convert
 from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
@@ -407,7 +408,9 @@ def load(
         for name, feature_settings in request.features.items()
     }
     (extractor,) = replace(request, features=features).build_extractors()
-    return load_extractor(extractor, request.run, request.get_feature(extractor.name))
+    loaded = load_extractor(extractor, request.run, request.get_feature(extractor.name))
+    defer_conversions(loaded)
+    return loaded
 
 
 def plan(

@@ -12,7 +12,7 @@ import torch
 from torch import nn
 
 from support.waiting import wait_until
-from video_features import load_features
+from video_features import load, load_features
 from video_features.extraction import WithHead
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
@@ -81,3 +81,20 @@ def test_command_converts_in_the_background(carphone, tmp_path):
     messages, second = run("second")
     assert "Converting" not in messages and second.record["runtime"]["timm"].startswith("openvino")
     np.testing.assert_allclose(second.embeddings, first.embeddings, atol=1e-4 * np.abs(first.embeddings).max())
+
+
+@pytest.mark.slow
+def test_no_call_of_a_loaded_extractor_converts(monkeypatch):
+    monkeypatch.setattr("video_features.extraction.stream_model.FIRST_RUN_FRAMES", 1)
+    monkeypatch.delattr(torch.export, "export")  # only another process can convert the model
+    frames = np.random.default_rng(0).integers(0, 256, (2, 8, 8, 3), np.uint8)
+    extractor = load(nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten()), device="cpu", runtime="auto")
+
+    def get_runtime():
+        features = extractor.extract(frames, source_fps=1)
+        np.testing.assert_allclose(features.embeddings, frames.mean((1, 2)) / 255, atol=1e-5)
+        return features.record["runtime"]["module"].split()[0]
+
+    assert get_runtime() == "torch"
+    wait_until(lambda: list(cache_folder().glob("openvino/*/[!.]*/manifest.json")))
+    wait_until(lambda: get_runtime() == "openvino")

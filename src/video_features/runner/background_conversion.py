@@ -1,26 +1,36 @@
-"""Converts models to OpenVINO in a detached process, after a command's short first run.
+"""Converts models to OpenVINO in a detached process, so that neither a short command nor a call waits for that.
 
 `runtimes/model_runner.py` decides whether a run starts in PyTorch, and when it converts the model itself.
 
-The process extracts one of the run's videos again, without saving anything, which leaves the converted models in the
-cache. If it fails or is killed, as at the end of a container, the next run converts them itself.
+After a command, the process extracts one of the run's videos again, without saving anything. For a loaded extractor, it
+gets one batch; a thread would not do, because exporting blocks all other forward passes. Both leave the converted model
+in the cache. If the process fails or is killed, as at the end of a container, the next run converts the model.
 """
 
 from __future__ import annotations
 
+import importlib
 import logging
-import os
 import pickle
 import subprocess
 import sys
-from collections.abc import Mapping
+import tempfile
+import threading
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
 
-from ..extraction.extractor import run_extractors
+from ..errors import SettingsError
+from ..extraction.extractor import Extractor, model_cache_key, run_extractors
+from ..extraction.stream import Stream
 from ..media import open_source
 from ..outputs.provenance import SourceMetadata
 from ..runtimes.devices import CPU
+from ..runtimes.model_runner import create_torch_runtime, may_defer_conversion
 from ..settings import RunSettings
+from ..storage.disk_cache import torch_hub_folder
 from .video_processor import WorkerConfig
 
 log = logging.getLogger(__name__)
@@ -30,38 +40,91 @@ NICENESS = 10  # the user's next command goes first
 PROGRAM = f"""
 import sys
 sys.path = [folder for folder in sys.path if folder]  # without the working directory
-import pickle
+import os, pickle
+if sys.platform != "win32":
+    os.nice({NICENESS})
 sys.path[:] = pickle.load(sys.stdin.buffer)
-from {__name__} import convert_models
-convert_models(*pickle.load(sys.stdin.buffer))
+pickle.load(sys.stdin.buffer)()
 """
 
 
 def start_conversion(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
     """Start converting the models of the extractors that `examples` names, and return at once."""
     run = RunSettings(show_pred=config.run.show_pred, source_fps=config.run.source_fps)
-    arguments = replace(config, run=run), examples
+    _start_process(partial(convert_models, replace(config, run=run), examples))
+
+
+def defer_conversions(extractor: Extractor) -> None:
+    """Keep the calls of a loaded extractor from waiting for a conversion."""
+    models = {}
+    for index, (owner, stream) in enumerate(_list_streams(extractor)):
+        model = owner.get_runner(stream).model
+        if may_defer_conversion(owner.placement(model.device)):
+            models[index] = model
+    if not models:
+        return
     try:
-        process = subprocess.Popen(
-            [sys.executable, "-c", PROGRAM],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,  # a pipeline or a CI step must not wait for it
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-            creationflags=getattr(subprocess, "DETACHED_PROCESS", 0),  # Windows
-        )
-        assert process.stdin is not None
-        with process.stdin as pipe:
-            pipe.write(pickle.dumps(sys.path) + pickle.dumps(arguments))
-        process.returncode = 0  # it is meant to outlive this process, so `Popen` need not warn
+        pickled = pickle.dumps(extractor)
+    except (SettingsError, pickle.PicklingError, AttributeError, TypeError) as error:
+        log.debug("%s is converted in this process, because it cannot be pickled: %s", extractor.name, error)
+        return
+    importlib.import_module("openvino")  # or a later call would wait for that
+    for index, model in models.items():
+        model.defer_conversions(partial(_start_batch_conversion, pickled, index))
+
+
+def _list_streams(extractor: Extractor) -> list[tuple[Extractor, Stream]]:
+    owners = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
+    return [(owner, stream) for owner in owners for stream in owner.all_streams()]
+
+
+def _start_batch_conversion(pickled: bytes, stream_index: int, method: str, batch: Any) -> threading.Event:
+    return _start_process(partial(_convert_for_batch, torch_hub_folder(), pickled, stream_index, method, batch))
+
+
+def _start_process(function: Callable[[], None]) -> threading.Event:
+    """Call a function in a process that may outlive this one. The event is set when it has ended, or cannot start."""
+    has_ended = threading.Event()
+    try:
+        with tempfile.TemporaryFile() as file:  # writing to a pipe would wait for the process's imports
+            file.write(pickle.dumps(sys.path) + pickle.dumps(function))
+            file.seek(0)
+            process = subprocess.Popen(
+                [sys.executable, "-c", PROGRAM],
+                stdin=file,
+                stdout=subprocess.DEVNULL,  # a pipeline or a CI step must not wait for it
+                stderr=subprocess.DEVNULL,
+                start_new_session=True,
+                creationflags=getattr(subprocess, "DETACHED_PROCESS", 0),  # Windows
+            )
     except OSError as error:
         log.debug("A later run converts the models, because no process can be started: %s", error)
+        has_ended.set()
+        return has_ended
+
+    def wait() -> None:
+        process.wait()
+        has_ended.set()
+
+    threading.Thread(target=wait, daemon=True).start()
+    return has_ended
+
+
+def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, method: str, batch: Any) -> None:
+    """Run in the background process."""
+    import torch
+
+    from ..runtimes.openvino import OpenVinoRuntime
+
+    torch.hub.set_dir(hub_folder)  # it has the cache
+    extractor, stream = _list_streams(pickle.loads(pickled))[stream_index]
+    spec = extractor.get_runner(stream).describe_model(model_cache_key(extractor.settings))
+    placement = extractor.placement(CPU)
+    OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement)).convert(method, batch)
 
 
 def convert_models(config: WorkerConfig, examples: Mapping[str, SourceMetadata]) -> None:
     """Run in the background process."""
-    if sys.platform != "win32":
-        os.nice(NICENESS)
     for extractor in config.with_weights(config.build()):
         if extractor.name in examples:
             source = examples[extractor.name]

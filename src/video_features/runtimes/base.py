@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import sys
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from torch import nn
 
 Array = npt.NDArray[Any]
+# Starts converting a model's method for a batch in another process. The event is set when that process has ended.
+StartConversion = Callable[[str, Any], threading.Event]
 
 
 def import_torch() -> None:

@@ -14,7 +14,7 @@ import numpy as np
 
 from ..errors import SettingsError, missing_extra_message
 from ..messages import Hint, Message, Setting, either
-from .base import Array, ModelSpec, Placement, Runtime, Session
+from .base import Array, ModelSpec, Placement, Runtime, Session, StartConversion
 from .cache_limit import get_cache_limit
 from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
 from .gpu_allocator import retry_with_spilling
@@ -54,6 +54,7 @@ class ModelRunner:
         self._locks: dict[int, threading.Lock] = {}  # by process, so that none is inherited while it is held
         self._max_batch_size = sys.maxsize
         self._unconverted_model: nn.Module | None = None  # set while a first run is in PyTorch
+        self._start_conversion: StartConversion | None = None
         self._num_inputs = 0  # that it has computed
         if spec.first_run_inputs and starts_in_pytorch(spec.key, placement):
             log.debug("%s has never run, so it starts in PyTorch and is converted to OpenVINO later", spec.model)
@@ -88,14 +89,24 @@ class ModelRunner:
                 f'device="cpu", or {SPAWN_ADVICE}'
             )
         if not self._runtime.survives_fork:
-            self._runtime = create_runtime(self._spec, self._placement)
+            self._use_runtime(create_runtime(self._spec, self._placement))
         self._pid = os.getpid()
+
+    def defer_conversions(self, start_conversion: StartConversion | None) -> None:
+        """Let another process convert the model, while passes continue in PyTorch. With None, they wait again."""
+        self._start_conversion = start_conversion
+        self._use_runtime(self._runtime)
+
+    def _use_runtime(self, runtime: Runtime) -> None:
+        if hasattr(runtime, "start_conversion"):
+            runtime.start_conversion = self._start_conversion
+        self._runtime = runtime
 
     def end_first_run(self) -> None:
         """Switch from PyTorch to OpenVINO, if this is the model's first run."""
         with self._lock:
             if self._unconverted_model is not None:
-                self._runtime = create_runtime(self._spec, self._placement, self._unconverted_model)
+                self._use_runtime(create_runtime(self._spec, self._placement, self._unconverted_model))
                 self._max_batch_size = self._runtime.max_rows or sys.maxsize  # batches were sized for PyTorch
                 log.debug("%s continues in %s", self._spec.model, self._runtime.name)
                 self._unconverted_model = None
@@ -178,9 +189,14 @@ def concatenate_outputs(outputs: Sequence[tuple[Array, Array | None]]) -> tuple[
 
 def starts_in_pytorch(cache_key: str, placement: Placement) -> bool:
     """Return whether a model has never run, and `runtime=auto` would have to convert it first."""
+    return may_defer_conversion(placement) and not OpenVinoCache(cache_key).has_run
+
+
+def may_defer_conversion(placement: Placement) -> bool:
+    """Return whether OpenVINO is our choice and not the user's, so that PyTorch may stand in for it."""
     if placement.runtime != "auto" or os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
         return False
-    return resolve_runtime(placement) == "openvino" and not OpenVinoCache(cache_key).has_run
+    return resolve_runtime(placement) == "openvino"
 
 
 def create_runtime(spec: ModelSpec, placement: Placement, model: nn.Module | None = None) -> Runtime:

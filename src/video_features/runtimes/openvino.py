@@ -13,6 +13,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from queue import SimpleQueue
@@ -24,7 +25,8 @@ import openvino.opset8 as opset
 from openvino import properties
 
 from ..errors import one_line_message
-from .base import Array, NumpySession, Session, iter_leaves, retained_bytes, stack_arrays, stack_inputs
+from ..messages import Hint, to_message
+from .base import Array, NumpySession, Session, iter_leaves, map_leaves, retained_bytes, stack_arrays, stack_inputs
 from .devices import BF16_FRAMES_PER_BATCH, mark_openvino_used
 from .fallbacks import report_fallback
 from .openvino_cache import OpenVinoCache
@@ -34,7 +36,7 @@ from .timing import timed
 if TYPE_CHECKING:
     from torch import nn
 
-    from .base import ModelSpec, Placement, Runtime
+    from .base import ModelSpec, Placement, Runtime, StartConversion
 
 log = logging.getLogger(__name__)
 
@@ -48,12 +50,21 @@ MAX_BATCH_SIZES = {"fp32": 4, "bf16": BF16_FRAMES_PER_BATCH}
 MAX_COMPILED_SHAPES = 4
 
 
+@dataclass
+class _PendingConversion:
+    shape: str
+    has_ended: threading.Event
+    is_compiling: bool = False
+
+
 class OpenVinoRuntime:
     """A `Runtime` that compiles the model for each method and batch shape.
 
     If OpenVINO cannot run the model, it warns and switches to `fallback`, which gets the model if it is already built.
+    With `start_conversion`, `fallback` also runs each new shape until another process has converted the model for it.
     """
 
+    start_conversion: StartConversion | None = None
     pads = True
     survives_fork = False
     _compile_lock = threading.Lock()  # shared by all models: each compilation uses all cores
@@ -66,6 +77,8 @@ class OpenVinoRuntime:
         model: nn.Module | None = None,
     ) -> None:
         self.name = f"openvino {VERSION} {placement.precision} on cpu"
+        self._own_name = self.name
+        self._pending: _PendingConversion | None = None
         self.max_rows: int | None = MAX_BATCH_SIZES[placement.precision]
         self._spec = spec
         self._precision = placement.precision
@@ -100,8 +113,10 @@ class OpenVinoRuntime:
 
     def encode(self, items: Sequence[Array]) -> tuple[list[Any], int]:
         if (outputs := self._run("encode", items)) is None:
-            return self._get_torch_runtime().encode(items)
-        encodings: list[Any] = list(outputs[0]) if len(outputs) == 1 else list(zip(*outputs, strict=True))
+            encodings, num_bytes = self._get_torch_runtime().encode(items)
+            # As arrays, because OpenVINO may take over before they are used.
+            return map_leaves(encodings, lambda tensor: tensor.float().numpy()), num_bytes
+        encodings = list(outputs[0]) if len(outputs) == 1 else list(zip(*outputs, strict=True))
         return encodings, sum(retained_bytes(output) for output in outputs)
 
     @contextmanager
@@ -141,6 +156,10 @@ class OpenVinoRuntime:
         with self._compile_lock:
             if self._has_failed or shape in self._unsupported_shapes:
                 return None
+            if shape not in self._compiled and self._defer_conversion(shape, method, batch):
+                self.name = self._get_torch_runtime().name
+                return None
+            self.name = self._own_name
             if shape not in self._compiled:
                 self._evict(method)
                 try:
@@ -151,6 +170,37 @@ class OpenVinoRuntime:
                     return None
             self._compiled.move_to_end(shape)
             return self._compiled[shape]
+
+    def _defer_conversion(self, shape: str, method: str, batch: Any) -> bool:
+        """Advance the conversions in the background, one at a time. Return whether PyTorch has to run this batch."""
+        if self.start_conversion is None:
+            return False
+        pending = self._pending
+        if pending is not None and pending.has_ended.is_set() and not pending.is_compiling:
+            pending.is_compiling = True
+            threading.Thread(target=self._compile_pending, args=(pending.shape,)).start()
+        if self._cache.contains(shape):
+            return pending is not None and pending.shape == shape
+        if pending is None:
+            log.debug("Converting %s to OpenVINO for %s in the background", self._spec.model, shape)
+            self._pending = _PendingConversion(shape, self.start_conversion(method, batch))
+        return True
+
+    def _compile_pending(self, shape: str) -> None:
+        compiled = self._load(shape)  # outside the lock, which every pass takes
+        with self._compile_lock:
+            if compiled is None:
+                self._unsupported_shapes.add(shape)
+                cause = f"{self._spec.model} stays in PyTorch, because its conversion in the background failed"
+                log.warning(to_message(cause, hints=[Hint("{runtime} converts it here", runtime="openvino")]))
+            else:
+                self._evict(json.loads(shape)[0])
+                self._compiled[shape] = self._create_requests(compiled)
+            self._pending = None
+
+    def convert(self, method: str, batch: Any) -> None:
+        """Leave the converted method in the cache."""
+        self._get_requests(method, batch, list(iter_leaves(batch)))
 
     def _evict(self, method: str) -> None:
         """Make room for another shape. A running pass keeps its compiled model alive."""

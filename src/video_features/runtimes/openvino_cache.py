@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -58,6 +59,9 @@ class OpenVinoCache:
                 with log_and_ignore((OSError, ValueError, KeyError, TypeError), log, "Skipping %s", manifest):
                     shapes.add(str(json.loads(manifest.read_text(encoding="utf-8"))["shape"]))
         return shapes
+
+    def contains(self, shape: str) -> bool:
+        return os.path.isdir(self._get_entry(shape))  # noqa: PTH112  # `Path.is_dir` raises in an unreadable folder
 
     def load(self, shape: str, compile_file: Callable[[Path], Any]) -> Any | None:
         """Return the compiled model for a shape, or None if it is missing or damaged."""

@@ -85,6 +85,7 @@ def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _Re
     owners = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
     streams = {owner.get_runner(stream).model: stream for owner in owners for stream in owner.all_streams()}
     for model in streams:
+        model.defer_conversions(None)
         model.end_first_run()  # check the runtime of all later runs
     recorders = {model: _RecordingRuntime(model.runtime) for model in streams}
     for model, recorder in recorders.items():
