@@ -97,7 +97,7 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
     """Yield the videos of an archive. If it is damaged or unreadable, the archive follows, to fail with the cause."""
     opened = _open(video.path) if is_whole_archive(video) else None
     if opened is None:
-        yield Video(video.source, video.start_seconds, video.end_seconds, video.id)
+        yield Video(video.source, video.start_seconds, video.end_seconds, video.id, columns=video.columns)
         return
     archive, (location, _) = opened
     selects_archives = pattern is None or Glob(PurePosixPath(pattern).name).matches(PurePosixPath(Path(location).name))
@@ -108,7 +108,7 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
     try:
         for path in _iter_paths(archive, location, selector, skipped):
             has_videos = True
-            yield Video(path)
+            yield Video(path, columns=video.columns)
     except (OSError, MediaError) as error:
         log.debug("%s cannot be listed: %s", displayed, error)
         yield Video(location)

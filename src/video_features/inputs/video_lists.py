@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ..errors import MediaError, MissingInputError, OutputError, SettingsError, escape_unprintable, short_repr
+from ..media.row_columns import hash_cells
 from ..media.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video
@@ -91,6 +92,12 @@ class _Entry(NamedTuple):
     row: TableRow
     columns: dict[str, str]  # {role: column}
 
+    def get_other_cells(self) -> dict[str, Any]:
+        """Return the row without the cells that hold its path and times."""
+        used = {*SEGMENT_COLUMNS, "", *(self.columns.get(role) for role in ("path", "start", "end", "id"))}
+        cells = {column: cell for column, cell in self.row.cells.items() if column not in used}
+        return {"id": self.video.id, **cells} if "id" in self.columns else cells
+
 
 class ListedVideos(list[Video]):
     """The videos of a list, with the `video_root` that was searched for them."""
@@ -130,14 +137,39 @@ def iter_list(
     source_fps: float | None = None,
     *,
     precut: bool | None = None,
+    uses_columns: bool | None = None,
 ) -> Iterator[Video]:
-    """Like `read_list`, but yield the videos while the file is being read."""
+    """Like `read_list`, but yield the videos while the file is being read.
+
+    `uses_columns` is whether a model may read `Video.columns`, if that is known. With False, they are not kept.
+    """
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(Message("{file_with_video_paths}: {}", EMPTY_PATH_MESSAGE))
     where = "standard input" if name == "-" else display_location(name)
-    entries = _read_entries(name, _ListReader(name, video_root, source_fps, precut=precut), where)
-    yield from (entry.video for entry in entries)
+    reader = _ListReader(name, video_root, source_fps, precut=precut, uses_columns=bool(uses_columns))
+    for entry in _read_entries(name, reader, where):
+        yield entry.video if uses_columns is False else _with_columns(entry)
+
+
+def _with_columns(entry: _Entry) -> Video:
+    cells = entry.get_other_cells()
+    decoded = {name: decode_cp1252(str(cell)) if isinstance(cell, str) else cell for name, cell in cells.items()}
+    return replace(entry.video, columns=decoded) if decoded else entry.video
+
+
+def check_distinct_rows(videos: Iterable[Video]) -> Iterator[Video]:
+    """Pass the videos through. Raises SettingsError for two rows that share an output, but not their columns."""
+    digests: dict[object, int] = {}
+    for video in videos:
+        if video.columns:
+            digest = hash(frozenset(hash_cells(video.columns).items()))
+            if digests.setdefault(video.key(), digest) != digest:
+                raise SettingsError(
+                    f"{video.location}: listed twice with different cells, but both rows would get the same output",
+                    hints=["add a column `id` with a unique name for each row"],
+                )
+        yield video
 
 
 def iter_annotated_videos(
@@ -152,12 +184,8 @@ def iter_annotated_videos(
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
     reader = _ListReader(name, video_root, source_fps, allow_names=allow_names, precut=precut)
-    for video, row, columns in _read_entries(name, reader, display_location(name)):
-        used = {*SEGMENT_COLUMNS, "", *(columns.get(role) for role in ("path", "start", "end", "id"))}
-        cells = {column: cell for column, cell in row.cells.items() if column not in used}
-        if "id" in columns:
-            cells = {"id": video.id, **cells}
-        yield video, row._replace(cells=cells)
+    for entry in _read_entries(name, reader, display_location(name)):
+        yield entry.video, entry.row._replace(cells=entry.get_other_cells())
 
 
 def read_segments(file: str, source_fps: float | None = None) -> tuple[list[Video], bool]:
@@ -252,8 +280,10 @@ class _ListReader:
         needs_times: bool = False,
         allow_names: bool = False,
         precut: bool | None = None,
+        uses_columns: bool = False,
     ) -> None:
         self._file = file
+        self._uses_columns = uses_columns
         self._needs_times = needs_times
         self._allow_names = allow_names
         self._seen_roles: set[str] = set()  # time roles that have had a column; JSON objects may differ in their keys
@@ -394,7 +424,7 @@ class _ListReader:
         pair, unknown = inspect_other_columns(rows, columns)
         if "start" in columns:
             self._warn("no end or duration column, so each segment extends to the end of its video")
-        if unknown and not pair:
+        if unknown and not pair and not self._uses_columns:
             self._warn(f"ignoring unknown columns: {', '.join(unknown)} (for segments: start_seconds, end_seconds)")
         if pair:
             columns["start"] = columns["end"] = pair

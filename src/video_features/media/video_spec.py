@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -29,6 +31,7 @@ class Video:
         start_seconds: Start of the segment, measured from the container's start. By default, the start of the video.
         end_seconds: End of the segment. By default, the end of the video.
         id: The output name. By default, the file's stem, followed by the time range for a segment.
+        columns: The other cells of its row in a list, which a `VideoModel` may read.
 
     Raises:
         SettingsError: The path is empty, or the time range or the id is invalid.
@@ -38,6 +41,7 @@ class Video:
     start_seconds: float | None = None
     end_seconds: float | None = None
     id: str | None = None
+    columns: Mapping[str, Any] | None = field(default=None, kw_only=True, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         is_plain = self.start_seconds is None and self.end_seconds is None and self.id is None

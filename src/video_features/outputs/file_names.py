@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import posixpath
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
+from itertools import permutations
 from pathlib import Path, PureWindowsPath
 
 from ..errors import LongNameError, OutputError
@@ -20,6 +21,7 @@ from .provenance import OutputMetadata, Provenance
 
 SHORTENED_STEM_BYTES = 150  # leaves room for a digest, a time range and the longest suffix
 DIGEST_DIGITS = 8
+TIME_KEYS = ("timestamps_ms", "end_timestamps_ms")
 
 
 @dataclass(frozen=True)
@@ -49,11 +51,11 @@ class OutputPaths:
         folder, stem = posixpath.split(name)
         return cls(posixpath.join(get_model_folder(provenance), folder).rstrip("/"), stem, provenance.feature)
 
-    def check_no_collision(self, storage: Storage) -> None:
+    def check_no_collision(self, storage: Storage, keys: Sequence[str] = TIME_KEYS) -> None:
         """Raise OutputError if a file would collide with one of another video. See `get_colliding_names`."""
         if not storage.has_fast_size:  # in object storage, only the process that has the cached listing checks
             return
-        for stem in get_colliding_names(self.stem):
+        for stem in get_colliding_names(self.stem, keys):
             sidecar = replace(self, stem=stem).sidecar
             if storage.size(sidecar) is not None:
                 other = display_location(storage.location(sidecar))
@@ -154,14 +156,20 @@ def list_qualified_names(name: str, address: str) -> list[str]:
     return [name, *qualified, f"{name}-{short_hash(address, DIGEST_DIGITS)}"]
 
 
-def get_colliding_names(name: str) -> list[str]:
+def get_colliding_names(name: str, keys: Sequence[str] = TIME_KEYS) -> list[str]:
     """Return the names of videos that would share a file with the outputs of a video.
 
-    `v_end_timestamps_ms.npy` holds the end times of the video `v`, and the start times of the video `v_end`.
+    `v_end_timestamps_ms.npy` holds the end times of the video `v`, and the start times of the video `v_end`. The same
+    happens with any two `keys` of arrays of which one ends with the other.
     """
-    if name.endswith("_end"):
-        return [f"{name}_end", name.removesuffix("_end")]
-    return [f"{name}_end"]
+    names = []
+    for longer, shorter in permutations(keys, 2):
+        if longer.endswith(f"_{shorter}"):
+            suffix = "_" + longer.removesuffix(f"_{shorter}")
+            names.append(name + suffix)
+            if name.endswith(suffix):
+                names.append(name.removesuffix(suffix))
+    return names
 
 
 @dataclass(frozen=True)

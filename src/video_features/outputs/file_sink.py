@@ -128,7 +128,7 @@ class FileSink:
             paths = stored_paths
         source = metadata.source.with_relative_path(self._resolve_folder(paths.folder), is_resolved=True)
         metadata = replace(metadata, source=source, arrays=[*streamed, *arrays], gathered=list(streamed))
-        paths.check_no_collision(self.storage)  # another process may have written a colliding video meanwhile
+        paths.check_no_collision(self.storage, metadata.arrays)  # another process may have written one meanwhile
 
         # {final name: temporary file}
         staged = {paths.array(key, self._format): path for key, path in streamed.items()}

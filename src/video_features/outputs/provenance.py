@@ -42,7 +42,7 @@ RECORDED_LIBRARIES = (
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
-    *("transposed", "sha256", "sample_digest", "relative_path", "former_paths"),
+    *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
@@ -53,6 +53,7 @@ PWC_WARP_REVISION = 3  # the first in which PWC-Net always aligns corners
 PYTORCH_I3D_REVISION = 4  # the first in which the names in an I3D checkpoint select its padding and epsilon
 REVISION_KEY = "video_features_revision"  # among the versions
 ARCHITECTURE_KEY = "architecture"  # likewise. FFmpeg's conversion to RGB rounds differently on x86 and ARM
+OWN_CODE_RUNTIME = "python"  # of a `VideoModel`
 
 
 @dataclass(frozen=True)
@@ -171,6 +172,7 @@ class SourceMetadata:
         sample_digest: The digest of a few kilobytes of a local source. See `Fingerprint`.
         relative_path: The path from the folder of the output, with forward slashes, for when both move together.
         former_paths: Where the source was before it was moved or renamed, oldest first.
+        columns: The digests of the cells that a `VideoModel` has read from the video's row.
     """
 
     path: str
@@ -193,6 +195,7 @@ class SourceMetadata:
     sample_digest: str | None = None
     relative_path: str | None = None
     former_paths: list[str] | None = None
+    columns: dict[str, str] | None = None
 
     @property
     def is_local(self) -> bool:
@@ -291,12 +294,17 @@ class OutputMetadata:
     def num_steps(self) -> int:
         return next(iter(self.shapes.values()))[0]
 
+    @property
+    def may_vary_in_shape(self) -> bool:
+        """Whether the model's own code chooses the keys and shapes, for each video."""
+        return OWN_CODE_RUNTIME in self.runtime.values()
+
     def describes_same_values(self, other: OutputMetadata) -> bool:
         """Return whether both are of the same content and settings. A move of the video makes no difference."""
         one, two = self.source, other.source
         if self.provenance.get_compared_settings() != other.provenance.get_compared_settings():
             return False
-        if self.shapes != other.shapes or not one.has_segment(two.segment):
+        if self.shapes != other.shapes or not one.has_segment(two.segment) or one.columns != two.columns:
             return False
         if one.sha256 is not None and two.sha256 is not None:
             return one.sha256 == two.sha256

@@ -41,6 +41,7 @@ from ..inputs.videos import (
 )
 from ..media import identify
 from ..media.image_folders import VIDEO_SUFFIXES
+from ..media.row_columns import UnknownCells
 from ..media.source_paths import source_exists
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, to_message
@@ -364,7 +365,7 @@ class Job:
         failed_archives = {video.recorded_key()[0] for video in failed if is_whole_archive(video)}
         self._has_new_members = bool(failed_archives)
         if not videos:
-            return collect_videos(failed, pattern)
+            return collect_videos([replace(video, columns=UnknownCells()) for video in failed], pattern)
         archives = {get_holding_file(path) for path, *_ in keys}
         given = (video for video in videos if get_holding_file(video.recorded_key()[0]) in archives)
         retried = []

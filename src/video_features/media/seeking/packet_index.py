@@ -18,7 +18,7 @@ import numpy as np
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..container import FFMPEG_ERRORS, MP4, iter_packets
-from ..file_track import BROADCAST_FORMATS, decode_track
+from ..file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
 from ..parsers.h264 import NalParser
 from ..timestamps import MAX_GAP_SECONDS, FrameTimes
 from ..video.video_track import VideoFileTrack, is_repeat_packet
@@ -31,6 +31,7 @@ NONREFERENCE_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4"}
 
 # The result of `get_packet_index`, for as long as its track exists.
 _indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()
+_exact_times: WeakKeyDictionary[VideoFileTrack, FrameTimes] = WeakKeyDictionary()
 
 
 def _new_integers() -> MutableSequence[int]:
@@ -104,10 +105,33 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
     The header cannot be trusted: a browser's WebM declares neither duration nor rate, an edit list hides frames, and
     concatenated transport streams continue past the end that FFmpeg finds.
     """
+    packets = _get_index_of_frames(track)
+    return _decode_frame_times(track) if packets is None else packets.frame_times(track)
+
+
+def get_exact_frame_times(track: VideoFileTrack) -> FrameTimes:
+    """Like `read_frame_times`, but only once, and by decoding if the file may be cut off at either end."""
+    if track not in _exact_times:
+        packets = _get_index_of_frames(track)
+        if packets is not None and _has_intact_ends(track, packets):
+            _exact_times[track] = packets.frame_times(track)
+        else:
+            _exact_times[track] = _decode_frame_times(track)
+    return _exact_times[track]
+
+
+def _get_index_of_frames(track: VideoFileTrack) -> PacketIndex | None:
     can_index = track.container.format in SEEKABLE_FORMATS and track.codec not in HIDDEN_FRAME_CODECS
-    packets = get_packet_index(track) if can_index else None
-    if packets is not None:
-        return packets.frame_times(track)
+    return get_packet_index(track) if can_index else None
+
+
+def _has_intact_ends(track: VideoFileTrack, packets: PacketIndex) -> bool:
+    """Packets before the first keyframe may yield no frames, and only decoding reports that a file is truncated."""
+    starts_with_keyframe = packets.keyframes[:1] == [0] and packets.pts[packets.display_order[0]] >= packets.pts[0]
+    return starts_with_keyframe and packets.file_end + MAX_LOST_SECONDS >= (track.end_seconds or 0)
+
+
+def _decode_frame_times(track: VideoFileTrack) -> FrameTimes:
     starts = []
     end = Fraction(0)
     with track.reopen() as reopened:

@@ -7,9 +7,10 @@ import uuid
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 
 from ...errors import OutputError, SettingsError
-from ...messages import Hint, Message
+from ...messages import Hint, Message, to_message
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.predictions import dump_predictions
 from ...storage import open_storage
@@ -27,6 +28,17 @@ from ..readers.catalog_entry import CatalogEntry
 from ..readers.dataset_outputs import DatasetOutput
 from .dataset import ShardedDataset, ShardVideo
 from .shard_index import ShardEntry, ShardIndex
+
+
+def describe_schema_mismatch(entry: ShardEntry, other: ShardEntry, format: DatasetFormat) -> str:
+    def describe(one: ShardEntry) -> str:
+        return ", ".join(f"{key} {tuple(shape[1:])}" for key, shape in one.metadata.shapes.items())
+
+    cause = (
+        f"{format.name} needs one shape for all time steps, but {entry.name} has {describe(entry)} "
+        f"and {other.name} has {describe(other)}"
+    )
+    return to_message(cause, hints=["use another folder with the format numpy, safetensors, hdf5 or webdataset"])
 
 
 class DatasetSink:
@@ -49,6 +61,7 @@ class DatasetSink:
         self._cache_listings = cache_listings and not self.storage.has_fast_size
         self._limits = NameLimits.for_location(root)
         self._datasets: dict[str, ShardedDataset] = {}
+        self._first_entries: dict[tuple[str, str], ShardEntry] = {}  # by folder and fingerprint
 
     def check_compatible(
         self,
@@ -61,6 +74,7 @@ class DatasetSink:
         """Raise SettingsError if the format cannot hold a feature, or the feature does not fit the existing shards.
 
         `shapes` has the shape of one time step for each output, or None if it depends on the video.
+        It is empty if the outputs are not known in advance.
         `has_texts` is whether the time steps come with texts, or None if that is unknown.
         """
         try:
@@ -92,7 +106,7 @@ class DatasetSink:
         if self.format.commit is None:  # without a manifest, shards need not share a schema
             return
         saved_shapes = [tuple(shape[1:]) for shape in first.entry.metadata.shapes.values()]
-        if saved_shapes != list(shapes):
+        if shapes and saved_shapes != list(shapes):
             raise SettingsError(
                 f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, those in {folder} have "
                 f"{saved_shapes}, and {self.format.name} needs one shape; choose another output folder"
@@ -148,6 +162,8 @@ class DatasetSink:
         predictions = None if features.predictions is None else dump_predictions(features.predictions)
         checksums = checksum_features(features, predictions), checksum_texts(features.texts)
         entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, *checksums)
+        if self.format.has_schema and metadata.may_vary_in_shape:
+            self._check_same_schema(entry)
         video = ShardVideo.from_entry(self.record(name, metadata.provenance), entry)
         with self.storage.atomic_write(video.file) as path:
             UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [entry.to_video_arrays(features)])
@@ -155,6 +171,28 @@ class DatasetSink:
         result = self._to_lazy_result(video)
         is_staged = isinstance(features.values, LazyArrays) and bool(features.values.files)  # about to be removed
         return result if is_staged else replace(result, features=features)
+
+    def _check_same_schema(self, entry: ShardEntry) -> None:
+        """Raise OutputError unless a video fits the table. `Packer` catches first videos that were written at once."""
+        provenance = entry.metadata.provenance
+        key = self.get_folder(provenance), provenance.get_fingerprint()
+        if key not in self._first_entries:
+            self._first_entries[key] = self._find_first_entry(provenance) or entry
+        first = self._first_entries[key]
+        if first.schema != entry.schema:
+            raise OutputError(describe_schema_mismatch(entry, first, self.format))
+
+    def _find_first_entry(self, provenance: Provenance) -> ShardEntry | None:
+        """Without a manifest, outputs of other settings do not count: `overwrite` replaces them one by one."""
+        dataset = self.get_dataset(provenance)
+        dataset.shards.refresh()
+        packed = (video.entry for video in dataset.shards.iter_videos())
+        unpacked = filter(None, dataset.read_entries(sorted(dataset.list_unpacked())))
+        fingerprint = provenance.get_fingerprint()
+        for entry in chain(packed, unpacked):
+            if self.format.commit is not None or entry.metadata.provenance.get_fingerprint() == fingerprint:
+                return entry
+        return None
 
     def is_intact(self, output: SavedOutput) -> bool:
         if not isinstance(output, DatasetOutput) or output.dataset.format.name != self.format.name:

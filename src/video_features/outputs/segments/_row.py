@@ -58,7 +58,8 @@ class SegmentRow:
     def to_video(self) -> Video:
         """Return the time range as an input of `extract`, named after the `id` column if there is one."""
         name = self.columns.get("id")
-        return Video(self.path, self.start_seconds, self.end_seconds, None if name in (None, "") else str(name))
+        video_id = None if name in (None, "") else str(name)
+        return Video(self.path, self.start_seconds, self.end_seconds, video_id, columns=dict(self.columns) or None)
 
 
 @dataclass(frozen=True)

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from ...extraction import Extractor
 from ...inputs.videos import Task
+from ...media.row_columns import list_changed_columns
 from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import ExtraFiles
@@ -22,6 +23,12 @@ from .known_videos import KnownVideos, describes_task
 from .legacy_defects import has_legacy_reading, list_missing_corrections
 
 ALREADY_EXTRACTED = "already extracted"
+
+
+def _has_other_cells(entry: CatalogEntry, task: Task) -> bool:
+    if "columns" not in entry.kind.source_fields:
+        return False
+    return bool(list_changed_columns(entry.to_metadata().source.columns, task.video.columns))
 
 
 class SkipRule:
@@ -72,7 +79,7 @@ class UnchangedOutputs:
             entry, output = found
             if not describes_task(entry, task) or not self._rules[extractor.name].accepts(entry):
                 return None
-            if self._is_legacy(entry, extractor):
+            if self._is_legacy(entry, extractor) or _has_other_cells(entry, task):
                 return None
             if self._known is not None:
                 self._known.add_unless_listed(entry)

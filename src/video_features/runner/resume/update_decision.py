@@ -7,7 +7,7 @@
     the same, but files truncated or corrupt               EXTRACT     EXTRACT
     nothing, another format, or an interrupted write       EXTRACT     EXTRACT
     the reference tool's arrays, which match the run       SKIP        EXTRACT
-    other content, settings, weights or arrays             CONFLICT    EXTRACT
+    other content, settings, weights, cells or arrays      CONFLICT    EXTRACT
     unknown, because it cannot be read                     CONFLICT    CONFLICT
 
 A video whose name belongs to another video takes a different name, if it has one. EXTRACT becomes COPY if an output
@@ -39,6 +39,7 @@ from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError,
 from ...extraction import Extractor
 from ...inputs.videos import Task
 from ...media.fingerprint import Content, Fingerprint, may_be_same_content
+from ...media.row_columns import list_changed_columns
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, Sink, SinkResult
 from ...outputs.file_names import ExtraFiles
@@ -191,6 +192,7 @@ class UpdateDecider:
                 probe=VideoProbe(task, extractor, self.run.source_fps),
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
+                cells=task.video.columns or {},
             )
         return Decision(task, actions)
 
@@ -248,6 +250,8 @@ class UpdateDecider:
         return fallback
 
     def _is_same_input(self, source: SourceMetadata, task: Task) -> bool:
+        if list_changed_columns(source.columns, task.video.columns):
+            return False
         sha256 = self.fingerprints.complete(source).sha256
         return sha256 is not None and sha256 == task.fingerprint.sha256 and source.has_segment(task.video.segment)
 
@@ -298,6 +302,7 @@ def decide_by_name(
     probe: VideoProbe | None = None,
     content: Content | None = None,
     fingerprints: LegacyFingerprints | None = None,
+    cells: Mapping[str, Any] | None = None,
 ) -> Action:
     """Compare what a sink holds under `name` with what a run would write there. This is the table above.
 
@@ -309,6 +314,7 @@ def decide_by_name(
             arrays always conflict, and legacy outputs are not checked for defects.
         content: Reads the video if its path or time differs from the stored one. By default, `source` has the digests.
         fingerprints: Has the digests that legacy outputs lack.
+        cells: The other cells of the video's row. By default, those that `source` names are compared, if any.
     """
     content = content or source
     defect_probe = probe if overwrite else None
@@ -333,6 +339,7 @@ def decide_by_name(
                 )
                 conflict = describe_source_conflict(match, saved, source, content)
                 conflict = conflict or describe_settings_conflict(stored.metadata, provenance, source)
+                conflict = conflict or _describe_column_conflict(saved, source, cells)
                 if conflict and not overwrite:
                     return Action.conflict(OutputError(conflict), match=match)
                 if conflict:
@@ -345,6 +352,19 @@ def decide_by_name(
     except OutputError as error:
         return Action.conflict(error, damage=extract.damage)
     return extract
+
+
+def _describe_column_conflict(
+    saved: SourceMetadata, source: SourceMetadata, cells: Mapping[str, Any] | None
+) -> str | None:
+    changed = []
+    if cells is not None:
+        changed = list_changed_columns(saved.columns, cells)
+    elif source.columns not in (None, saved.columns):  # an output that is being converted
+        changed = list(source.columns or ())
+    if not changed:
+        return None
+    return Message("was extracted with other cells in its row ({})", ", ".join(changed), hints=[CONFLICT_HINTS])
 
 
 def _explain_unreadable(video: Fingerprint) -> Exception:

@@ -1,0 +1,77 @@
+"""The other cells of a video's row in a list, and the digests that tie an output to those that its model has read."""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from ..errors import SettingsError
+from ..messages import Message
+from ..storage.atomic_write import short_hash
+
+ALL_NAMES = ""  # in place of a column's name: the list of all names
+ABSENT = ""  # in place of a digest: the row has no such column
+
+
+class UnknownCells(dict[str, Any]):
+    """Stands for the cells of a video from the run log, which does not keep them."""
+
+
+class RowColumns(Mapping[str, Any]):
+    """A read-only row that notes which columns are looked up, including those that it lacks."""
+
+    def __init__(self, cells: Mapping[str, Any] | None) -> None:
+        self._cells = {} if cells is None else cells
+        self._read_names: set[str] = set()
+
+    def __getitem__(self, name: str) -> Any:
+        self._note(name)
+        if name not in self._cells:
+            raise KeyError(f"no column {name}; this video has {', '.join(self._cells) or 'none'}")
+        return copy.deepcopy(self._cells[name])
+
+    def __iter__(self) -> Iterator[str]:
+        self._note(ALL_NAMES)
+        return iter(self._cells)
+
+    def __len__(self) -> int:
+        self._note(ALL_NAMES)
+        return len(self._cells)
+
+    def __repr__(self) -> str:
+        return repr(dict(self))
+
+    def __deepcopy__(self, memo: object) -> RowColumns:
+        return self  # lookups in a copy would go unnoticed
+
+    def hash_read_cells(self) -> dict[str, str]:
+        digests = hash_cells(self._cells)
+        return {name: digests.get(name, ABSENT) for name in sorted(self._read_names)}
+
+    def _note(self, name: str) -> None:
+        if isinstance(self._cells, UnknownCells):
+            cause = Message("{retry_failed} does not have the columns of the failed videos")
+            raise SettingsError(cause, hints=["also give the list or the videos again"])
+        self._read_names.add(str(name))
+
+
+def hash_cells(cells: Mapping[str, Any] | None) -> dict[str, str]:
+    """Return a digest of each cell. The cells themselves may be long or private."""
+    cells = cells or {}
+    values = {**cells, ALL_NAMES: list(cells)}
+    return {name: short_hash(json.dumps(value, default=_to_json), 16) for name, value in values.items()}
+
+
+def list_changed_columns(read: Mapping[str, str] | None, cells: Mapping[str, Any] | None) -> list[str]:
+    """Compare the digests that are saved with an output with those of a row as it is now."""
+    if not read:
+        return []
+    current = hash_cells(cells)
+    changed = [name for name, digest in read.items() if current.get(name, ABSENT) != digest]
+    return ["the header" if name == ALL_NAMES else name for name in changed]
+
+
+def _to_json(value: Any) -> Any:
+    return value.tolist() if hasattr(value, "tolist") else repr(value)  # the repr of an array is abbreviated
