@@ -37,7 +37,8 @@ from pathlib import Path
 
 import numpy as np
 
-from video_features import align, embed_text, extract, load, load_features, plan
+import video_features
+from video_features import align, embed_text, extract, iter_features, load, load_features, plan, search
 
 for outcome in extract("a.mp4", "clip", precision="bf16", output_path=Path("out"), extraction_fps=1, crops=3):
     if outcome.status != "failed" and outcome.features is not None:
@@ -46,6 +47,14 @@ frames = load("clip", model_name="ViT-B/32", precision="fp32", extraction_fps="3
 audio = load_features("out", video=Path("a.mp4"), feature="vggish", to="numpy")
 print(align([frames, audio], step_seconds=1, missing="drop").to_pandas(), list(plan("a.mp4", "r21d", tail="pad")))
 print(np.dot(frames.embeddings, embed_text("clip", "a dog", normalize=True)[0]), load("i3d", weights={"rgb": "a.pt"}))
+print(extract("videos", "clip", recursive=True, segments="shots", devices=["cpu"]).run().failures[0].reason)
+print([hit.end_seconds - hit.start_seconds for hit in sorted(search("out", "a dog")[:3], key=lambda hit: hit.score)])
+tensors = load_features("out", to="torch")
+print(tensors.between(0, 1).embeddings.unsqueeze(0), align([tensors]).values["clip"].cuda())
+print(next(iter_features("out", to="torch"))[0].cuda())
+audio.embeddings.unsqueeze(0)  # wrong
+video_features.extrct("a.mp4", "clip")  # wrong
+extract("a.mp4", "clip", extraction_total="8")  # wrong
 extract("a.mp4", "clip", precision="bf61")  # wrong
 load("clip", precision="float16")  # wrong
 plan("a.mp4", "clip", precision="FP32")  # wrong
@@ -143,7 +152,7 @@ def test_a_keyword_that_the_feature_lacks_is_refused(installed_families: None) -
 @pytest.mark.slow
 def test_mypy_rejects_exactly_the_wrong_lines(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT)
-    # Skipping the other libraries, which no public signature uses, saves most of the time.
+    # Skipping the other libraries saves most of the time. A tensor then has the type Any.
     (tmp_path / "mypy.ini").write_text(
         f"[mypy]\nstrict = True\nfollow_imports = skip\nmypy_path = {Path(api.__file__).parents[1]}\n"
         "[mypy-video_features.*,numpy.*]\nfollow_imports = silent\n"

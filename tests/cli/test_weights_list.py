@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 from torchvision.models import ResNet18_Weights
 
+from video_features._utils.text_tables import format_table
 from video_features.cli.main import cli
-from video_features.cli.terminal_table import format_table
 from video_features.models import r21d, raft, registry
 from video_features.weights import Weights
 

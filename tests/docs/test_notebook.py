@@ -30,3 +30,12 @@ def test_the_notebook_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert embeddings.shape == (50, 1280)  # 10 s at 5 frames per second
     assert "(50, 1280) float32 0 to 9.8 s" in str(notebook.cells)
     assert "image/png" in notebook.cells[-1].outputs[-1].data
+
+    def get_displayed(code: str, media_type: str) -> list[str]:
+        (cell,) = (cell for cell in notebook.cells if cell.cell_type == "code" and code in cell.source)
+        return [output.data[media_type] for output in cell.outputs if media_type in output.get("data", {})]
+
+    assert get_displayed(".run()", "text/plain")[-1].startswith("1 done, 0 skipped, 0 failed: 50 time steps")
+    assert len(get_displayed("features.plot()", "image/png")) == 1
+    (hits,) = get_displayed("search(", "text/html")
+    assert hits.count("data:image/jpeg") == 5 and "1. bikes.mp4 0:04" in hits

@@ -134,3 +134,9 @@ def test_videos_without_audio_and_failures(tmp_path: Path, installed_families: N
         align(outcomes, step_seconds=0.2)
     with pytest.raises(SettingsError, match=r"colour cannot be aligned, because it failed: .*b\.mp4"):
         align(extract(tmp_path / "b.mp4", "colour", device="cpu"), step_seconds=1)
+
+
+def test_shared_time_steps_need_no_grid_even_if_they_overlap() -> None:
+    both = align([make("rgb", (0, 2, 1), (1, 3, 2)), make("flow", (0, 2, 10), (1, 3, 20))])
+    assert (both.start_seconds.tolist(), both.end_seconds.tolist()) == ([0, 1], [2, 3])
+    assert (both["rgb"].tolist(), both["flow"].tolist()) == ([[1], [2]], [[10], [20]])

@@ -171,3 +171,16 @@ def test_equality_and_membership_download_nothing() -> None:
     remote = Features(values, np.arange(3.0), np.arange(3.0) + 1, 1, record=record)
     assert lazy == LazyFeatures(download, dict(record)) == remote and lazy not in [other, make_two_streams()]
     assert "clip" in lazy and "clip" in remote and "clip" in remote.values and "rgb" not in lazy
+
+
+@pytest.mark.parametrize("shape", [(2, 3, 4), (2, 3, 2, 2, 4)])
+def test_layers_and_tokens_are_written_to_parquet(tmp_path: Path, shape: tuple[int, ...]) -> None:
+    import pandas as pd
+    import pyarrow.parquet as pq
+
+    values = np.random.default_rng(0).random(shape, np.float32)
+    frame = Features({"net": values}, np.arange(2.0), np.arange(1.0, 3), fps=1).to_pandas()
+    both = pd.concat([frame, frame]).assign(label="cat")
+    both.to_parquet(tmp_path / "a.parquet")
+    assert pq.read_table(tmp_path / "a.parquet")["embedding"].to_pylist() == 2 * values.tolist()
+    assert both.embedding.iloc[0].shape == shape[1:]

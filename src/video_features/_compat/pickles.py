@@ -80,7 +80,7 @@ def _get_key(metadata: dict[str, Any]) -> str:
 
 @lru_cache(maxsize=1)
 def _list_features(root: str, array_type: Any) -> dict[str, LazyFeatures]:
-    return {_get_key(features.record): features for features in iter_features(root, to=array_type)}  # type: ignore[misc]
+    return {_get_key(features.record): features for features in iter_features(root, to=array_type)}
 
 
 def _load_by_metadata(root: str, key: str, array_type: str) -> Features:

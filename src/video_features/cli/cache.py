@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
+from .._utils.text_tables import format_table
 from ..errors import VideoFeaturesError
 from ..runtimes.cache_limit import CACHE_LIMIT_VARIABLE, disk_usage, get_cache_limit, remove_cache_entry
 from ..runtimes.memory_budget import format_gigabytes
 from ..storage.disk_cache import cache_folder
-from .terminal_table import format_table
 
 CACHE_CONTENTS = {
     "openvino": "models converted to OpenVINO",

@@ -3,28 +3,21 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
 
 import click
 
 from .._utils.strict_json import dump_json
-from ..errors import escape_unprintable, pluralize
+from ..errors import escape_unprintable
 from ..storage.locations import display_location
 from . import completion
 from .hidden_aliases import AliasedOption
 from .option_groups import PRECUT_HELP
-from .terminal_table import UNLIMITED_WIDTH, format_table
-
-if TYPE_CHECKING:
-    from ..analysis.classification.classification import Classification, Evaluation
 
 log = logging.getLogger(__name__)
 
 Command = TypeVar("Command", bound=Callable[..., Any])
-
-MAX_MATRIX_CLASSES = 12
-MAX_PRINTED_PREDICTIONS = 10
 
 
 def _file_option(name: str, help: str) -> Callable[[Command], Command]:
@@ -79,7 +72,7 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     metavar="SECONDS",
     help="Smoothing window.  [default: from the labels]",
 )
-@click.option("--key", metavar="NAME", help="Use only this output of a feature that has several.")
+@click.option("--key", metavar="NAME", help="Use only this output or saved layer, such as rgb or layer8.")
 @click.option(
     "--label-column", default="label", metavar="COLUMN", show_default=True, help="The column with the classes."
 )
@@ -101,6 +94,7 @@ def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
 
     It needs: pip install "video_features[classify]".
     """
+    from ..analysis.classification.classification import format_classification
     from ..analysis.classification.classify import classify as run
 
     extra = click.get_current_context().args  # a shell expands `--labels DIR/*` into several arguments
@@ -110,67 +104,7 @@ def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
     if as_json:
         click.echo(dump_json(result.as_json(), indent=2))
     else:
-        click.echo("\n\n".join(_format_result(result, options["group"])))
+        click.echo(format_classification(result, where_all="--output and --json have all"))
     for name in ("save_classifier", "output", "figure"):
         if options[name] is not None:
             log.info("saved %s", escape_unprintable(display_location(options[name])))
-
-
-def _format_result(result: Classification, group: str | None) -> Iterator[str]:
-    """Yield the paragraphs of the report."""
-    if result.evaluations:
-        unit = "whole videos or their extracted segments" if result.classifier.per == "video" else "each time step"
-        yield f"{_describe_evaluation(result, group)}, classifying {unit}:"
-        yield _format_ranking(result.evaluations)
-        yield _format_classes(result.evaluations[0])
-    if result.num_predicted:
-        ranges = pluralize(len(result.predictions), "time range")
-        videos = pluralize(result.num_predicted, "video")
-        yield f"Predicted {ranges} in {videos} with {result.feature}{':' if result.predictions else '.'}"
-    if result.predictions:
-        yield _format_predictions(result)
-
-
-def _describe_evaluation(result: Classification, group: str | None) -> str:
-    if result.num_held_out:
-        return f"Evaluation on {pluralize(result.num_held_out, 'held-out video')}"
-    groups = pluralize(len(result.folds), "video") if group is None else f"{len(result.folds)} values of {group}"
-    return f"{len(set(result.folds.values()))}-fold cross-validation over {groups}"
-
-
-def _format_ranking(evaluations: Sequence[Evaluation]) -> str:
-    rows = []
-    for evaluation in evaluations:
-        metrics = evaluation.accuracy, evaluation.balanced_accuracy, evaluation.majority_baseline
-        rows.append([evaluation.feature, *(f"{value:.1%}" for value in metrics)])
-    return _format_escaped_table(["feature", "accuracy", "balanced accuracy", "majority baseline"], rows)
-
-
-def _format_classes(evaluation: Evaluation) -> str:
-    """Format the F1 scores, with the confusion matrix beside them if it fits."""
-    classes = list(evaluation.f1)
-    has_matrix = len(classes) <= MAX_MATRIX_CLASSES
-    rows = []
-    for name, counts in zip(classes, evaluation.confusion_matrix, strict=True):
-        if has_matrix:
-            confusions = [f"{count:,}" for count in counts]
-        else:
-            count, other = max((count, other) for count, other in zip(counts, classes, strict=True) if other != name)
-            confusions = [f"{other} ({count:,})" if count else ""]
-        rows.append([name, f"{evaluation.support[name]:,}", f"{evaluation.f1[name]:.3f}", *confusions])
-    headers = [f"as {name}" for name in classes] if has_matrix else ["most often predicted as"]
-    return _format_escaped_table(["true class", "samples", "F1", *headers], rows)
-
-
-def _format_predictions(result: Classification) -> str:
-    rows = []
-    for row in result.predictions[:MAX_PRINTED_PREDICTIONS]:
-        times = ["" if seconds is None else f"{seconds:.2f}" for seconds in (row.start_seconds, row.end_seconds)]
-        rows.append([row.path, *times, str(row.label), f"{row.confidence:.2f}"])
-    more = "\n… (--output and --json have all)" if len(result.predictions) > len(rows) else ""
-    return _format_escaped_table(["video", "start", "end", "label", "confidence"], rows) + more
-
-
-def _format_escaped_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    escaped = [list(map(escape_unprintable, row)) for row in (headers, *rows)]
-    return "\n".join(format_table(escaped[0], escaped[1:], UNLIMITED_WIDTH))

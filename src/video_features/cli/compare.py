@@ -3,22 +3,16 @@
 from __future__ import annotations
 
 import logging
-import textwrap
-from collections.abc import Iterator
 from typing import Any
 
 import click
 
 from .._utils.strict_json import dump_json
-from ..analysis.metrics.comparison import Comparison, Score, format_score
-from ..errors import escape_unprintable
+from ..analysis.metrics.comparison import format_comparison
 from . import completion
 from .hidden_aliases import AliasedOption
-from .terminal_table import UNLIMITED_WIDTH, format_table
 
 log = logging.getLogger(__name__)
-
-VIDEOS_AT_EACH_END = 3  # per-video results are shortened to the first and last few
 
 
 @click.command(short_help="Compute FVD, FAD and other metrics for generated videos.")
@@ -80,32 +74,6 @@ def compare(as_json: bool, **options: Any) -> None:
     if as_json:
         click.echo(dump_json(comparison.as_json(), indent=2))
     elif comparison.scores:
-        click.echo("\n".join(_format_comparison(comparison)))
+        click.echo("\n".join(format_comparison(comparison, where_all="--json has all")))
     if options["output"]:
         log.info("saved %s, which can be used in place of %s", options["output"], options["reference"])
-
-
-def _format_comparison(comparison: Comparison) -> Iterator[str]:
-    scores = comparison.scores.values()
-    headers = "metric", "better", "value", "95% interval", "real-vs-real baseline"
-    yield from format_table(headers, list(map(_table_row, scores)), UNLIMITED_WIDTH)
-    if any(score.interval is None for score in scores):
-        yield "An interval needs at least four videos, with enough samples for the metric in each half."
-    for score in scores:
-        videos = [f"{escape_unprintable(name)} {format_score(value)}" for name, value in score.per_video.items()]
-        if len(videos) > 2 * VIDEOS_AT_EACH_END:
-            videos[VIDEOS_AT_EACH_END:-VIDEOS_AT_EACH_END] = ["… (--json has all)"]
-        if videos:
-            yield f"\n{score.name} by video: {', '.join(videos)}"
-    yield "\nProtocol"
-    yield textwrap.indent(comparison.protocol, "  ")
-
-
-def _table_row(score: Score) -> list[str]:
-    return [
-        f"{score.name} (non-standard)" if score.deviations else score.name,
-        "higher" if score.higher_is_better else "lower",
-        format_score(score.value),
-        " to ".join(map(format_score, score.interval)) if score.interval else "–",
-        "–" if score.baseline is None else format_score(score.baseline),
-    ]

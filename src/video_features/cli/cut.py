@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import sys
 import time
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from .._utils.hints import render
 from .._utils.signals import EXIT_INTERRUPTED
 from .._utils.strict_json import dump_json
 from ..errors import escape_unprintable, pluralize
@@ -110,6 +108,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     """Run a job, printing to standard error, and return the exit status. Rows that are too short are no failure."""
     from tqdm.contrib.logging import logging_redirect_tqdm
 
+    from ..cutting.report import describe_clip, format_counts
     from ..runner.engines.base import Observer
     from ..runner.progress import ProgressObserver
 
@@ -124,10 +123,10 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
                     if as_json:
                         click.echo(dump_json({"event": "outcome", **clip.as_json()}), err=True)
                     elif clip.status == "failed" or not quiet:
-                        click.secho(_describe_clip(clip), fg="red" if clip.status == "failed" else None, err=True)
+                        click.secho(describe_clip(clip), fg="red" if clip.status == "failed" else None, err=True)
     except KeyboardInterrupt:
         left = f"{len(job.rows) - len(clips)} of {len(job.rows)} left"
-        text = f"interrupted: {_format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
+        text = f"interrupted: {format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
         click.echo(_to_json("interrupted", job, clips) if as_json else text, err=True)
         return EXIT_INTERRUPTED
     if as_json:
@@ -137,30 +136,10 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     return EXIT_FAILED if any(clip.status == "failed" for clip in clips) else EXIT_OK
 
 
-def _describe_clip(clip: Clip) -> str:
-    if clip.file is None:
-        return f"{clip.status}: {render(clip.reason)}"
-    details = [format_duration(clip.seconds)]
-    if clip.frames is not None:
-        details.append(pluralize(clip.frames, "frame"))
-    if any(clip.widened_seconds):
-        before, after = clip.widened_seconds
-        details.append(f"widened by {before:.2f} s before and {after:.2f} s after")
-    return f"{clip.status}: {escape_unprintable(str(clip.file))} ({', '.join(details)})"
-
-
-def _count_statuses(clips: Sequence[Clip]) -> Counter[str]:
-    counts = Counter({"done": 0, "skipped": 0, "failed": 0})
-    counts.update(clip.status for clip in clips)
-    return counts
-
-
-def _format_counts(clips: Sequence[Clip]) -> str:
-    return ", ".join(f"{count} {status}" for status, count in _count_statuses(clips).items())
-
-
 def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
-    text = _format_counts(clips)
+    from ..cutting.report import format_counts
+
+    text = format_counts(clips)
     if job.removed:
         text += f", {len(job.removed)} removed"
     seconds_by_file = {clip.file: clip.seconds for clip in clips if clip.status == "done"}  # rows may share a file
@@ -181,7 +160,9 @@ def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
 
 
 def _to_json(event: str, job: CutJob, clips: Sequence[Clip]) -> str:
-    counts = {status.replace(" ", "_"): count for status, count in _count_statuses(clips).items()}
+    from ..cutting.report import count_statuses
+
+    counts = {status.replace(" ", "_"): count for status, count in count_statuses(clips).items()}
     extra = {"removed": len(job.removed), "unlisted": job.num_unlisted}
     counts |= {name: count for name, count in extra.items() if count}
     return dump_json({"event": event, "too_short": 0, **counts, "left": len(job.rows) - len(clips)})

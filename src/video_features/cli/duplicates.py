@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -11,11 +10,9 @@ from click.core import ParameterSource
 
 from .._utils.hints import shell_quote
 from .._utils.strict_json import dump_json
-from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location, join_location, parse_location
 from . import completion
 from .hidden_aliases import AliasedOption
-from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
     from ..analysis.duplicates.duplicate_pairs import Duplicates
@@ -85,16 +82,8 @@ def duplicates(folder: str, output: str | None, as_json: bool, **options: Any) -
 
 def _print_report(result: Duplicates, folder: str, options: dict[str, Any]) -> None:
     """Print the sample pairs, followed by the files that were written or by the command that writes them."""
-    click.echo(f"{_describe_totals(result)}\n")
-    headers = "threshold", "duplicates", "lowest similarities", "duplicate", "original"
-    click.echo("\n".join(format_table(headers, list(_table_rows(result)), UNLIMITED_WIDTH)))
-    if options["against"] is not None:
-        click.echo("Either video of a pair may be an excerpt of the other; the similarity is that of the shorter one.")
-    if result.files:
-        pairs, keep = map(escape_unprintable, result.files)
-        click.echo(f"\n{pairs}: {pluralize(len(result.pairs), 'pair')}")
-        click.echo(f"{keep}: {_describe_kept(result)} to keep, for `extract --from-list`")
-    else:
+    click.echo(repr(result))
+    if not result.files:
         folder = shell_quote(display_location(folder))
         click.echo()
         if options["against"] is None:
@@ -116,36 +105,3 @@ def _quote_explicit_options(options: dict[str, Any]) -> Iterator[str]:
             yield from (shell_quote(option, display_location(item)) for item in value)
         else:
             yield shell_quote(option, display_location(str(value)))
-
-
-def _describe_totals(result: Duplicates) -> str:
-    checked, against = result.videos
-    text = pluralize(checked, "video")
-    if result.shots is not None:
-        text = f"{pluralize(result.shots, 'shot')} of {text}"
-    if against:
-        text += f" against {pluralize(against, 'video')}"
-    return f"{text}; {result.flat_rows:,} of {pluralize(result.rows, 'embedding')} ignored as blank or silent."
-
-
-def _describe_kept(result: Duplicates) -> str:
-    if result.shots is None:
-        return pluralize(len(result.keep), "video")
-    return pluralize(result.shots - len(result.pairs), "shot")
-
-
-def _table_rows(result: Duplicates) -> Iterator[list[str]]:
-    for sample in result.samples:
-        leading = [f"{sample.threshold:g}", str(sample.duplicates)]
-        if not sample.pairs:
-            yield [*leading, "", "", ""]
-        for pair in sample.pairs:
-            video = _format_segment(pair.path, pair.start_seconds, pair.end_seconds)
-            match = _format_segment(pair.match_path, pair.match_start_seconds, pair.match_end_seconds)
-            yield [*leading, f"{pair.similarity:.3f}", video, match]
-            leading = ["", ""]
-
-
-def _format_segment(path: str, start: float | None, end: float | None) -> str:
-    name = escape_unprintable(str(PurePath(*PurePath(path).parts[-2:])))  # copies often differ only in their folder
-    return name if start is None or end is None else f"{name} {start:.1f}–{end:.1f} s"

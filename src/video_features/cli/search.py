@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
-from itertools import groupby
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import Any
 
 import click
 
@@ -16,10 +13,6 @@ from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
 from .hidden_aliases import AliasedOption
-from .terminal_table import UNLIMITED_WIDTH, format_table
-
-if TYPE_CHECKING:
-    from ..outputs.segments import SegmentRow
 
 CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` reads back
 
@@ -69,13 +62,14 @@ def search(folder: str, as_json: bool, **options: Any) -> None:
       video-features search index --like videos/a.mp4@12-15
       video-features search index --said "gradient descent"
     """
+    from ..analysis.search.hit_table import format_hits
     from ..analysis.search.search import search as search_folder
 
     hits = search_folder(folder, **options, progress=True)
     if as_json:
         click.echo(dump_json(hits.to_dicts(), indent=2))
     else:
-        click.echo("\n\n".join(_format_hits(hits)) or "No hits.")
+        click.echo(format_hits(hits, style_query=partial(click.style, bold=True)))
     if options["contact_sheet"]:
         click.echo(f"{escape_unprintable(display_location(options['contact_sheet']))}: contact sheet", err=True)
     if options["output"]:
@@ -84,34 +78,3 @@ def search(folder: str, as_json: bool, **options: Any) -> None:
         if hits and options["output"].lower().endswith(CUT_SUFFIXES):
             message += f"; `video-features cut {shell_quote(name)} -o clips` writes them as videos"
         click.echo(message, err=True)
-
-
-def _format_hits(hits: Sequence[SegmentRow]) -> Iterator[str]:
-    """Yield one table per query."""
-    for (query, names), group in groupby(hits, lambda hit: (hit.query, tuple(hit.columns))):
-        extras = [name for name in ("probability", "sentence") if name in names]
-        rows = [_format_cells(hit, extras) for hit in group]
-        lines = format_table(["#", "video", "start", "end", "score", *extras], rows, UNLIMITED_WIDTH)
-        yield "\n".join([click.style(escape_unprintable(query), bold=True), *lines])
-
-
-def _format_cells(hit: SegmentRow, extra_columns: Sequence[str]) -> list[str]:
-    path = display_location(hit.path)
-    with suppress(ValueError):  # not below the working directory
-        path = str(Path(path).relative_to(Path.cwd()))
-    times = (_format_clock(seconds or 0) for seconds in (hit.start_seconds, hit.end_seconds))
-    extras = (_format_extra(hit.columns[name]) for name in extra_columns)
-    return [str(hit.rank), escape_unprintable(path), *times, f"{hit.score:.3f}", *extras]
-
-
-def _format_extra(value: str | float) -> str:
-    """Format a sentence or a probability."""
-    if isinstance(value, str):
-        return escape_unprintable(value)
-    return f"{value:.1%}" if value >= 0.001 else "<0.1%"
-
-
-def _format_clock(seconds: float) -> str:
-    minutes, tenths = divmod(round(10 * seconds), 600)
-    hours, minutes = divmod(minutes, 60)
-    return f"{hours}:{minutes:02}:{tenths / 10:04.1f}" if hours else f"{minutes}:{tenths / 10:04.1f}"

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from .._utils.strict_json import dump_json
+from .._utils.text_tables import UNLIMITED_WIDTH, format_table
 from ..errors import escape_unprintable, pluralize
 from ..storage.locations import display_location
 from . import completion
 from .hidden_aliases import AliasedOption
 from .option_groups import PRECUT_HELP
-from .terminal_table import UNLIMITED_WIDTH, format_table
 
 if TYPE_CHECKING:
     from ..analysis.table.row_store import RowStore

@@ -15,6 +15,7 @@ import click
 from .._utils.hints import render
 from .._utils.signals import raise_on_interrupt
 from .._utils.strict_json import dump_json
+from .._utils.text_tables import format_table
 from ..errors import VideoFeaturesError
 from ..models import lookup, registry
 from ..models.custom.arguments import open_feature
@@ -24,7 +25,6 @@ from ..weights.resolve import fetch_command, fetch_weights, find_local_weights, 
 from ..weights.shards import checkpoint_size
 from . import completion
 from .error_handling import EXIT_FAILED, EXIT_OK
-from .terminal_table import format_table
 
 log = logging.getLogger(__name__)
 

@@ -4,6 +4,7 @@ job.py              `cut`: groups the rows by source, skips finished ones, and r
 table_input.py      the rows, and where their videos are
 clip.py             the settings, and a clip before and after it is cut
 clip_folder.py      the names of the clips; which files are ours and up to date; metadata.csv
+report.py           the lines that describe the clips
 source_cutter.py    opens one source, and hands its rows to transcoding.py or copying.py
 """
 

@@ -16,6 +16,7 @@ from av.error import FFmpegError
 
 from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
+from .._utils.printable import PrintableList
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
 from ..inputs.archive_scan import sort_by_archive
@@ -36,6 +37,7 @@ from ..storage.spellings import fold_name
 from ..storage.write_guard import WriteGuard
 from .clip import DEFAULT_CRF, DEFAULT_PRESET, Clip, ClipStatus, ClipTask, CutSettings, TooShort, WrittenClip
 from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, open_clip_folder
+from .report import format_clips
 from .source_cutter import SourceCutter
 from .table_input import TableInput, read_rows, suggest_video_root
 
@@ -128,7 +130,7 @@ def cut(
     failed = [clip for clip in clips.values() if clip.status == "failed"]
     if failed:
         log.warning("%s failed; the first: %s", pluralize(len(failed), "row"), failed[0].reason)
-    return [clips[index] for index in range(len(clips))]
+    return PrintableList([clips[index] for index in range(len(clips))], format_clips)
 
 
 class CutJob:

@@ -10,15 +10,18 @@ from __future__ import annotations
 import ast
 import importlib
 import importlib.util
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, cast, overload
 
 from .. import models
+from .._utils.model_catalog import ENTRIES, TASKS, Entry
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
+from .._utils.printable import PrintableDict
 from .._utils.signals import signals_blocked
+from .._utils.text_tables import UNLIMITED_WIDTH, format_table
 from ..errors import SettingsError, missing_dependency_error, short_repr
 from ..settings import unknown_name_message
 from ._legacy_plugins import ModuleFamily
@@ -31,6 +34,7 @@ if TYPE_CHECKING:
 ENTRY_POINT_GROUP = "video_features.families"
 # Besides modules that start with an underscore.
 NOT_FAMILIES = ("base", "custom", "loading", "lookup", "registry")
+OVERVIEW_HEADERS = ("NAME", "DIMENSION", "SIZE", "LICENSE", "FEATURE AND MODEL")
 NOT_INSTALLED = "(not installed)"
 
 
@@ -127,6 +131,10 @@ def _get_module_name(name: str) -> str:
     return _modules()[name]
 
 
+@overload
+def list_models(feature: None = None) -> dict[str, list[str]]: ...
+@overload
+def list_models(feature: str) -> list[str]: ...
 def list_models(feature: str | None = None) -> list[str] | dict[str, list[str]]:
     """List the available models.
 
@@ -134,8 +142,41 @@ def list_models(feature: str | None = None) -> list[str] | dict[str, list[str]]:
         feature: A feature name, such as "clip". By default, all features.
 
     Returns:
-        The model names of the feature, or a mapping from each feature to its model names.
+        The model names of the feature, or a mapping from each feature to its model names. The mapping prints as the
+        table of `video-features models`.
     """
     if feature is None:
-        return {name: family(name).list_models() for name in installed()}
+        return PrintableDict([(name, family(name).list_models()) for name in installed()], _describe_models)
     return family(feature).list_models()
+
+
+def format_overview(style_heading: Callable[[str], str] = str) -> str:
+    """Return the table of the well-known models by task, followed by the features of plug-ins."""
+    header, *rows = format_table(OVERVIEW_HEADERS, list(map(_format_entry, ENTRIES)), UNLIMITED_WIDTH)
+    row_by_entry = dict(zip(ENTRIES, rows, strict=True))
+    lines = [f"  {header}"]
+    for task, entries in TASKS.items():
+        lines.append(style_heading(task))
+        lines += [f"  {row_by_entry[entry]}" for entry in entries]
+    others = sorted(set(names()) - {entry.feature for entry in ENTRIES})
+    if others:
+        name_width = header.index(OVERVIEW_HEADERS[1]) - 1
+        lines.append(style_heading("Other features"))
+        lines += [f"  {name:{name_width}} {summary(name)}" for name in others]
+    return "\n".join(lines)
+
+
+def _describe_models(by_feature: dict[str, list[str]]) -> str:
+    total = sum(map(len, by_feature.values()))
+    return f'{format_overview()}\n\nThis dict has all {total:,} models by feature. For one feature: list_models("clip")'
+
+
+def _format_entry(entry: Entry) -> list[str]:
+    if entry.megabytes is None:
+        size_text = "?"
+    elif entry.megabytes < 1000:
+        size_text = f"{entry.megabytes} MB"
+    else:
+        size_text = f"{entry.megabytes / 1000:.1f} GB"
+    license_text = f"{entry.license} (gated)" if entry.is_gated else entry.license
+    return [entry.name, entry.dimension, size_text, license_text, f"{entry.feature} {entry.model}"]

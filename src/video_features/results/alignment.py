@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 from numbers import Integral, Real
-from typing import Any, Literal, get_args
+from typing import Any, Literal, cast, get_args
 
 import numpy as np
 import numpy.typing as npt
@@ -128,7 +128,8 @@ def align(
     texts = None if grid_texts is None else [grid_texts[index] for index in kept]
     times = start_seconds[kept], end_seconds[kept]
     warnings = tuple(dict.fromkeys(warning for item in named.values() for warning in item.warnings))
-    return Features(arrays, *times, fps, record=record, texts=texts, output_name=first.name, warnings=warnings)
+    aligned_values = cast("Mapping[str, Array]", arrays)
+    return Features(aligned_values, *times, fps, record=record, texts=texts, output_name=first.name, warnings=warnings)
 
 
 class _Resampler:

@@ -120,7 +120,7 @@ class Features(Generic[Array]):
         return embeddings.copy() if copy else embeddings
 
     @overload
-    def __getitem__(self, index: slice | list[int] | npt.NDArray[Any]) -> Features[Array]: ...  # type: ignore[overload-overlap]
+    def __getitem__(self, index: slice | list[int] | npt.NDArray[Any]) -> Features[Array]: ...
     @overload
     def __getitem__(self, index: SupportsIndex | str | tuple[Any, ...]) -> Array: ...
     def __getitem__(self, index: Any) -> Features[Array] | Array:
@@ -185,7 +185,7 @@ class Features(Generic[Array]):
                 f"{self._label} has several arrays, {', '.join(map(repr, self.values))}; "
                 f"choose one: features.select({key!r}).embeddings"
             )
-        return LazyArrays.wrap(self.values).convert(self.read_float32(key))
+        return cast(Array, LazyArrays.wrap(self.values).convert(self.read_float32(key)))
 
     @property
     def measures(self) -> dict[str, npt.NDArray[np.float32]]:
@@ -288,7 +288,7 @@ class Features(Generic[Array]):
         arrays = {key: values.read(key, steps) for key in keys}
         predictions = {key: items for key, items in (self.predictions or {}).items() if key in keys}
         return Features(
-            values=values.with_arrays(arrays),
+            values=cast("Mapping[str, Array]", values.with_arrays(arrays)),
             start_seconds=self.start_seconds[steps],
             end_seconds=self.end_seconds[steps],
             fps=self.fps,
@@ -329,7 +329,8 @@ class Features(Generic[Array]):
         The columns are `video` (the `name`), `start_seconds`, `end_seconds` and `embedding`, which holds float32
         arrays. With predictions, `label` and `probability` give the top class. With several arrays, these three are
         prefixed with each key, as in `rgb_embedding`. With `texts`, there is also a column `text`. In place of
-        `embedding`, `speech` has each word's `probability`, and `quality` has its `measures`.
+        `embedding`, `speech` has each word's `probability`, and `quality` has its `measures`. `to_parquet` writes
+        embeddings with layers, crops or tokens as nested lists.
 
         Raises:
             ImportError: pandas is not installed.
@@ -346,13 +347,15 @@ class Features(Generic[Array]):
         padded = {} if self.padded_frames is None else {"padded_frames": self.padded_frames}
         scales = {f"{key}{SCALE_SUFFIX}": scale for key, scale in (self.scales or {}).items()}
         texts = {} if self.texts is None else {TEXTS_KEY: np.array(self.texts, np.str_)}
-        return {**self.values, **scales, "fps": np.array(self.fps), **times, **padded, **texts}
+        values: Mapping[str, Any] = self.values
+        return {**values, **scales, "fps": np.array(self.fps), **times, **padded, **texts}
 
     def plot(self) -> Figure:
         """Plot the features over time, and return the Matplotlib figure.
 
         Similar embeddings get similar colors. With predictions, each top class gets a heat map row. For optical flow,
         a curve shows the mean magnitude in pixels. `quality` has a curve per measure, and `speech` a bar per sentence.
+        The figure belongs to pyplot: `plt.show()` shows it, and `plt.close(figure)` frees it.
 
         Raises:
             ValueError: There are no time steps.
@@ -498,4 +501,8 @@ def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
         if predictions := (features.predictions or {}).get(key):
             columns[f"{prefix}label"] = [step.classes[0].label for step in predictions]
             columns[f"{prefix}probability"] = [step.classes[0].probability for step in predictions]
+    if any(array.ndim > 2 for array in embeddings.values()):
+        from .tensor_frame import TensorFrame
+
+        return TensorFrame(columns)
     return pd.DataFrame(columns)

@@ -60,7 +60,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         self._convert: Callable[[npt.NDArray[Any]], Any] | None = None
 
     @staticmethod
-    def wrap(values: Mapping[str, npt.NDArray[Any]]) -> LazyArrays:
+    def wrap(values: Mapping[str, Any]) -> LazyArrays:
         """Return `values` if it is a `LazyArrays` already, or else one with the same arrays."""
         if isinstance(values, LazyArrays):
             return values

@@ -22,11 +22,10 @@ TITLE_COLOR, LABEL_COLOR = "#24292f", "#656d76"
 
 
 def plot_features(features: FeaturesLike, title: str) -> Figure:
-    from matplotlib import pyplot  # importing it makes notebooks render figures inline
+    from .pyplot_figure import create_pyplot_figure
 
-    figure = pyplot.figure()
-    pyplot.close(figure)  # otherwise a notebook displays it twice
-    return draw_lanes(figure, LaneBuilder(features).build(MAX_PLOT_BINS), title)
+    lanes = LaneBuilder(features).build(MAX_PLOT_BINS)
+    return draw_lanes(create_pyplot_figure(), lanes, title)
 
 
 def draw_lanes(figure: Figure, lanes: list[Lane], title: str) -> Figure:

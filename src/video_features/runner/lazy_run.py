@@ -119,7 +119,7 @@ class Run(Generator[Outcome, None, None]):
     def throw(self, typ: Any, val: Any = None, tb: Any = None) -> Outcome:
         """Stop the run, and raise the exception."""
         self._end("stopped")
-        return super().throw(typ, val, tb)  # type: ignore[safe-super]
+        return super().throw(typ, val, tb)
 
     def _end(self, state: Literal["stopped", "finished"]) -> None:
         if self._state in ("stopped", "finished"):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import partial
@@ -11,8 +11,9 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from .._utils.hints import make_plain, render
+from .._utils.hints import EXTRACT, make_plain, render
 from .._utils.legacy_names import legacy_fields, legacy_keywords
+from .._utils.printable import PrintableList
 from ..errors import (
     LongNameError,
     MediaError,
@@ -51,6 +52,8 @@ from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
 from .resume.unchanged_outputs import SkipRule
 from .resume.update_decision import NO_EXTRAS, Action, Verb, decide_by_name
+
+MAX_LISTED_VIDEOS = 10  # of those in progress
 
 
 @legacy_fields({"otherwise": "conflicting"})
@@ -94,6 +97,9 @@ class Status:
     damaged: list[str] = field(default_factory=list)
     extractor_name: str = ""
     is_total_known: bool = True
+
+    def __repr__(self) -> str:
+        return format_statuses([self])
 
     def as_json(self) -> dict[str, Any]:
         """Return the status as a JSON-serializable dict, with `conflicting` also under its legacy key."""
@@ -142,7 +148,60 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
         if report.done or not is_superseded:
             make_plain(report, "failed", "conflicting", "notes")
             reports.append(report)
-    return reports
+    return PrintableList(reports, partial(format_statuses, is_verified=verify))
+
+
+def format_statuses(
+    states: Sequence[Status], *, is_verified: bool = False, style_note: Callable[[str], str] = str
+) -> str:
+    """Return the report on the runs of a folder, which are given newest first."""
+    lines: list[str] = []
+    latest_by_model: dict[tuple[str, str], Status] = {}
+    for state in states:
+        latest = latest_by_model.setdefault((state.feature, state.model), state)
+        lines += _describe_status(state, latest, is_verified, style_note)
+    return "\n".join(lines)
+
+
+def _describe_status(
+    state: Status, latest: Status, is_verified: bool, style_note: Callable[[str], str]
+) -> Iterator[str]:
+    """Yield the counts of one run. `latest` is the newest run of the same model, which an older one is compared to."""
+    model = "" if state.model in ("", state.extractor_name) else f" ({state.model})"
+    at_least = "" if state.is_total_known else "at least "
+    title = f"{state.extractor_name}{model}: {at_least}{pluralize(state.videos, 'video')}"
+    if state.began is not None:
+        title += f", last started {state.began.astimezone():%Y-%m-%d %H:%M:%S}"
+    if state is not latest:
+        names = sorted({*state.settings, *latest.settings})
+        changed = [name for name in names if state.settings.get(name) != latest.settings.get(name)]
+        differences = ", ".join(f"{name} {state.settings.get(name)}" for name in changed)
+        title += f", an earlier run with {differences or 'other weights'}"
+    yield escape_unprintable(title)
+    yield f"{state.done:8} done\n{len(state.under_way):8} in progress"
+    for video in state.under_way[:MAX_LISTED_VIDEOS]:
+        yield f"{'':10}{video}"
+    if len(state.under_way) > MAX_LISTED_VIDEOS:
+        yield f"{'':10}and {len(state.under_way) - MAX_LISTED_VIDEOS} more; `status --json` lists all"
+    if state.is_total_known:
+        yield f"{state.left:8} left"
+    else:
+        left = f"{state.left}+" if state.left else "?"
+        yield f"{left:>8} left: the total is unknown until a run has read its whole list and archives"
+    for label, reasons in (("failed", state.failed), ("conflicting", state.conflicting)):
+        yield f"{reasons.total():8} {label}"
+        for reason, count in reasons.most_common():
+            yield f"{'':10}{count:8} {escape_unprintable(render(reason, EXTRACT))}"
+    if any(render(reason) != render(reason, EXTRACT) for reason in (*state.failed, *state.conflicting)):
+        yield f"{'':10}These are the messages of `video-features extract`, and name its options."
+    if state.not_applicable:
+        yield f"{state.not_applicable:8} {NOT_APPLICABLE}"
+    for note in (*state.notes, *(f"damaged: {problem}" for problem in state.damaged)):
+        yield style_note(f"  {escape_unprintable(render(note))}")
+    if state.damaged and not is_verified:
+        yield "  To recompute damaged outputs, rerun the command that wrote them."
+    elif state.damaged:
+        yield "  To recompute damaged outputs, rerun `extract --verify` or `convert --verify`."
 
 
 def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:

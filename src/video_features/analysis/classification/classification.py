@@ -1,4 +1,4 @@
-"""The result of `classify`: how a classifier is evaluated, and the figure that shows it.
+"""The result of `classify`: how a classifier is evaluated, and the report and the figure that show it.
 
 No video, or other group, is ever on both sides of a split: adjacent frames would leak.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import warnings
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
@@ -17,7 +17,8 @@ import numpy as np
 import numpy.typing as npt
 
 from ..._utils.hints import make_plain, render
-from ...errors import SettingsError, escape_unprintable, missing_extra_message
+from ..._utils.text_tables import format_full_table, shorten_rows
+from ...errors import SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...outputs.segments import SegmentTable, protect_inputs
 from ...storage.locations import display_location
 from ...storage.write_guard import WriteGuard
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
 FIGURE_FORMATS = ("png", "svg", "pdf")
 
+MAX_MATRIX_CLASSES = 12
+MAX_PRINTED_PREDICTIONS = 10
 MAX_ANNOTATED_CLASSES = 20
 MAX_NAMED_CLASSES = 120
 
@@ -71,6 +74,7 @@ class Classification:
         num_predicted: The number of videos that were predicted. Those with only background have no row.
         warnings: Caveats about the labels and the result, which were also logged.
         num_held_out: The number of held-out videos that were evaluated in place of a cross-validation, or 0.
+        group: The column whose values were cross-validated, or None for videos.
     """
 
     feature: str
@@ -82,10 +86,14 @@ class Classification:
     classifier: Classifier = field(repr=False, compare=False)
     _guard: WriteGuard = field(default_factory=WriteGuard, repr=False, compare=False)
     num_held_out: int = 0
+    group: str | None = None
 
     def __post_init__(self) -> None:
         make_plain(self, "warnings")
         protect_inputs(self.predictions, self._guard)
+
+    def __repr__(self) -> str:
+        return format_classification(self, where_all=".predictions has all", shortens=True)
 
     @property
     def accuracy(self) -> float | None:
@@ -113,15 +121,22 @@ class Classification:
 
     def plot(self) -> Figure:
         """Plot the best feature's confusion matrix, and the ranking of the features. Needs Matplotlib."""
-        if not self.evaluations:
-            raise SettingsError("there is no figure without cross-validation, which needs labels for two videos")
-        return _draw_evaluations(self.evaluations)
+        from ...results.pyplot_figure import create_pyplot_figure
+
+        return _draw_evaluations(self.evaluations, create_pyplot_figure)
 
     def save_figure(self, location: str | os.PathLike[str]) -> None:
         """Save the figure of `plot` as PNG, SVG or PDF."""
         format = check_figure_path(location)
+        from matplotlib.figure import Figure
+
         with self._guard.write(location) as temporary:
-            self.plot().savefig(temporary, format=format, dpi=150)
+            _draw_evaluations(self.evaluations, Figure).savefig(temporary, format=format, dpi=150)
+
+
+def format_classification(result: Classification, *, where_all: str, shortens: bool = False) -> str:
+    """Return the report. `where_all` follows the first predictions, and `shortens` limits the table of classes."""
+    return "\n\n".join(_iter_paragraphs(result, where_all, shortens)) or "Nothing was evaluated or predicted."
 
 
 def check_figure_path(location: str | os.PathLike[str]) -> str:
@@ -202,15 +217,73 @@ def _summarize(feature: str, classes: Sequence[str], confusion: npt.NDArray[np.i
     )
 
 
-def _draw_evaluations(evaluations: Sequence[Evaluation]) -> Figure:
-    """Draw the confusion matrix of the first evaluation and, if there are several, their ranking below it."""
-    from matplotlib.figure import Figure
+def _iter_paragraphs(result: Classification, where_all: str, shortens: bool) -> Iterator[str]:
+    if result.evaluations:
+        unit = "whole videos or their extracted segments" if result.classifier.per == "video" else "each time step"
+        yield f"{_describe_evaluation(result, result.group)}, classifying {unit}:"
+        yield _format_ranking(result.evaluations)
+        yield _format_classes(result.evaluations[0], shortens)
+    if result.num_predicted:
+        ranges = pluralize(len(result.predictions), "time range")
+        videos = pluralize(result.num_predicted, "video")
+        yield f"Predicted {ranges} in {videos} with {result.feature}{':' if result.predictions else '.'}"
+    if result.predictions:
+        yield _format_predictions(result, where_all)
 
+
+def _describe_evaluation(result: Classification, group: str | None) -> str:
+    if result.num_held_out:
+        return f"Evaluation on {pluralize(result.num_held_out, 'held-out video')}"
+    groups = (
+        pluralize(len(result.folds), "video")
+        if group is None
+        else f"{len(result.folds)} values of {escape_unprintable(group)}"
+    )
+    return f"{len(set(result.folds.values()))}-fold cross-validation over {groups}"
+
+
+def _format_ranking(evaluations: Sequence[Evaluation]) -> str:
+    rows = []
+    for evaluation in evaluations:
+        metrics = evaluation.accuracy, evaluation.balanced_accuracy, evaluation.majority_baseline
+        rows.append([evaluation.feature, *(f"{value:.1%}" for value in metrics)])
+    return format_full_table(["feature", "accuracy", "balanced accuracy", "majority baseline"], rows)
+
+
+def _format_classes(evaluation: Evaluation, shortens: bool) -> str:
+    """Format the F1 scores, with the confusion matrix beside them if it fits."""
+    classes = list(evaluation.f1)
+    has_matrix = len(classes) <= MAX_MATRIX_CLASSES
+    rows = []
+    for name, counts in zip(classes, evaluation.confusion_matrix, strict=True):
+        if has_matrix:
+            confusions = [f"{count:,}" for count in counts]
+        else:
+            count, other = max((count, other) for count, other in zip(counts, classes, strict=True) if other != name)
+            confusions = [f"{other} ({count:,})" if count else ""]
+        rows.append([name, f"{evaluation.support[name]:,}", f"{evaluation.f1[name]:.3f}", *confusions])
+    headers = [f"as {name}" for name in classes] if has_matrix else ["most often predicted as"]
+    return format_full_table(["true class", "samples", "F1", *headers], shorten_rows(rows, list) if shortens else rows)
+
+
+def _format_predictions(result: Classification, where_all: str) -> str:
+    rows = []
+    for row in result.predictions[:MAX_PRINTED_PREDICTIONS]:
+        times = ["" if seconds is None else f"{seconds:.2f}" for seconds in (row.start_seconds, row.end_seconds)]
+        rows.append([row.path, *times, str(row.label), f"{row.confidence:.2f}"])
+    more = f"\n… ({where_all})" if len(result.predictions) > len(rows) else ""
+    return format_full_table(["video", "start", "end", "label", "confidence"], rows) + more
+
+
+def _draw_evaluations(evaluations: Sequence[Evaluation], create_figure: Callable[..., Figure]) -> Figure:
+    """Draw the confusion matrix of the first evaluation and, if there are several, their ranking below it."""
+    if not evaluations:
+        raise SettingsError("there is no figure without cross-validation, which needs labels for two videos")
     side = min(20, 4 + 0.3 * len(evaluations[0].f1))  # inches
     heights = [side]
     if len(evaluations) > 1:
         heights.append(0.9 + 0.3 * len(evaluations))
-    figure = Figure((side + 1.5, sum(heights)), layout="constrained")
+    figure = create_figure(figsize=(side + 1.5, sum(heights)), layout="constrained")
     panels = figure.subfigures(len(heights), height_ratios=heights, squeeze=False)[:, 0]
     _draw_confusion_matrix(panels[0].subplots(), evaluations[0])
     if len(evaluations) > 1:

@@ -37,6 +37,7 @@ from .classification import (
 )
 from .classifier import METHODS, Classifier, hash_videos, predict_ranges
 from .labels import Labels, LabelSource, Overlap, Per, Samples, collect_samples, read_labels
+from .layer_keys import list_layers
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
 
@@ -98,7 +99,8 @@ def classify(
         classifier: A file from `Classification.save_classifier`, to apply without training. With `labels`, it is
             evaluated on them.
         feature: Use only this feature, model or well-known name.
-        key: Use only this array of a feature that has several, such as "rgb" of I3D.
+        key: Use only this array of a feature that has several, such as "rgb" of I3D. Or one of the saved
+            `layers`, such as "layer8", in place of their mean.
         method: Logistic regression on standardized embeddings, or a vote of the nearest neighbors by cosine.
         balance: With "linear", give rare classes as much weight as frequent ones.
         neighbors: With "knn", the number of neighbors that vote.
@@ -204,6 +206,7 @@ def classify(
         classifier=chosen.classifier,
         _guard=guard,
         num_held_out=chosen.num_held_out,
+        group=group,
     )
     if save_classifier is not None:
         result.save_classifier(save_classifier)
@@ -266,6 +269,10 @@ def _train(
     usable = _select_usable(all_samples, labels.warnings)
     warnings = [text for samples in all_samples for text in samples.warnings]
     for samples in all_samples:
+        layers = list(list_layers(samples.feature_set.videos[0]))
+        if len(layers) > 1 and samples.key not in layers:
+            hint = Hint("choose one, such as {key}", key=layers[-1])
+            warnings.append(to_message(f"{samples.name}: its layers are averaged", hints=[hint]))
         if samples.name not in usable:
             warnings.append(f"{samples.name} is not ranked: it has samples of fewer than two classes")
 
@@ -370,14 +377,19 @@ def _evaluate_saved(
 def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Iterator[tuple[str, FeatureSet, str]]:
     """Yield the name, the outputs and the key of each array that competes."""
     keys = {name: list(feature_set.videos[0].metadata.shapes) for name, feature_set in feature_sets.items()}
+    layers = {name: list(list_layers(feature_set.videos[0])) for name, feature_set in feature_sets.items()}
     if key is not None:
-        _check_choice("key", key, list(dict.fromkeys(chain.from_iterable(keys.values()))))
+        _check_choice("key", key, list(dict.fromkeys(chain(*keys.values(), *layers.values()))))
     for name, feature_set in feature_sets.items():
         check_same_embedding_space(feature_set)
+        if key is not None and key in layers[name]:
+            yield f"{name} {key}", feature_set, key
         for array_key in keys[name]:
             if key is None or key == array_key:
                 title = f"{name} {array_key}" if len(keys[name]) > 1 else name
-                yield title, feature_set, feature_set.resolve_key(array_key)
+                if not layers[name]:  # `_train` reports their mean, with a hint of its own
+                    array_key = feature_set.resolve_key(array_key)
+                yield title, feature_set, array_key
 
 
 def _resolve_per(per: Per | None, labels: Labels) -> Per:

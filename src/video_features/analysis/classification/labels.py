@@ -39,6 +39,7 @@ from ...results.vectors import Vectors
 from ...settings import unknown_name_message
 from ...storage.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ..progress import with_progress_bar
+from .layer_keys import get_array_key, read_vectors
 
 log = logging.getLogger(__name__)
 
@@ -189,7 +190,7 @@ def read_labels(
 def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
     """Load an output's time steps or, per video, their mean weighted by duration."""
     features = output.load()
-    vectors = np.concatenate([*output.iter_vectors(key, features)])
+    vectors = read_vectors(output, features, key)
     starts, ends = features.start_seconds, features.end_seconds
     if per == "video":
         weights = ends - starts if (ends > starts).all() else None  # legacy outputs have no times
@@ -213,8 +214,9 @@ def collect_samples(
     overlap: Overlap,
     progress: bool,
 ) -> Samples:
-    """Load the embeddings of the array `key` that have a label, each with its class and its group."""
-    vectors = [np.zeros((0, feature_set.get_embedding_dim(key)), np.float32)]
+    """Load the embeddings of the array or layer `key` that have a label, each with its class and its group."""
+    dim = feature_set.get_embedding_dim(get_array_key(feature_set.videos[0], key))
+    vectors = [np.zeros((0, dim), np.float32)]
     classes: list[str] = []
     groups: list[str] = []
     used: set[tuple[str, LabeledRange]] = set()
@@ -227,7 +229,7 @@ def collect_samples(
             covering = [(0, tuple(ranges))]
         else:
             features = output.load()
-            step_vectors = np.concatenate([*output.iter_vectors(key, features)])
+            step_vectors = read_vectors(output, features, key)
             covering = _find_covering_ranges(features, ranges)
         for _, step_ranges in covering:
             used.update((video, labeled) for labeled in step_ranges)

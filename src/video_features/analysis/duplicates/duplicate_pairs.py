@@ -1,12 +1,16 @@
-"""The results of `find_duplicates`, and their two files: the table of pairs and the list of videos to keep."""
+"""The results of `find_duplicates`, their report, and their two files: the pairs and the videos to keep."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import astuple, dataclass
+from pathlib import PurePath
 from typing import Any
 
 from ..._utils.hints import make_plain, render
 from ..._utils.legacy_names import legacy_fields
+from ..._utils.text_tables import format_full_table
+from ...errors import escape_unprintable, pluralize
 from ...media.video_spec import Video
 from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
 from ...storage import Storage
@@ -102,6 +106,20 @@ class Duplicates:
     def __post_init__(self) -> None:
         make_plain(self, "warnings")
 
+    def __repr__(self) -> str:
+        headers = "threshold", "duplicates", "lowest similarities", "duplicate", "original"
+        lines = [_describe_totals(self), "", format_full_table(headers, list(_table_rows(self)))]
+        _, num_against = self.videos
+        if num_against:
+            lines.append(
+                "Either video of a pair may be an excerpt of the other; the similarity is that of the shorter one."
+            )
+        if self.files:
+            pairs, keep = map(escape_unprintable, self.files)
+            lines.append(f"\n{pairs}: {pluralize(len(self.pairs), 'pair')}")
+            lines.append(f"{keep}: {_describe_kept(self)} to keep, for `extract --from-list`")
+        return "\n".join(lines)
+
     def as_json(self) -> dict[str, Any]:
         """Return the result as a JSON-serializable dict."""
         return {
@@ -151,3 +169,36 @@ def _is_report_file(storage: Storage, name: str) -> bool:
 
 def _to_dicts(pairs: tuple[Pair, ...]) -> list[dict[str, Any]]:
     return [dict(vars(pair)) for pair in pairs]
+
+
+def _describe_totals(result: Duplicates) -> str:
+    checked, against = result.videos
+    text = pluralize(checked, "video")
+    if result.shots is not None:
+        text = f"{pluralize(result.shots, 'shot')} of {text}"
+    if against:
+        text += f" against {pluralize(against, 'video')}"
+    return f"{text}; {result.flat_rows:,} of {pluralize(result.rows, 'embedding')} ignored as blank or silent."
+
+
+def _describe_kept(result: Duplicates) -> str:
+    if result.shots is None:
+        return pluralize(len(result.keep), "video")
+    return pluralize(result.shots - len(result.pairs), "shot")
+
+
+def _table_rows(result: Duplicates) -> Iterator[list[str]]:
+    for sample in result.samples:
+        leading = [f"{sample.threshold:g}", str(sample.duplicates)]
+        if not sample.pairs:
+            yield [*leading, "", "", ""]
+        for pair in sample.pairs:
+            video = _format_segment(pair.path, pair.start_seconds, pair.end_seconds)
+            match = _format_segment(pair.match_path, pair.match_start_seconds, pair.match_end_seconds)
+            yield [*leading, f"{pair.similarity:.3f}", video, match]
+            leading = ["", ""]
+
+
+def _format_segment(path: str, start: float | None, end: float | None) -> str:
+    name = str(PurePath(*PurePath(path).parts[-2:]))  # copies often differ only in their folder
+    return name if start is None or end is None else f"{name} {start:.1f}–{end:.1f} s"

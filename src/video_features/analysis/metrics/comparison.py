@@ -1,11 +1,17 @@
-"""The results of `compare`."""
+"""The results of `compare`, and their report."""
 
 from __future__ import annotations
 
+import textwrap
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from typing import Any
 
 from ..._utils.hints import make_plain, render
+from ..._utils.text_tables import format_full_table
+from ...errors import escape_unprintable
+
+VIDEOS_AT_EACH_END = 3  # per-video results are shortened to the first and last few
 
 
 @dataclass(frozen=True)
@@ -63,6 +69,9 @@ class Comparison:
     def __post_init__(self) -> None:
         make_plain(self, "warnings")
 
+    def __repr__(self) -> str:
+        return "\n".join(format_comparison(self, where_all="per_video has all")) if self.scores else "No metrics."
+
     def as_json(self) -> dict[str, Any]:
         """Return the comparison as a JSON-serializable dict."""
         return {**asdict(self), "warnings": tuple(map(render, self.warnings))}
@@ -71,3 +80,30 @@ class Comparison:
 def format_score(value: float) -> str:
     """Format with four significant digits, without rounding the integer part."""
     return f"{value:.0f}" if abs(value) >= 1000 else f"{value:.4g}"
+
+
+def format_comparison(comparison: Comparison, *, where_all: str) -> Iterator[str]:
+    """Yield the lines of the report. `where_all` stands for the videos that it leaves out."""
+    scores = comparison.scores.values()
+    headers = "metric", "better", "value", "95% interval", "real-vs-real baseline"
+    yield format_full_table(headers, list(map(_table_row, scores)))
+    if any(score.interval is None for score in scores):
+        yield "An interval needs at least four videos, with enough samples for the metric in each half."
+    for score in scores:
+        videos = [f"{escape_unprintable(name)} {format_score(value)}" for name, value in score.per_video.items()]
+        if len(videos) > 2 * VIDEOS_AT_EACH_END:
+            videos[VIDEOS_AT_EACH_END:-VIDEOS_AT_EACH_END] = [f"… ({where_all})"]
+        if videos:
+            yield f"\n{score.name} by video: {', '.join(videos)}"
+    yield "\nProtocol"
+    yield textwrap.indent(comparison.protocol, "  ")
+
+
+def _table_row(score: Score) -> list[str]:
+    return [
+        f"{score.name} (non-standard)" if score.deviations else score.name,
+        "higher" if score.higher_is_better else "lower",
+        format_score(score.value),
+        " to ".join(map(format_score, score.interval)) if score.interval else "–",
+        "–" if score.baseline is None else format_score(score.baseline),
+    ]

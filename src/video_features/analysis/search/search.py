@@ -17,7 +17,7 @@ from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, open_index
-from ...outputs.segments import SegmentRow, SegmentTable, check_segment_path, protect_inputs, save_segments
+from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
 from ...storage import open_storage
@@ -27,6 +27,7 @@ from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
 from .folder_items import FeatureItem, FolderItems, SpaceItems, get_index_key
+from .hit_table import Hit, HitTable
 from .indexed_output import CLASSES_CHUNK, ListedOutput
 from .queries import (
     MATCH_PROBABILITY,
@@ -88,7 +89,7 @@ def search(
     contact_sheet: str | PathLike[str] | None = None,
     output: str | PathLike[str] | None = None,
     progress: bool = False,
-) -> SegmentTable:
+) -> SegmentTable[Hit]:
     """Find the moments of videos that match a text, an image, another moment or spoken words.
 
     Embeddings are ranked by their exact cosine similarity to the query, which is embedded by the model that the saved
@@ -161,7 +162,7 @@ def search(
     unmatched = [query.label for query in all_queries if not rows[query]]
     if unmatched and any(rows.values()):
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
-    table = SegmentTable(chain.from_iterable(rows[query] for query in all_queries), COLUMNS)
+    table = HitTable(chain.from_iterable(rows[query] for query in all_queries), COLUMNS)
     if output is not None:
         save_segments(table, output, table.columns, guard)
     if contact_sheet is not None:
@@ -169,10 +170,10 @@ def search(
     return protect_inputs(table, guard)
 
 
-def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[SegmentRow]]:
+def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[Hit]]:
     check_outputs(items)
     index = items.index
-    rows: dict[Query, list[SegmentRow]] = {}
+    rows: dict[Query, list[Hit]] = {}
     spoken = [query for query in queries if isinstance(query, SpokenQuery)]
     embedded = [query for query in queries if not isinstance(query, SpokenQuery)]
     with closing(IndexCache(index.root)) as cache:
@@ -195,7 +196,7 @@ def _search_transcripts(
     queries: Sequence[Query],
     cache: IndexCache,
     options: _Options,
-) -> Iterator[tuple[Query, list[SegmentRow]]]:
+) -> Iterator[tuple[Query, list[Hit]]]:
     patterns = [compile_phrase(query.label) for query in queries]
     new = _list_uncached(index, outputs, cache, FOLDING_VERSION)
     add = partial(load_folded_text, cache=cache)
@@ -213,7 +214,7 @@ def _search_embeddings(
     queries: Sequence[Query],
     cache: IndexCache,
     options: _Options,
-) -> Iterator[tuple[Query, list[SegmentRow]]]:
+) -> Iterator[tuple[Query, list[Hit]]]:
     vectors = compute_query_vectors(index, space.first, queries)  # first, to report a faulty query before indexing
     has_text = any(isinstance(query, TextQuery) for query in queries)
     to_probability = load_probability_function(space.first) if has_text else None
@@ -276,7 +277,7 @@ def _index_readable(
 
 def _to_probable_rows(
     query: Query, hits: Iterable[SearchHit], to_probability: Callable[[float], float], options: _Options
-) -> list[SegmentRow]:
+) -> list[Hit]:
     """Return the hits that reach `min_probability`, with their probability. Warns if even the best is improbable."""
     rows = [
         _to_row(query, rank, hit, options, probability=float(f"{to_probability(hit.score):.4g}"))
@@ -293,9 +294,9 @@ def _to_probable_rows(
     return [row for row in rows if row.probability >= (threshold or 0)]
 
 
-def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_columns: object) -> SegmentRow:
+def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_columns: object) -> Hit:
     start = max(0.0, hit.start_seconds - options.pad_seconds)
     end = hit.video.limit_end(hit.start_seconds, hit.end_seconds + options.pad_seconds)
     best = round(hit.best_seconds, 6)
     columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **extra_columns}
-    return SegmentRow(hit.video.location, round(start, 6), round(end, 6), columns)
+    return Hit(hit.video.location, round(start, 6), round(end, 6), columns)

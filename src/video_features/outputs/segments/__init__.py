@@ -8,6 +8,7 @@ from ._row import SEGMENT_COLUMNS, Header, SegmentRow, is_missing, parse_cell
 from ._table import (
     SegmentTable,
     check_segment_path,
+    format_path,
     list_segment_formats,
     peek_table,
     protect_inputs,
@@ -22,6 +23,7 @@ __all__ = [
     "SegmentRow",
     "SegmentTable",
     "check_segment_path",
+    "format_path",
     "is_missing",
     "list_segment_formats",
     "parse_cell",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import csv
 import io
 import json
@@ -9,6 +10,7 @@ import logging
 import os
 import pkgutil
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from importlib import import_module
 from itertools import chain, islice
 from pathlib import Path, PurePath
@@ -16,7 +18,8 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, overload
 
 from ..._utils.logs import log_and_ignore
-from ...errors import SettingsError, missing_extra_message
+from ..._utils.text_tables import ELLIPSIS, format_full_table, format_html_table, shorten_rows
+from ...errors import SettingsError, missing_extra_message, pluralize
 from ...storage import Storage
 from ...storage.locations import display_location, parse_location, split_location
 from ...storage.write_guard import LazyInputs, WriteGuard
@@ -24,13 +27,22 @@ from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 
 if TYPE_CHECKING:
     import pandas as pd
+    from typing_extensions import Self, TypeVar  # that of `typing` has no default before Python 3.13
+
+    Row = TypeVar("Row", bound=SegmentRow, default=SegmentRow, covariant=True)
+else:
+    from typing import TypeVar
+
+    Row = TypeVar("Row")
 
 log = logging.getLogger(__name__)
+
+MAX_CELL_LENGTH = 50  # when printed, as in pandas
 
 Columns = Sequence[str] | Mapping[str, type | None]
 
 
-class SegmentTable(Sequence[SegmentRow]):
+class SegmentTable(Sequence[Row]):
     """A sequence of time ranges with further columns, such as search hits. `cut` and `extract` accept it.
 
     Args:
@@ -43,7 +55,7 @@ class SegmentTable(Sequence[SegmentRow]):
 
     _inputs: tuple[object, ...] = ()
 
-    def __init__(self, rows: Iterable[SegmentRow] = (), columns: Iterable[str] = ()) -> None:
+    def __init__(self, rows: Iterable[Row] = (), columns: Iterable[str] = ()) -> None:
         self._rows = list(rows)
         self.columns = tuple(dict.fromkeys(chain(columns, *(row.columns for row in self._rows))))
 
@@ -51,19 +63,33 @@ class SegmentTable(Sequence[SegmentRow]):
         return len(self._rows)
 
     @overload
-    def __getitem__(self, index: int) -> SegmentRow: ...
+    def __getitem__(self, index: int) -> Row: ...
     @overload
-    def __getitem__(self, index: slice) -> SegmentTable: ...
-    def __getitem__(self, index: int | slice) -> SegmentRow | SegmentTable:
+    def __getitem__(self, index: slice) -> Self: ...
+    def __getitem__(self, index: int | slice) -> Row | Self:
         if isinstance(index, slice):
-            return protect_inputs(SegmentTable(self._rows[index], self.columns), *self._inputs)
+            part = copy.copy(self)
+            part._rows = self._rows[index]
+            return part
         return self._rows[index]
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, SegmentTable) and self.to_dicts() == other.to_dicts()
 
     def __repr__(self) -> str:
-        return f"SegmentTable(rows={len(self)}, columns={[*SEGMENT_COLUMNS, *self.columns]})"
+        return f"{format_full_table(*self._tabulate())}\n[{pluralize(len(self), 'row')}]"
+
+    def _repr_html_(self) -> str:
+        return f"{format_html_table(*self._tabulate())}<p>{pluralize(len(self), 'row')}</p>"
+
+    def _tabulate(self) -> tuple[list[str], list[list[str]]]:
+        """Return the headers and the cells to display."""
+
+        def format_row(row: SegmentRow) -> list[str]:
+            values = [row.start_seconds, row.end_seconds, *map(row.columns.get, self.columns)]
+            return [format_path(row.path), *map(_format_cell, values)]
+
+        return [*SEGMENT_COLUMNS, *map(str, self.columns)], shorten_rows(self._rows, format_row)
 
     def save(self, location: str | os.PathLike[str]) -> None:
         """Write the table atomically to a path or URL, in the format of its suffix.
@@ -89,7 +115,15 @@ class SegmentTable(Sequence[SegmentRow]):
         return pd.DataFrame(self.to_dicts(), columns=[*SEGMENT_COLUMNS, *self.columns])
 
 
-def protect_inputs(table: SegmentTable, *inputs: object) -> SegmentTable:
+def format_path(location: str) -> str:
+    """Return a URL without its secrets, or a path, which is relative if it is below the working directory."""
+    path = display_location(location)
+    with suppress(ValueError):
+        return str(Path(path).relative_to(Path.cwd()))
+    return path
+
+
+def protect_inputs(table: SegmentTable[Row], *inputs: object) -> SegmentTable[Row]:
     """Make a table's `save` refuse these inputs of a `WriteGuard`, and return the table."""
     table._inputs = inputs
     return table
@@ -163,6 +197,15 @@ def peek_table(storage: Storage, name: str) -> dict[str, Any]:
         rows = (row for batch in table.iter_batches(1) for row in batch.to_pylist())
         return next(rows, dict.fromkeys(table.schema_arrow.names))
     return {}
+
+
+def _format_cell(value: object) -> str:
+    if value is None:
+        return ""
+    if isinstance(value, float):
+        return f"{value:.3g}" if 0 < abs(value) < 0.1 else str(round(value, 3))
+    text = str(value)
+    return text if len(text) <= MAX_CELL_LENGTH else text[: MAX_CELL_LENGTH - 1] + ELLIPSIS
 
 
 def _with_header(

@@ -1,0 +1,39 @@
+"""A list and a dict that print a report in place of their items. They are pickled and dumped as the built-in types."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
+
+from yaml.representer import Representer, SafeRepresenter
+
+T = TypeVar("T")
+
+
+class PrintableList(list[T]):
+    def __init__(self, items: Iterable[T] = (), describe: Callable[[list[T]], str] = repr) -> None:
+        super().__init__(items)
+        self._describe = describe
+
+    def __repr__(self) -> str:
+        return self._describe(list(self)) if self else "[]"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)
+
+
+class PrintableDict(dict[str, T]):
+    def __init__(self, items: Iterable[tuple[str, T]] = (), describe: Callable[[dict[str, T]], str] = repr) -> None:
+        super().__init__(items)
+        self._describe = describe
+
+    def __repr__(self) -> str:
+        return self._describe(dict(self))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
+
+
+for representer in (SafeRepresenter, Representer):
+    representer.add_representer(PrintableList, SafeRepresenter.represent_list)
+    representer.add_representer(PrintableDict, SafeRepresenter.represent_dict)

@@ -1,0 +1,50 @@
+"""The keys that select one layer of an output that has several: `layer8` after `extract --layers 4,8,12`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import NamedTuple
+
+import numpy as np
+
+from ...outputs.readers.base import SavedOutput
+from ...results import Features
+from ...results.vectors import Vectors
+
+
+class SavedLayer(NamedTuple):
+    array_key: str
+    axis: int
+    position: int
+
+
+def list_layers(output: SavedOutput) -> dict[str, SavedLayer]:
+    """Return the layers by key. If the output has several arrays, the keys start with theirs: `rgb_layer8`."""
+    settings = output.metadata.provenance.settings
+    shapes = output.metadata.shapes
+    requested = settings.get("layers")
+    if requested != "all" and not isinstance(requested, list):
+        return {}
+    axis = 1 if settings.get("crops", 1) == 1 else 2  # (N, layers, …, D) or (N, crops, layers, …, D)
+    layers = {}
+    for array_key, shape in shapes.items():
+        if len(shape) < axis + 2:  # a plug-in's own setting named `layers` adds no axis
+            continue
+        numbers = requested if isinstance(requested, list) else range(1, shape[axis] + 1)
+        prefix = f"{array_key}_" if len(shapes) > 1 else ""
+        for position, number in enumerate(numbers):
+            layers[f"{prefix}layer{number}"] = SavedLayer(array_key, axis, position)
+    return layers
+
+
+def get_array_key(output: SavedOutput, key: str) -> str:
+    """Return the array that holds the values of an array's or a layer's key."""
+    return key if key in output.metadata.shapes else list_layers(output)[key].array_key
+
+
+def read_vectors(output: SavedOutput, features: Features, key: str) -> Vectors:
+    """Return an array or a layer of an output's loaded `features` as (N, D)."""
+    if key not in output.metadata.shapes:
+        key, axis, position = list_layers(output)[key]
+        features = replace(features, values={key: np.moveaxis(features.values[key], axis, 0)[position]})
+    return np.concatenate([*output.iter_vectors(key, features)])

@@ -1,0 +1,19 @@
+"""A figure that `pyplot.show()` shows, and that a notebook displays once. This module imports Matplotlib."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from matplotlib import pyplot
+from matplotlib.figure import Figure
+
+
+class _DisplayedOnce(Figure):  # type: ignore[misc]
+    def _repr_mimebundle_(self, **options: Any) -> None:
+        """IPython calls this before it draws a cell's result. After the cell, it would draw all open figures again."""
+        if "inline" in pyplot.get_backend():
+            pyplot.close(self)
+
+
+def create_pyplot_figure(**options: Any) -> Figure:
+    return pyplot.figure(FigureClass=_DisplayedOnce, **options)
