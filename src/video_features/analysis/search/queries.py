@@ -21,6 +21,7 @@ import numpy as np
 from PIL import Image, UnidentifiedImageError
 
 from ..._utils.hints import shell_quote
+from ..._utils.logs import log_and_ignore
 from ...errors import (
     MediaError,
     MissingInputError,
@@ -158,6 +159,16 @@ def supports_text_search(saved: FeatureItem) -> bool:
     except (VideoFeaturesError, ImportError, CacheMissError):  # a plug-in or an extra may not be installed
         return False
     return extractor.streams[0].load_text_encoder is not None
+
+
+@lru_cache(maxsize=256)
+def has_classifier(saved: FeatureItem) -> bool:
+    """Return whether `show_pred` would add predictions. No weights are loaded, but PyTorch may be imported."""
+    from ...models.loading import build_extractor
+
+    with log_and_ignore((VideoFeaturesError, ImportError), log, "Assuming that %s has no classifier", saved.model):
+        return build_extractor(saved.output.feature, _model_settings(saved), predict=True).predicts
+    return False
 
 
 def compute_query_vectors(index: OutputIndex, saved: FeatureItem, queries: Sequence[Query]) -> Vectors:
