@@ -15,6 +15,7 @@ import pytest
 from support.media_files import gray_frames, write_audio
 from video_features.errors import MediaError
 from video_features.extraction.sampling.audiovisual_sampler import AudioVisualSampler, FrameWithAudio
+from video_features.extraction.sampling.visual_sampler import FrameSource
 from video_features.media import AudioChunk, Frame, open_source
 from video_features.media.timeline.segments import make_segment
 from video_features.settings import ClipSettings
@@ -25,7 +26,9 @@ RATE = 1000  # Hz
 def sampler(fps: float = 5, start: float | None = None, end: float | None = None) -> AudioVisualSampler:
     track = SimpleNamespace(fps=Fraction(25), is_picture=False)
     settings = ClipSettings(extraction_fps=fps)
-    return AudioVisualSampler(SimpleNamespace(), RATE, settings, track, make_segment(start, end))  # type: ignore[arg-type]
+    return AudioVisualSampler(
+        settings, FrameSource(track, make_segment(start, end)), SimpleNamespace(), sample_rate=RATE
+    )  # type: ignore[arg-type]
 
 
 def frame(index: int, fps: int = 25) -> Frame:

@@ -22,6 +22,7 @@ from video_features import Features, MediaError
 from video_features.extraction import pipeline
 from video_features.extraction.extractor import run_extractors
 from video_features.extraction.sampling.frame_sampler import FrameSampler
+from video_features.extraction.sampling.visual_sampler import FrameSource
 from video_features.media import identify, iter_frames, open_source
 from video_features.media.media_file import MediaFile
 from video_features.media.seeking import sparse_decoding as skipping
@@ -241,7 +242,7 @@ def test_sampler_predicts_the_frames_it_selects(
     video: Callable[[str], Path], segment: Segment | None, options: dict[str, Any]
 ) -> None:
     with open_source(video("variable.mkv")) as source:
-        sampler = FrameSampler(FrameSettings(**options), source.video, segment)
+        sampler = FrameSampler(FrameSettings(**options), FrameSource(source.video, segment))
         displayed = list(iter_frames(source))
         takes = [bool(list(sampler.push(frame))) for frame in displayed]
         wants = [sampler.may_select(frame.seconds, frame.end_seconds) for frame in displayed]

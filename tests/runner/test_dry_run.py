@@ -15,6 +15,7 @@ from support.media_files import gray_frames, write_video
 from video_features import SettingsError, WeightsError, load, plan
 from video_features.cli.main import cli
 from video_features.extraction.sampling.frame_sampler import FrameSampler
+from video_features.extraction.sampling.visual_sampler import FrameSource
 from video_features.media import iter_frames, open_source
 from video_features.settings import FrameSettings
 
@@ -39,7 +40,7 @@ def test_the_number_of_frames_is_known_before_they_are_decoded(
         tmp_path / name, gray_frames(33), codec=codec, fps=fps, pix_fmt=pix_fmt, pts=lambda k: k + start
     )
     with open_source(video) as source:
-        sampler = FrameSampler(FrameSettings(**settings), source.video)
+        sampler = FrameSampler(FrameSettings(**settings), FrameSource(source.video))
         expected = sampler.expected_count()
         taken = [sampled for frame in iter_frames(source) for sampled in sampler.push(frame)]
     assert expected == len(taken) == sampler.num_selected

@@ -12,6 +12,7 @@ from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..extraction.sampling.frame_sampler import FrameSampler
+from ..extraction.sampling.visual_sampler import FrameSource
 from ..media import Frame, FrameTrack, MediaSource
 from ..media.container import FFMPEG_ERRORS
 from ..media.encoding.audio_encoder import AudioCodec, AudioEncoder, choose_audio_codec
@@ -44,7 +45,9 @@ class VideoClipEncoder:
         audio: AudioReader | None,
     ) -> None:
         limit = settings.frames or sys.maxsize
-        self.sampler = FrameSampler(VisualSettings(extraction_fps=settings.fps), track, segment, limit=limit)
+        self.sampler = FrameSampler(
+            VisualSettings(extraction_fps=settings.fps), FrameSource(track, segment), limit=limit
+        )
         self._path = path
         self._settings = settings
         self._source = source

@@ -38,9 +38,8 @@ from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, RunSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, is_fast
 from ..settings.parsing import get_model_name, parse_settings
-from ..settings.sampling_choices import SamplingChoices, list_unused_settings
+from ..settings.sampling_choices import list_unused_settings
 from ..settings.shared import get_shared
-from ..settings.visual_settings import FirstClipSettings, get_keyframe_gaps
 from ..storage.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
@@ -50,19 +49,12 @@ from .fast_mode import FastChoices
 from .input_choices import (
     apply_normalization,
     check_input_choices,
-    choose_frame_sampler,
-    count_clip_frames,
-    create_audio_step_sampler,
-    takes_clips,
 )
 from .pipeline import FeaturePipeline, feed_pipelines
-from .sampling.adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
-from .sampling.audio_sampler import AudioSampler
-from .sampling.audiovisual_sampler import AudioVisualSampler
+from .sampler_factory import SamplerFactory
+from .sampling.adaptive_audio_sampler import AudioSplitting
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
-from .sampling.keyframe_sampler import KeyframeSampler
-from .sampling.step_samplers import AudioVisualStepSampler, ClipStepSampler, FrameStepSampler
 from .segment_processor import Inference
 from .segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .shot_follower import ShotFollower
@@ -372,11 +364,11 @@ class Extractor:
         """
         if source.segment is not None:
             self.__warn_if_beyond_end(source, [source.segment])
-        _, per = get_segmentation_settings(self.settings)
+        _, reduction = get_segmentation_settings(self.settings)
         read_frame_times = cache(source.read_frame_times)
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
         if isinstance(shots, ShotFollower):
-            return Segmentation(shots.segments, create_sampler, per)
+            return Segmentation(shots.segments, create_sampler, reduction)
         bounds = source.segment or Segment()
         texts = None
         if shots is not None and shots.texts is not None:
@@ -395,7 +387,7 @@ class Extractor:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
         if getattr(self.settings, "extraction_total", None):
             read_frame_times(self._read_options)  # scans the whole file, which is impossible during decoding
-        return Segmentation(sorted(within, key=lambda segment: segment.start), create_sampler, per, texts)
+        return Segmentation(sorted(within, key=lambda segment: segment.start), create_sampler, reduction, texts)
 
     def __warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
         sampler = self.sampler(source)
@@ -403,8 +395,8 @@ class Extractor:
 
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
         """Return whether this feature can process a shot's frames before the shot's end is known."""
-        _, per = get_segmentation_settings(self.settings)
-        needs_middle = per == "shot-middle" or (per is not None and self.predicts)
+        _, reduction = get_segmentation_settings(self.settings)
+        needs_middle = reduction == "middle" or (reduction is not None and self.predicts)
         if needs_middle or getattr(self.settings, "extraction_total", None):
             return False
         sampler = self.sampler(source)
@@ -429,9 +421,9 @@ class Extractor:
         if self.table is not None:
             settings["segments"] = self.table.name
         if self.segmenter is not None:
-            settings["segments"], per = get_segmentation_settings(self.settings)
-            if per is not None:
-                settings["per"] = per
+            settings["segments"], reduction = get_segmentation_settings(self.settings)
+            if reduction is not None:  # one spelling for shots and sentences
+                settings["per"] = "shot" if reduction == "mean" else "shot-middle"
             compared = self.segmenter.provenance(get_weights).get_compared_settings()
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
@@ -471,36 +463,17 @@ class Extractor:
     ) -> Sampler:
         """Return a sampler for one segment. With `has_own_grid`, it is sampled as if it were a separate file."""
         options = self._read_options
-        if self.audio is not None and self.splitting is not None:
-            return AdaptiveAudioSampler(self.splitting, self.audio, source.sound_track(options), segment, self.settings)
-        has_steps = SamplingChoices.from_settings(self.settings).has_steps
-        if self.audio is not None and has_steps:
-            return create_audio_step_sampler(self.audio, self.settings, source, options, segment, read_frame_times)
-        if self.audio is not None:
-            return AudioSampler(self.audio, source.sound_track(options), segment, self.settings)
-        assert isinstance(self.settings, VisualSettings)
-        track = source.frame_track(options)
-        arguments = (self.settings, track, segment, partial(read_frame_times, options), has_own_grid)
-        sampler_class = choose_frame_sampler(self.settings)
-        if has_steps:
-            return self._create_step_sampler(source, sampler_class, *arguments)
-        if isinstance(self.settings, FirstClipSettings) and self.settings.first_clip:
-            return sampler_class(*arguments, limit=max(stream.frames_per_embedding for stream in self.streams))
-        if get_keyframe_gaps(self.settings) is not None:
-            return KeyframeSampler(*arguments)
-        if self.audio_rate is None:
-            return sampler_class(*arguments)
-        return AudioVisualSampler(source.sound_track(options), self.audio_rate, *arguments)
-
-    def _create_step_sampler(self, source: MediaSource, sampler_class: type[FrameSampler], *arguments: Any) -> Sampler:
-        """Return the sampler of a visual model with `every` or `steps`. The arguments are those of `FrameSampler`."""
-        size, extra = count_clip_frames(self.settings, self.streams)
-        if self.audio_rate is not None:
-            audio = source.sound_track(self._read_options)
-            return AudioVisualStepSampler(audio, self.audio_rate, *arguments, size=size, extra=extra)
-        if takes_clips(self.settings, self.streams):
-            return ClipStepSampler(*arguments, size=size, extra=extra)
-        return FrameStepSampler(sampler_class, *arguments)
+        factory = SamplerFactory(
+            settings=self.settings,
+            streams=self.streams,
+            audio=self.audio,
+            audio_rate=self.audio_rate,
+            splitting=self.splitting,
+            source=source,
+            options=options,
+            read_frame_times=partial(read_frame_times, options),
+        )
+        return factory.create(segment, has_own_grid=has_own_grid)
 
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint path is not a file."""

@@ -32,8 +32,8 @@ from ..settings.feature_settings import get_segmentation_settings
 from .pooling import SegmentPooler
 from .sampling.audiovisual_sampler import share_resamplers
 from .sampling.base import Sampler
-from .sampling.frame_sampler import build_frame_filter
 from .sampling.keyframe_sampler import build_keyframe_filter
+from .sampling.visual_sampler import build_frame_filter
 from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from .segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
 from .stream import (
@@ -102,12 +102,14 @@ class FeaturePipeline:
         )
         self._poolers: dict[str, SegmentPooler] = {}  # for per=video; segments have their own
         self._declared_end = Fraction(0)  # of the pooled range
-        _, per = get_segmentation_settings(settings)
-        if per and segmentation is None:
+        _, reduction = get_segmentation_settings(settings)
+        if reduction and segmentation is None:
             self._declared_end = self._limit_to_range(sampler.end_seconds)
             middle = (sampler.segment.start + self._declared_end) / 2
             for stream in streams:
-                self._poolers[stream.key] = SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
+                self._poolers[stream.key] = SegmentPooler(
+                    stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
+                )
         self._first_frame_size: tuple[int, int] | None = None
         self._is_transposed = False
         self._last_end: Fraction | None = None  # of the latest sample, in seconds

@@ -12,6 +12,7 @@ from ..errors import MediaError
 from ..media.timeline.frame_ranges import ROUNDING_SECONDS
 from ..media.timeline.segments import Segment
 from ..runtimes.base import Array
+from ..settings.feature_settings import Reduction
 from .sampling.base import Sampler
 from .sampling.timeline import StepGrid
 from .stream import Stream
@@ -22,15 +23,15 @@ from .zero_shot import to_unit_length
 class SegmentPooler:
     """Reduces a segment's embeddings to their mean or to the middle one. Predictions come from the middle one.
 
-    If the time steps differ in length (`is_uneven`), the mean is weighted by the time that each step spends in the
+    With `weigh_by_duration`, for steps of different lengths, the mean is weighted by the time that each spends in the
     segment, and the middle step is the one that covers its middle.
     """
 
-    def __init__(self, stream: Stream, middle: Fraction, per: str, is_uneven: bool) -> None:
-        self._is_uneven = is_uneven
+    def __init__(self, stream: Stream, middle: Fraction, reduction: Reduction, *, weigh_by_duration: bool) -> None:
+        self._weigh_by_duration = weigh_by_duration
         self._stream = stream
         self._middle = middle
-        self._takes_mean = per == "shot"
+        self._takes_mean = reduction == "mean"
         self._nearest: TimedEmbedding | None = None
         self._sum: Array = np.zeros(())
         self._total_weight = 0.0
@@ -39,7 +40,7 @@ class SegmentPooler:
     def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
         self._nearest = min(self._nearest or embedding, embedding, key=self._distance_from_middle)
         weight = 1.0
-        if self._is_uneven:
+        if self._weigh_by_duration:
             start, end = segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
             weight = float(max(end - start, ROUNDING_SECONDS))
         self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
@@ -48,7 +49,7 @@ class SegmentPooler:
 
     def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
         start, end = embedding.span.seconds, embedding.span.end_seconds
-        if self._is_uneven:
+        if self._weigh_by_duration:
             return max(start - self._middle, self._middle - end)  # negative for the step that covers it
         return abs((start + end) / 2 - self._middle)
 
@@ -104,7 +105,7 @@ class _OpenStep:
         self.missing = deque(indices)
         self._times = grid.get_start(step), grid.get_start(step + 1)
         middle = Fraction(sum(grid.locate_seconds(step)) / 2)
-        self._pooler = SegmentPooler(stream, middle, "shot", is_uneven=False)
+        self._pooler = SegmentPooler(stream, middle, "mean", weigh_by_duration=False)
         self._joiner = None if stream.steps is None else OverlapJoiner()
 
     def add(self, index: int, output: TimedEmbedding) -> None:

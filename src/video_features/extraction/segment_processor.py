@@ -28,7 +28,7 @@ from .batching import Batch, Batcher, InputItem, ItemRef, PendingWindow, Preproc
 from .pooling import StepPooler
 from .sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from .sampling.base import Sampler
-from .sampling.frame_sampler import build_frame_filter
+from .sampling.visual_sampler import build_frame_filter
 from .stream import Chain, Stream
 from .stream_model import StreamModel
 from .time_steps import EmbeddingSpan, OverlapJoiner, StepJoiner, TimedEmbedding

@@ -19,11 +19,13 @@ from ..media import AudioChunk, Frame, FramePredicate, MediaSource, Track
 from ..media.timeline.frame_ranges import intersect_segments
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import MAX_SECONDS, Segment, format_seconds
+from ..settings.feature_settings import Reduction
 from .pooling import SegmentPooler
 from .sampling.audio_sampler import AudioSampler
 from .sampling.audiovisual_sampler import MAX_FRAME_WAIT_SECONDS
 from .sampling.base import Sampler
-from .sampling.frame_sampler import FrameSampler, build_frame_filter
+from .sampling.frame_sampler import FrameSampler
+from .sampling.visual_sampler import VisualSampler, build_frame_filter
 from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from .stream import Stream
 from .time_steps import TimedEmbedding
@@ -41,7 +43,7 @@ class Segmentation:
 
     segments: Sequence[Segment]  # sorted by start; they may overlap
     create_sampler: Callable[[Segment], Sampler]
-    per: str | None  # the setting that pools each segment into one embedding
+    reduction: Reduction | None  # how each segment is pooled into one embedding
     texts: Mapping[Segment, str] | None = None  # what is said in each segment, if they are sentences
 
 
@@ -84,7 +86,7 @@ def warn_if_beyond_end(
 
 def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:
     """Like `build_frame_filter`, but for thousands of segments: a time range is tested only against those near it."""
-    ordered = [sampler for sampler in samplers if isinstance(sampler, FrameSampler)]
+    ordered = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
     ordered.sort(key=lambda sampler: sampler.segment.start)
     if build_frame_filter(ordered) is None:
         return None
@@ -165,7 +167,7 @@ class MultiSegmentProcessor:
         self._num_started += 1
         sampler = self._segmentation.create_sampler(self._latest)
         processor = SegmentProcessor(self._streams, sampler, self._inference)
-        self._active.append(_ActiveSegment(processor, self._streams, self._segmentation.per))
+        self._active.append(_ActiveSegment(processor, self._streams, self._segmentation.reduction))
 
     def _end(self, active: _ActiveSegment) -> None:
         active.end()
@@ -194,7 +196,7 @@ class MultiSegmentProcessor:
 class _ActiveSegment:
     """A segment in progress. Trims its audio, and clips or pools its embeddings; the sampler selects its frames."""
 
-    def __init__(self, processor: SegmentProcessor, streams: Sequence[Stream], per: str | None) -> None:
+    def __init__(self, processor: SegmentProcessor, streams: Sequence[Stream], reduction: Reduction | None) -> None:
         sampler = processor.sampler
         self.processor = processor
         self.segment = sampler.segment
@@ -207,9 +209,11 @@ class _ActiveSegment:
         known_ends = [end for end in (self.segment.end, sampler.end_seconds) if end]
         middle = (self.segment.start + min(known_ends, default=0)) / 2
         self._poolers: dict[str, SegmentPooler] = {}
-        if per:
+        if reduction:
             for stream in streams:
-                self._poolers[stream.key] = SegmentPooler(stream, middle, per, sampler.has_uneven_steps)
+                self._poolers[stream.key] = SegmentPooler(
+                    stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
+                )
 
     def shorten(self, segment: Segment) -> None:
         """Replace the segment with one that has the same start, and whose last frame is still to come."""

@@ -15,10 +15,10 @@ from ..models.registry import family, names
 from ..outputs.formats import normalize_format
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.config_files import split_setting_name
+from ..settings.conflicts import list_replaced
 from ..settings.feature_settings import keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
-from ..settings.sampling_choices import REPLACED_SETTINGS
 from ..settings.shared import is_recent, is_shared
 from ..settings.visual_settings import has_clip_total
 
@@ -171,7 +171,7 @@ def _drop_replaced(
             continue
         for name in recipe:
             owner, setting = split_setting_name(name, prefixes)
-            if setting in REPLACED_SETTINGS.get(given_setting, ()) and given_owner in ("", owner):
+            if setting in list_replaced(given_setting) and given_owner in ("", owner):
                 kept.pop(name, None)
     return kept
 

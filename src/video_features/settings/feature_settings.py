@@ -16,13 +16,24 @@ from typing import Any, ClassVar, Literal, NewType, cast, get_args
 from .._utils.legacy_names import legacy_keywords
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
+from .conflicts import check_conflicts
 from .lengths import parse_length
-from .shared import Group, get_shared, keep_own_names, shared_settings
+from .shared import Group, get_shared, is_set, keep_own_names, shared_settings
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
 DEFAULT_METAVAR = "VALUE"
+
+Reduction = Literal["mean", "middle"]
+# {value of `per`: the default of `segments`, and how a segment's embeddings become one}
+PER_MEANINGS: dict[str, tuple[str | None, Reduction]] = {
+    "shot": ("shots", "mean"),
+    "shot-middle": ("shots", "middle"),
+    "sentence": ("sentences", "mean"),
+    "sentence-middle": ("sentences", "middle"),
+    "video": (None, "mean"),
+}
 
 # Users may write both with commas and without brackets.
 LayerNumbers = NewType("LayerNumbers", tuple[int, ...])
@@ -197,22 +208,11 @@ class FeatureSettings:
     def __post_init__(self) -> None:
         check_bounds(self)
         check_choices(self)
-        _check_steps(self)
-        segments, per = get_segmentation_settings(self)
-        if per and str(self.per).startswith("sentence") and segments != "sentences":
-            raise SettingsError(
-                Message("{per} cannot be combined with {segments}", per=self.per, segments=segments),
-                hints=[Hint("use {per}", per=per)],
-            )
-        if per and self.per == "video" and segments in ("shots", "sentences"):
-            raise SettingsError(
-                Message("{per} cannot be combined with {segments}", per="video", segments=segments),
-                hints=[Hint("use {per}", per="shot")],
-            )
-        if (segments or per) and getattr(self, "preview", False):
-            raise SettingsError(
-                Message("{preview} shows a whole video, so it cannot be combined with {segments} or {per}")
-            )
+        for name in ("every", "window"):
+            if is_set(self, name):  # equal lengths are saved in one spelling
+                object.__setattr__(self, name, str(parse_length(name, getattr(self, name))))
+        check_conflicts(self)
+        _check_segmentation(self)
 
     @property
     def is_small(self) -> bool:
@@ -220,18 +220,17 @@ class FeatureSettings:
         return False
 
 
-def _check_steps(settings: FeatureSettings) -> None:
-    """Check the settings of time steps, and give their lengths the spelling that is saved."""
-    for name in ("every", "window"):
-        length = get_shared(settings, name)
-        if length is not None:
-            object.__setattr__(settings, name, str(parse_length(name, length)))
-    every, steps = get_shared(settings, "every"), get_shared(settings, "steps")
-    if every and steps:
-        raise SettingsError(Message("{every} and {steps} both choose the time steps"), hints=["give only one of them"])
-    for name in ("window", "anchor"):
-        if not every and not steps and get_shared(settings, name) not in (None, "start"):
-            raise SettingsError(Message("{} needs time steps", Setting(name)), hints=[Hint("give {every} or {steps}")])
+def _check_segmentation(settings: FeatureSettings) -> None:
+    segments, reduction = get_segmentation_settings(settings)
+    per = get_shared(settings, "per")
+    lacks_sentences = per in ("sentence", "sentence-middle") and segments != "sentences"
+    if lacks_sentences or (per == "video" and segments in ("shots", "sentences")):
+        raise SettingsError(
+            Message("{per} cannot be combined with {segments}", per=per, segments=segments),
+            hints=[Hint("use {per}", per="shot" if reduction == "mean" else "shot-middle")],
+        )
+    if (segments or per) and getattr(settings, "preview", False):
+        raise SettingsError(Message("{preview} shows a whole video, so it cannot be combined with {segments} or {per}"))
 
 
 def is_fast(settings: FeatureSettings) -> bool:
@@ -258,20 +257,10 @@ def keep_given_settings(settings: FeatureSettings, given: Iterable[str]) -> Feat
     return dataclasses.replace(settings, fast=cast(bool, flag))
 
 
-def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, str | None]:
-    """Return `segments` and `per`.
-
-    per=sentence is short for segments=sentences with per=shot, and is returned as that. per=video is returned as
-    per=shot too: without segments, that pools all that is read.
-    """
-    segments, per = get_shared(settings, "segments"), get_shared(settings, "per")
-    if per == "video":
-        return segments or None, "shot"
-    if per and per.startswith("sentence"):
-        return segments or "sentences", per.replace("sentence", "shot")
-    if per and not segments:
-        return "shots", per
-    return segments or None, per
+def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, Reduction | None]:
+    """Return `segments`, and how `per` pools each of them. Without segments, it pools all that is read."""
+    implied, reduction = PER_MEANINGS.get(get_shared(settings, "per"), (None, None))
+    return get_shared(settings, "segments") or implied, reduction
 
 
 @shared_settings

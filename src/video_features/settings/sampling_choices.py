@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
+from functools import partial
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
+from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
-from .shared import Group, get_group, get_shared, is_set, is_shared
+from .shared import Group, get_group, get_shared, is_shared
 from .visual_settings import ClipSettings
 
 log = logging.getLogger(__name__)
-
-STRIDE_SETTINGS = ("step_size", "tail", "hop_seconds")
-# {setting: those that have no effect beside it}
-REPLACED_SETTINGS = {"every": STRIDE_SETTINGS, "steps": STRIDE_SETTINGS, "frame_step": ("extraction_fps",)}
 
 
 @dataclass(frozen=True)
 class SamplingChoices:
     """The shared settings that samplers read, parsed."""
 
+    fps: float | None  # None with `keyframes`, where it only sets the minimum gap
+    total: int | None
     frame_step: int | None
     sampling: str
     every: Length | None
@@ -33,11 +33,18 @@ class SamplingChoices:
 
     @classmethod
     def from_settings(cls, settings: FeatureSettings) -> SamplingChoices:
-        values = {field.name: get_shared(settings, field.name) for field in fields(cls)}
-        for name in ("every", "window"):
-            if values[name] is not None:
-                values[name] = parse_length(name, values[name])
-        return cls(**values)
+        get = partial(get_shared, settings)
+        every, window = get("every"), get("window")
+        return cls(
+            fps=None if get("frame_step") or get("keyframes") else get("extraction_fps"),
+            total=get("extraction_total"),
+            frame_step=get("frame_step"),
+            sampling=get("sampling"),
+            every=None if every is None else parse_length("every", every),
+            steps=get("steps"),
+            window=None if window is None else parse_length("window", window),
+            anchor=get("anchor"),
+        )
 
     @property
     def has_steps(self) -> bool:
@@ -51,14 +58,14 @@ class SamplingChoices:
 
 def list_unused_settings(settings: FeatureSettings) -> list[str]:
     """Return the settings that others have replaced. They are not saved with the outputs."""
-    return [*_find_replacements(settings), *_list_unused_rates(settings)]
+    return [*find_replacements(settings), *_list_unused_rates(settings)]
 
 
 def check_given_settings(settings: FeatureSettings, given: Collection[str], owner: str) -> None:
     """Raise SettingsError if the user has given both a setting and its replacement. A default simply yields."""
-    for name, replacement in _find_replacements(settings).items():
+    for name, replacement in find_replacements(settings).items():
         if name in given:
-            cause = Message("{} takes the place of {}", Setting(replacement), Setting(name))
+            cause = Message("{} takes the place of {}", replacement, Setting(name))
             raise SettingsError(cause, hints=["give only one of them"])
     for name in _list_unused_rates(settings):
         if name in given:  # not an error, as it may be meant for a frame model of the same run
@@ -82,15 +89,6 @@ def explain_missing_setting(name: str, feature: str, option: str | None = None) 
     else:
         return None
     return Message("{} {}", option or Setting(name), reason, hints=["remove it"])
-
-
-def _find_replacements(settings: FeatureSettings) -> dict[str, str]:
-    """Return {replaced setting: the setting that replaces it}."""
-    replacements = {}
-    for name, replaced in REPLACED_SETTINGS.items():
-        if is_set(settings, name):
-            replacements.update(dict.fromkeys(replaced, name))
-    return replacements
 
 
 def _list_unused_rates(settings: FeatureSettings) -> list[str]:

@@ -24,9 +24,6 @@ MAX_NORMALIZATION = 10  # a larger mean or std was meant for pixels up to 255
 MAX_SMALL_CLIP_FRAMES = 64
 DEFAULT_MIN_GAP_SECONDS = 1.0
 DEFAULT_MAX_GAP_SECONDS = 10.0
-RATE_AND_TOTAL_MESSAGE = Message(
-    "{extraction_fps} and {extraction_total} are mutually exclusive: give only one of them"
-)
 
 
 @shared_settings
@@ -340,21 +337,9 @@ class FrameSettings(VisualSettings, OutputSettings):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if self.extraction_fps is not None and self.extraction_total is not None:
-            raise SettingsError(RATE_AND_TOTAL_MESSAGE)
         gaps = get_keyframe_gaps(self)
         if gaps is None:
-            for name in ("min_gap_seconds", "max_gap_seconds"):
-                if get_shared(self, name) is not None:
-                    raise SettingsError(
-                        Message("{} applies only to keyframes", Setting(name)),
-                        hints=[Hint("add {keyframes}, or remove it", keyframes=True)],
-                    )
             return
-        if self.extraction_total is not None:
-            raise SettingsError(
-                Message("{keyframes} and {extraction_total} are mutually exclusive: give only one of them")
-            )
         # Record the gaps in effect, so that giving a default explicitly changes nothing.
         for name, seconds in zip(("min_gap_seconds", "max_gap_seconds"), gaps, strict=True):
             if is_shared(self, name):
@@ -422,12 +407,11 @@ class ClipSettings(VisualSettings, OutputSettings):
     )
 
     def __post_init__(self) -> None:
+        has_default_rate = self.extraction_fps == self.__dataclass_fields__["extraction_fps"].default
+        if is_set(self, "extraction_total") and has_default_rate:
+            object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
         super().__post_init__()
         check_tail(self)  # a plug-in may redeclare `tail` as `str`
-        if is_set(self, "extraction_total") and self.extraction_fps is not None:
-            if self.extraction_fps != self.__dataclass_fields__["extraction_fps"].default:
-                raise SettingsError(RATE_AND_TOTAL_MESSAGE)
-            object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
 
 
 def has_clip_total(settings: Any) -> bool:

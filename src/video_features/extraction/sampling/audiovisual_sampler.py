@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
 
 import numpy as np
 
@@ -17,6 +17,7 @@ from ...settings import VisualSettings
 from .audio_sampler import AudioSampler
 from .base import Sampler, read_samples
 from .frame_sampler import FrameSampler
+from .visual_sampler import FrameSource, VisualSampler
 
 MAX_FRAME_WAIT_SECONDS = 5  # frames are large, and files store them close to their audio
 MAX_AUDIO_BUFFER_SECONDS = 600  # a frame's end is known only when the next arrives, which takes long in a slideshow
@@ -29,13 +30,11 @@ class FrameWithAudio(Frame):
         self.samples = samples  # mono float32 (n,), full scale −1 … 1; n is the same for all frames of a video
 
 
-class AudioVisualSampler(FrameSampler):
-    """Selects frames at a rate that divides the sample `rate` (Hz), each with its audio. Missing audio is silence."""
+class AudioPairing(VisualSampler):
+    """A mixin that gives each frame of a sampler its audio. Missing audio is silence."""
 
-    def __init__(
-        self, audio: AudioTrack, rate: int, settings: VisualSettings, *arguments: Any, **keywords: Any
-    ) -> None:
-        super().__init__(settings, *arguments, **keywords)
+    def _attach_audio(self, settings: VisualSettings, audio: AudioTrack, rate: int) -> None:
+        """Call this in the constructor. The frame rate must divide the sample `rate` (Hz)."""
         self.resampler = MonoResampler(rate, create_downmixer(audio, settings))
         self._audio_track = audio
         self._samples_per_frame = round_half_away(rate / self.fps)
@@ -114,6 +113,22 @@ class AudioVisualSampler(FrameSampler):
         return round_half_away(frame.seconds * self.resampler.rate)
 
 
+class AudioVisualSampler(AudioPairing, FrameSampler):
+    """Selects frames at a constant rate, each with its audio."""
+
+    def __init__(
+        self,
+        settings: VisualSettings,
+        frames: FrameSource,
+        audio: AudioTrack,
+        *,
+        sample_rate: int,
+        limit: int = sys.maxsize,
+    ) -> None:
+        super().__init__(settings, frames, limit=limit)
+        self._attach_audio(settings, audio, sample_rate)
+
+
 def _interleaving_error() -> MediaError:
     return MediaError("the file stores frames far from their audio; remux it: `ffmpeg -i INPUT -c copy OUTPUT`")
 
@@ -122,6 +137,6 @@ def share_resamplers(samplers: Iterable[Sampler]) -> None:
     """Let samplers with the same audio track, rate and downmix share a resampler. Call this before any `push`."""
     shared: dict[tuple[int, int, object], MonoResampler] = {}
     for sampler in samplers:
-        if isinstance(sampler, (AudioSampler, AudioVisualSampler)) and sampler.tracks:
+        if isinstance(sampler, (AudioSampler, AudioPairing)) and sampler.tracks:
             key = id(sampler.tracks[-1]), sampler.resampler.rate, sampler.resampler.mixer.settings
             sampler.resampler = shared.setdefault(key, sampler.resampler)

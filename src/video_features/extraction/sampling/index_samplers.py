@@ -15,15 +15,12 @@ import numpy as np
 from ...errors import pluralize
 from ...media import Frame
 from ...messages import AnyHint, Hint
-from .frame_sampler import SPARSE_RATIO, FrameSampler
 from .timeline import FrameTimeline, Indices, get_timeline
+from .visual_sampler import SPARSE_RATIO, VisualSampler
 
 
-class IndexSampler(FrameSampler):
-    """The base of samplers that need no ticks. See `FrameSampler` for the arguments."""
-
-    def _create_rate(self) -> None:
-        return None
+class IndexSampler(VisualSampler):
+    """The base of samplers that need no ticks."""
 
     def _choose_indices(self) -> Indices:
         """Return the numbers of the frames to select, in ascending order. They may repeat."""
@@ -155,13 +152,14 @@ class TotalSampler(ListSampler):
         return self._timeline.fps * len(self._indices) / max(1, len(self._inside))
 
     def _choose_indices(self) -> Indices:
-        assert self._total is not None
+        total = self.choices.total
+        assert total is not None
         frames = self._inside
         if not frames:
             return np.zeros(0, np.intp)
         if self.choices.sampling == "linspace":
-            return frames.start + np.linspace(0, len(frames) - 1, self._total).astype(np.intp)
-        return frames.start + np.arange(self._total) * len(frames) // self._total
+            return frames.start + np.linspace(0, len(frames) - 1, total).astype(np.intp)
+        return frames.start + np.arange(total) * len(frames) // total
 
     def _retime(self, frame: Frame, item: int) -> Frame:
         """The repeats of a frame share its time equally."""

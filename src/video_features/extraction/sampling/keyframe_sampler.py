@@ -10,25 +10,24 @@ them moves back by half an interval, which also saves decoding. With gaps of 2 t
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cache, cached_property
 
 from ..._utils.log_once import log_once
 from ...errors import MediaError
-from ...media import Frame, FrameTrack
+from ...media import Frame
 from ...media.seeking.keyframe_times import estimate_keyframe_times, get_keyframe_times, report_full_decode
 from ...media.source import KeyframePredicate
 from ...media.timeline.frame_ranges import ROUNDING_SECONDS, RangePosition
 from ...media.timeline.frame_rates import as_fraction
-from ...media.timeline.segments import Segment
 from ...media.timestamps import FrameTimes
 from ...media.video.video_track import VideoFileTrack
 from ...settings import VisualSettings
 from ...settings.visual_settings import get_keyframe_gaps
 from .base import Sampler, fail_without_pixels
-from .frame_sampler import FrameSampler
+from .visual_sampler import FrameSource, VisualSampler
 
 
 @dataclass
@@ -44,25 +43,17 @@ class _Plan:
         return range(bisect_left(self.starts, seconds), bisect_left(self.starts, end_seconds))
 
 
-class KeyframeSampler(FrameSampler):
+class KeyframeSampler(VisualSampler):
     """Selects the first frame of the segment, and from there on keyframes (see `KeyframeSelector`).
 
     If the file has a packet index, the selection runs ahead on its timestamps, so that the decoder can skip all other
-    frames. Otherwise, the same selection runs on the decoded frames. See `FrameSampler` for the arguments.
+    frames. Otherwise, the same selection runs on the decoded frames.
     """
 
-    def __init__(
-        self,
-        settings: VisualSettings,
-        track: FrameTrack,
-        segment: Segment | None = None,
-        read_frame_times: Callable[[], FrameTimes] | None = None,
-        has_own_grid: bool = False,
-    ) -> None:
-        super().__init__(settings, track, segment, read_frame_times, has_own_grid)
+    def __init__(self, settings: VisualSettings, frames: FrameSource) -> None:
+        super().__init__(settings, frames)
         gaps = get_keyframe_gaps(settings)
         assert gaps is not None
-        self._requested_fps = None  # it has only set the minimum gap
         self.has_uneven_steps = True
         self._settings = settings
         self._selector = KeyframeSelector(*map(as_fraction, gaps))
@@ -102,7 +93,7 @@ class KeyframeSampler(FrameSampler):
 
     def _make_plan(self, times: FrameTimes) -> _Plan:
         """Run another sampler over frames without pixels."""
-        planner = KeyframeSampler(self._settings, self.track, self.segment)
+        planner = KeyframeSampler(self._settings, FrameSource(self.track, self.segment))
         plan = _Plan()
         try:
             for frame in planner._select_from_times(times):
@@ -152,7 +143,7 @@ class KeyframeSampler(FrameSampler):
 
 def build_keyframe_filter(samplers: Iterable[Sampler]) -> KeyframePredicate | None:
     """Return a filter of the frames that the samplers will select, or None unless all of them select keyframes."""
-    frame_samplers = [sampler for sampler in samplers if isinstance(sampler, FrameSampler)]
+    frame_samplers = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
     keyframe_samplers = [sampler for sampler in frame_samplers if isinstance(sampler, KeyframeSampler)]
     if not keyframe_samplers:
         return None

@@ -12,7 +12,7 @@ A clip model takes a step's items as its input. For other models, `StepPooler` a
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import cached_property
@@ -26,14 +26,14 @@ from ...media.source import TrackMetadata
 from ...media.timeline.frame_rates import round_half_away
 from ...media.timeline.segments import Segment
 from ...media.timeline.windows import AudioWindow
-from ...settings import FeatureSettings
+from ...settings import FeatureSettings, VisualSettings
 from ...settings.lengths import Length
 from .audio_sampler import AudioSampler, make_excerpt
-from .audiovisual_sampler import AudioVisualSampler, FrameWithAudio
+from .audiovisual_sampler import AudioPairing, FrameWithAudio
 from .base import AudioExcerpt, fail_without_pixels, read_samples
-from .frame_sampler import FrameSampler
 from .index_samplers import ListSampler
 from .timeline import EPSILON, Indices, StepGrid, round_down, round_up
+from .visual_sampler import FrameSource, VisualSampler
 
 
 class VisualStepSampler(ListSampler):
@@ -41,10 +41,8 @@ class VisualStepSampler(ListSampler):
 
     step_grid: StepGrid
 
-    def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
-        self._total = None  # a window without a sampled frame adds one
-        self.can_pad_windows = self.can_spread_clip = False
+    def __init__(self, settings: VisualSettings, frames: FrameSource) -> None:
+        super().__init__(settings, frames)
         timeline = self._timeline
         extent = timeline.start, timeline.end
         self.step_grid = StepGrid(self.choices, self.segment, extent, timeline, self._get_default_window())
@@ -72,12 +70,12 @@ class FrameStepSampler(VisualStepSampler):
     """For frame models: a step has the sampled frames in its window, or else the frame at the window's middle.
 
     Args:
-        sampler_class: What would select the frames if there were no steps. It takes the same `arguments`.
+        sampler: What would select the frames if there were no steps.
     """
 
-    def __init__(self, sampler_class: Callable[..., FrameSampler], *arguments: Any) -> None:
-        super().__init__(*arguments)
-        self._sampler = sampler_class(*arguments)
+    def __init__(self, settings: VisualSettings, frames: FrameSource, sampler: VisualSampler) -> None:
+        super().__init__(settings, frames)
+        self._sampler = sampler
 
     def _get_step_frames(self, step: int) -> Indices:
         grid = self.step_grid
@@ -90,7 +88,7 @@ class FrameStepSampler(VisualStepSampler):
     def _sampled(self) -> Any:
         """The position of each sampled frame: its start, or its tick if it was already displayed then."""
         positions: Any = np.array(self._inside[:: self.choices.frame_step], np.float64)
-        if self._sampler.has_rate and self.choices.frame_step is None:
+        if self._sampler.has_rate or self.choices.total is not None:
             times = array("d")
             for frame in self._sample_without_decoding():
                 times.extend([float(frame.source_seconds), float(frame.seconds)])
@@ -110,31 +108,31 @@ class FrameStepSampler(VisualStepSampler):
 
 
 class ClipStepSampler(VisualStepSampler):
-    """For clip models: a step has `size` frames that are spread over its window.
+    """For clip models: a step has `clip_length` frames that are spread over its window.
 
     Args:
-        extra: Further frames at the same spacing, such as the one that completes I3D's last flow field.
+        extra_frames: Further frames at the same spacing, such as the one that completes I3D's last flow field.
     """
 
     makes_clips = True
 
-    def __init__(self, *arguments: Any, size: int, extra: int) -> None:
-        self._size = size
-        self._slots = np.arange(size + extra)
-        super().__init__(*arguments)
+    def __init__(self, settings: VisualSettings, frames: FrameSource, *, clip_length: int, extra_frames: int) -> None:
+        self._clip_length = clip_length
+        self._slots = np.arange(clip_length + extra_frames)
+        super().__init__(settings, frames)
 
     def _get_default_window(self) -> Length | None:
         """Return the length of the model's own clip."""
         if self.choices.spreads_clips:
             return None
         if self._requested_fps is not None:
-            return Length(self._size / self._requested_fps)
-        return Length(Fraction(self._size * (self.choices.frame_step or 1)), in_frames=True)
+            return Length(self._clip_length / self._requested_fps)
+        return Length(Fraction(self._clip_length * (self.choices.frame_step or 1)), in_frames=True)
 
     def _get_step_frames(self, step: int) -> Indices:
         grid, choices = self.step_grid, self.choices
-        starts = self._slots / self._size  # of equal parts of the window
-        middles = starts + 0.5 / self._size
+        starts = self._slots / self._clip_length  # of equal parts of the window
+        middles = starts + 0.5 / self._clip_length
         if choices.sampling == "linspace":
             frames = self._spread_from_first_to_last(step)
         elif choices.sampling == "first":
@@ -153,20 +151,33 @@ class ClipStepSampler(VisualStepSampler):
         last = round_up(end) - 1
         if last < first:  # no frame starts in the window
             first = last = round_down(middle)
-        offsets = self._slots * ((last - first) / max(1, self._size - 1))
-        offsets[: self._size] = np.linspace(0, last - first, self._size)
+        offsets = self._slots * ((last - first) / max(1, self._clip_length - 1))
+        offsets[: self._clip_length] = np.linspace(0, last - first, self._clip_length)
         return first + offsets.astype(np.intp)
 
 
-class AudioVisualStepSampler(AudioVisualSampler, ClipStepSampler):
+class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
     """For clips with audio. An item is a frame with its share of the window's audio, so its first sample names it."""
+
+    def __init__(
+        self,
+        settings: VisualSettings,
+        frames: FrameSource,
+        audio: AudioTrack,
+        *,
+        sample_rate: int,
+        clip_length: int,
+        extra_frames: int,
+    ) -> None:
+        super().__init__(settings, frames, clip_length=clip_length, extra_frames=extra_frames)
+        self._attach_audio(settings, audio, sample_rate)
 
     @property
     def fps(self) -> Fraction:  # type: ignore[override]
         return self._requested_fps or self.track.fps
 
     def _get_default_window(self) -> Length:
-        return Length(self._size / self.fps)
+        return Length(self._clip_length / self.fps)
 
     def _get_step_samples(self, step: int) -> Indices:
         start, _ = self.step_grid.locate_seconds(step)

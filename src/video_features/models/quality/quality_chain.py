@@ -15,6 +15,7 @@ from ..._utils.signals import raise_if_stopped, wait_for_result
 from ...extraction import Stream
 from ...extraction.batching import PreprocessingChunk
 from ...extraction.sampling.frame_sampler import FrameSampler
+from ...extraction.sampling.visual_sampler import FrameSource
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import AudioChunk, AudioTrack, Frame, FrameTrack, Track
 from ...media.timeline.segments import Segment
@@ -57,7 +58,7 @@ class QualitySampler(FrameSampler):
         read_frame_times: Callable[[], FrameTimes],
         has_own_grid: bool,
     ) -> None:
-        super().__init__(settings, video, segment, read_frame_times, has_own_grid)
+        super().__init__(settings, FrameSource(video, segment, read_frame_times, has_own_grid))
         self.meter = LoudnessMeter(STEPS_PER_SECOND, self.segment.start if has_own_grid else Fraction(0))
         self._audio = audio
         self._is_segmented = has_own_grid

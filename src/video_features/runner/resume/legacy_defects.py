@@ -24,8 +24,8 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, failure_reason
 from ...extraction import Extractor, ImageTransform, normalize_embeddings
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
-from ...extraction.sampling.frame_sampler import FrameSampler
 from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
+from ...extraction.sampling.visual_sampler import VisualSampler
 from ...extraction.segmentation import build_segmented_frame_filter
 from ...extraction.stream import count_embeddings
 from ...inputs.videos import Task
@@ -162,7 +162,7 @@ def _had_wrong_sizes(extractor: Extractor) -> bool:
 
 def _pools_unit_vectors(extractor: Extractor) -> bool:
     """Older releases normalized the mean only after `normalize_embeddings`."""
-    takes_mean = get_segmentation_settings(extractor.settings)[1] == "shot"
+    takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
     streams = (stream for stream in extractor.streams if stream.postprocess is not normalize_embeddings)
     return takes_mean and any(stream.is_normalized for stream in streams)
 
@@ -206,7 +206,7 @@ def _skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
             assert sampler.change_filter is not None
             sampler.change_filter = _DetailDetector(sampler.change_filter.min_change)
         wanted = build_keyframe_filter(pending) or build_segmented_frame_filter(pending)
-        active: list[FrameSampler] = []
+        active: list[VisualSampler] = []
         for _, frame in source.samples({probe.extractor.track(source)}, wanted):
             if isinstance(frame, MediaError):
                 raise frame
@@ -222,7 +222,7 @@ def _skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
 
 
 def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> list[Any]:
-    """Return a `FrameSampler` for each stored segment, or one for the source's time range."""
+    """Return a `VisualSampler` for each stored segment, or one for the source's time range."""
     if "segments" not in metadata["source"]:
         return [extractor.sampler(source)]
     read_frame_times = cache(source.read_frame_times)
@@ -230,7 +230,7 @@ def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mappin
     return [extractor.segment_sampler(source, segment, read_frame_times, has_own_grid=True) for segment in segments]
 
 
-def _finds_detail(sampler: FrameSampler, frame: Frame | None) -> bool:
+def _finds_detail(sampler: VisualSampler, frame: Frame | None) -> bool:
     """Give the sampler its next frame, or None at the end of the video."""
     sampled = sampler.finish() if frame is None else sampler.push(frame)
     list(sampled)  # runs the change filter
@@ -384,7 +384,7 @@ def _find_changed_range(source: MediaSource, extractor: Extractor, metadata: Map
         for segment in segments:
             current = extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid)
             legacy = extractor.segment_sampler(source, segment, get_times, has_own_grid=has_own_grid)
-            assert isinstance(current, FrameSampler) and isinstance(legacy, FrameSampler)
+            assert isinstance(current, VisualSampler) and isinstance(legacy, VisualSampler)
             rule = _LegacyRange
             if has_own_grid:
                 rule = _LegacySegment
@@ -403,7 +403,7 @@ def _read_presentation_times(identity: Identity, options: ReadOptions) -> FrameT
         return source.read_frame_times(options)
 
 
-def _used_frame_indices(extractor: Extractor, sampler: FrameSampler, times: FrameTimes) -> list[int]:
+def _used_frame_indices(extractor: Extractor, sampler: VisualSampler, times: FrameTimes) -> list[int]:
     """Return the indices of the sampled frames, excluding those that fall in no window."""
     indices = [int(frame.rgb) for frame in _sample_frames(sampler, times)]
     if any(stream.window.tail != "drop" for stream in extractor.all_streams()):
@@ -415,7 +415,7 @@ def _used_frame_indices(extractor: Extractor, sampler: FrameSampler, times: Fram
     return [index for k, index in enumerate(indices[:used]) if any(window.holds(k) for window in windows)]
 
 
-def _sample_frames(sampler: FrameSampler, times: FrameTimes) -> Iterator[Frame]:
+def _sample_frames(sampler: VisualSampler, times: FrameTimes) -> Iterator[Frame]:
     """Run a sampler over frames that hold their index instead of pixels."""
     first = max(0, bisect_left(times.starts, sampler.segment.start) - 2)  # earlier frames may reach into the range
     for k in range(first, len(times.starts)):

@@ -1,0 +1,127 @@
+"""Chooses the sampler of a feature, from what its model takes and from the settings."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from ..errors import MediaError, NotApplicableError
+from ..media import MediaSource, ReadOptions
+from ..media.timeline.segments import Segment
+from ..media.timeline.windows import AudioWindow
+from ..media.timestamps import FrameTimes
+from ..messages import Hint
+from ..settings import FeatureSettings, VisualSettings
+from ..settings.sampling_choices import SamplingChoices
+from ..settings.shared import get_shared
+from .input_choices import takes_clips
+from .sampling.adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
+from .sampling.audio_sampler import AudioSampler
+from .sampling.audiovisual_sampler import AudioVisualSampler
+from .sampling.base import Sampler
+from .sampling.frame_sampler import FrameSampler
+from .sampling.index_samplers import StrideSampler, TotalSampler
+from .sampling.keyframe_sampler import KeyframeSampler
+from .sampling.step_samplers import (
+    AudioStepSampler,
+    AudioVisualStepSampler,
+    ClipStepSampler,
+    FrameStepSampler,
+    SilentTrack,
+)
+from .sampling.timeline import StepGrid, get_audio_extent, get_timeline
+from .sampling.visual_sampler import FrameSource, VisualSampler
+from .stream import Stream
+
+
+@dataclass(frozen=True, kw_only=True)
+class SamplerFactory:
+    """Creates the samplers of one feature for one source. See `Extractor` for the fields that describe the model."""
+
+    settings: FeatureSettings
+    streams: Sequence[Stream]
+    audio: AudioWindow | None
+    audio_rate: int | None
+    splitting: AudioSplitting | None
+    source: MediaSource
+    options: ReadOptions
+    read_frame_times: Callable[[], FrameTimes]
+
+    def create(self, segment: Segment | None, *, has_own_grid: bool) -> Sampler:
+        """Return the sampler of a time range. Raises MediaError if the source lacks a track that it needs."""
+        settings = self.settings
+        if self.audio is not None:
+            return self._create_audio_sampler(self.audio, segment)
+        assert isinstance(settings, VisualSettings)
+        frames = FrameSource(self.source.frame_track(self.options), segment, self.read_frame_times, has_own_grid)
+        if self._choices.has_steps:
+            return self._create_step_sampler(settings, frames)
+        return self._create_frame_sampler(settings, frames)
+
+    @property
+    def _choices(self) -> SamplingChoices:
+        return SamplingChoices.from_settings(self.settings)
+
+    @property
+    def _frames_per_embedding(self) -> int:
+        return max(stream.frames_per_embedding for stream in self.streams)
+
+    def _create_frame_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
+        choices = self._choices
+        limit = self._frames_per_embedding if get_shared(settings, "first_clip") else sys.maxsize
+        if self.audio_rate is not None:
+            audio = self.source.sound_track(self.options)
+            return AudioVisualSampler(settings, frames, audio, sample_rate=self.audio_rate, limit=limit)
+        if get_shared(settings, "keyframes"):
+            return KeyframeSampler(settings, frames)
+        if choices.frame_step is not None:
+            return StrideSampler(settings, frames, limit=limit)
+        if choices.total is not None and choices.sampling != "middle":
+            return TotalSampler(settings, frames, limit=limit)
+        return FrameSampler(settings, frames, limit=limit)
+
+    def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
+        needs_next_frame = get_shared(settings, "stack_size") == self._frames_per_embedding - 1  # for optical flow
+        extra = 1 if needs_next_frame else 0
+        length = self._frames_per_embedding - extra
+        if self.audio_rate is not None:
+            audio = self.source.sound_track(self.options)
+            return AudioVisualStepSampler(
+                settings, frames, audio, sample_rate=self.audio_rate, clip_length=length, extra_frames=extra
+            )
+        if takes_clips(settings, self.streams):
+            return ClipStepSampler(settings, frames, clip_length=length, extra_frames=extra)
+        return FrameStepSampler(settings, frames, self._create_frame_sampler(settings, frames))
+
+    def _create_audio_sampler(self, window: AudioWindow, segment: Segment | None) -> Sampler:
+        if self._choices.has_steps and self.splitting is None:
+            return self._create_audio_step_sampler(window, segment)
+        track = self.source.sound_track(self.options)
+        if self.splitting is not None:
+            return AdaptiveAudioSampler(self.splitting, window, track, segment, self.settings)
+        return AudioSampler(window, track, segment, self.settings)
+
+    def _create_audio_step_sampler(self, window: AudioWindow, segment: Segment | None) -> AudioStepSampler:
+        """Return a sampler whose steps are those of the source's video, if it has one."""
+        source, options, choices = self.source, self.options, self._choices
+        try:
+            video = source.frame_track(options)
+        except NotApplicableError:
+            video = None
+        if video is None or video.is_picture:
+            audio = source.sound_track(options)
+            if any(length is not None and length.in_frames for length in (choices.every, choices.window)):
+                hint = Hint("give {every} and {window} in seconds")
+                raise MediaError(f"{source.location}: there is no video whose frames could be counted", hints=[hint])
+            timeline = None
+            extent = get_audio_extent(source, audio)
+        else:
+            timeline = get_timeline(video, self.read_frame_times)
+            extent = timeline.start, timeline.end
+            try:
+                audio = source.sound_track(options)
+            except NotApplicableError:
+                audio = SilentTrack(*extent, window.rate)
+        grid = StepGrid(choices, segment or Segment(), extent, timeline)
+        return AudioStepSampler(grid, window, audio, segment, self.settings)

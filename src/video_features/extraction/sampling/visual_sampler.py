@@ -1,0 +1,243 @@
+"""The base class of the samplers of frames: time ranges, timestamp gaps, and what happens to a selected frame."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import cached_property
+from itertools import islice
+
+from ...errors import MediaError, pluralize
+from ...media import Frame, FramePredicate, FrameTrack
+from ...media.timeline.frame_ranges import FrameRange, RangePosition
+from ...media.timeline.frame_rates import as_fraction
+from ...media.timeline.segments import Segment, format_seconds
+from ...media.timestamps import FrameTimes, GapFinder, TimestampFaults
+from ...messages import AnyHint, Hint, to_message
+from ...settings import ClipSettings, VisualSettings
+from ...settings.sampling_choices import SamplingChoices
+from ...settings.shared import get_shared
+from ...settings.visual_settings import has_clip_total
+from ..preprocessing.image_transform import pad_to_square
+from .base import Sampler
+from .change_filter import ChangeFilter
+
+SPARSE_RATIO = 2  # with at least this many source frames per selected frame, the others are not decoded
+HOLD_HINT = Hint("{gaps} repeats the frame before it", gaps="hold")
+
+
+@dataclass(frozen=True)
+class FrameSource:
+    """The frames to select from.
+
+    Attributes:
+        segment: The time range, or None for the whole video.
+        read_frame_times: Returns the presentation times, and may scan the file. Without it, the header is trusted.
+        has_own_grid: Sample the segment as if it were a separate file, instead of on the grid of the full video.
+    """
+
+    track: FrameTrack
+    segment: Segment | None = None
+    read_frame_times: Callable[[], FrameTimes] | None = None
+    has_own_grid: bool = False
+
+
+class VisualSampler(Sampler):
+    """Selects every frame of the segment (see `FrameRange`), or else the one on screen. Subclasses select fewer.
+
+    With `min_change`, the selected frames then pass through a `ChangeFilter`. All counts are those before it.
+
+    Args:
+        limit: The maximum number of frames.
+    """
+
+    track: FrameTrack
+
+    def __init__(self, settings: VisualSettings, frames: FrameSource, *, limit: int = sys.maxsize) -> None:
+        super().__init__(frames.segment)
+        self.track = frames.track
+        self.frame_range = FrameRange(self.segment, self.track.fps)
+        self.choices = SamplingChoices.from_settings(settings)
+        self.can_pad_windows = isinstance(settings, ClipSettings) and not self.choices.has_steps
+        self.can_spread_clip = self.can_pad_windows and has_clip_total(settings) and self.choices.total is None
+        self._is_full_video = frames.segment is None
+        self._read_frame_times = frames.read_frame_times
+        self._has_own_grid = frames.has_own_grid
+        self._last: Frame | None = None  # the latest frame that is on screen during the segment
+        self._limit = limit
+        self._pads_to_square = get_shared(settings, "pad_to_square")
+        self._gaps = settings.gaps
+        self._gap_finder = self._new_gap_finder()
+        self._gaps_found = TimestampFaults("gap")
+        min_change = get_shared(settings, "min_change")
+        self.change_filter = None if min_change is None else ChangeFilter(min_change)
+        self.has_uneven_steps = min_change is not None
+
+    @property
+    def fps(self) -> Fraction:  # type: ignore[override]
+        return self.track.fps
+
+    @property
+    def rate_hint(self) -> AnyHint:  # type: ignore[override]
+        if self.choices.total is not None:
+            return Hint("a higher {extraction_total} selects more frames")
+        if self._gaps_found.count and self._gaps == "skip":
+            skipped = format_seconds(self._gaps_found.total)
+            return Hint("{} in timestamp gaps are skipped; {gaps} repeats the frame before a gap", skipped, gaps="hold")
+        if self._requested_fps in (None, self.track.fps):
+            return ""
+        return Hint("a higher {extraction_fps} selects more frames")
+
+    @cached_property
+    def _requested_fps(self) -> Fraction | None:
+        if self.choices.fps is None or self.track.is_picture:
+            return None
+        return as_fraction(self.choices.fps)
+
+    @property
+    def has_rate(self) -> bool:
+        """Whether frames are selected at the ticks of a sampling grid."""
+        return False
+
+    @property
+    def is_sparse(self) -> bool:
+        """Whether so few frames are selected that skipping the others in the decoder may be faster."""
+        return False
+
+    def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        """Whether any frame displayed in this time range may be selected. If not, the decoder can skip them all."""
+        return True
+
+    def push(self, sample: Frame) -> Iterator[Frame]:
+        yield from self._filter(self._select(sample))
+        self.is_done = self._is_last_needed(sample)
+        if self.is_done:
+            yield from self._filter(self._select_remaining())
+        self.is_done |= self.num_selected == self._limit
+
+    def finish(self) -> Iterator[Frame]:
+        yield from self._filter(self._select_remaining())
+        if self.change_filter is not None:
+            yield from self.change_filter.finish()
+
+    def _is_last_needed(self, sample: Frame) -> bool:
+        return self.segment.ends_by(sample.end_seconds)
+
+    def _filter(self, frames: Iterator[Frame]) -> Iterator[Frame]:
+        frames = self._apply_limit(frames)
+        if self._pads_to_square:
+            frames = map(pad_to_square, frames)
+        return frames if self.change_filter is None else self.change_filter.push(frames)
+
+    def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:
+        """Count the frames in `num_selected`, and stop at the limit."""
+        for frame in islice(frames, self._limit - self.num_selected):
+            self.num_selected += 1
+            yield frame
+
+    def _select(self, sample: Frame) -> Iterator[Frame]:
+        """Yield the frames that are selected once this one is known."""
+        end = self._effective_end(sample)
+        if self._locate(sample, end) == RangePosition.INSIDE:
+            start = self.frame_range.effective_start(sample.seconds, end)
+            yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
+
+    def _select_remaining(self) -> Iterator[Frame]:
+        """Yield the frames that are selected at the end of the segment."""
+        if self._last is not None and not self.num_selected:
+            yield self._last
+
+    def _locate(self, sample: Frame, end: Fraction) -> RangePosition:
+        """Return the position of a frame that ends at `end`, and remember the frame if the segment displays it."""
+        position = self.frame_range.position(sample.seconds, end)
+        start = self.frame_range.effective_start(sample.seconds, end)
+        is_on_screen = position == RangePosition.INSIDE or (position == RangePosition.BEFORE and start < end)
+        if is_on_screen and not self._is_full_video:
+            self._last = sample.retimed(start, end)
+        return position
+
+    def expected_count(self) -> int:
+        return min(self._expected_without_limit(), self._limit)
+
+    def _expected_without_limit(self) -> int:
+        """Return how many frames the header implies will be selected."""
+        count = self.track.frame_count()
+        coverage = self._get_coverage(count)
+        inside = self._find_declared_frames(count)
+        expected = round(count * coverage) if inside is None else len(inside)
+        return max(expected, 1) if coverage and not self._is_full_video else expected
+
+    def _find_declared_frames(self, count: int) -> range | None:
+        """Return which of the track's `count` frames lie in the segment, or None if its rate is variable."""
+        track = self.track
+        if not track.has_constant_rate:
+            return None
+        return self.frame_range.indices(count, lambda index: track.start_seconds + index / track.fps)
+
+    def _get_coverage(self, count: int | None = None) -> Fraction:
+        """Return the fraction of the track that lies in the segment."""
+        return self.segment.coverage(self.track.start_seconds, get_track_end(self.track, count))
+
+    @property
+    def is_count_exact(self) -> bool:
+        return self.change_filter is None and self.track.is_length_stated and self._is_count_declared
+
+    @property
+    def _is_count_declared(self) -> bool:
+        """Whether the count follows from the header, without the timestamps."""
+        return self.track.has_constant_rate or self.segment == Segment()
+
+    def describe(self, count: int) -> str:
+        frames = pluralize(count, "frame")
+        return frames if self.fps == self.track.fps else f"{frames} at {float(self.fps):g} fps"
+
+    def warnings(self) -> Iterator[str]:
+        if not self._gaps_found.count:
+            return
+        if not self.has_rate:
+            yield self._gaps_found.describe("video", "extraction continues after it")
+        elif self._gaps == "hold":
+            yield self._gaps_found.describe("video", "the frame before it is repeated")
+        else:
+            yield to_message(self._gaps_found.describe("video", "it gets no embeddings"), hints=[HOLD_HINT])
+
+    def _new_gap_finder(self) -> GapFinder | None:
+        """Return None if the track cannot have gaps. Only some kinds of track provide `has_gap`."""
+        has_gap = getattr(self.track, "has_gap", None)
+        return None if has_gap is None else GapFinder(self.track.fps, has_gap)
+
+    def _effective_end(self, frame: Frame) -> Fraction:
+        """Return the time until which a frame is repeated. Raises MediaError if a gap follows and gaps=fail."""
+        if self._gap_finder is None:
+            return frame.end_seconds
+        end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
+        if end == frame.end_seconds:
+            return end
+        if self._gaps == "fail":
+            before, after = format_seconds(frame.seconds), format_seconds(frame.end_seconds)
+            raise MediaError(
+                f"the video timestamps jump from {before} to {after}",
+                hints=[Hint("{gaps} computes no embeddings for such a gap", gaps="skip"), HOLD_HINT],
+            )
+        self._gaps_found.add(frame.seconds, frame.end_seconds - frame.seconds)
+        return frame.end_seconds if self._gaps == "hold" else end
+
+
+def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:
+    """Return a filter of the frames that any sampler may select, or None if every frame has to be decoded."""
+    frame_samplers = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
+    try:
+        if not frame_samplers or not all(sampler.is_sparse for sampler in frame_samplers):
+            return None
+    except MediaError:  # the frames cannot be counted; decoding then fails too, for this feature only
+        return None
+    return lambda seconds, end_seconds: any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
+
+
+def get_track_end(track: FrameTrack, count: int | None = None) -> Fraction:
+    """Return the end of a track in seconds. Pass the frame `count` if it is known, as counting may be slow."""
+    if track.end_seconds is not None:
+        return track.end_seconds
+    return track.start_seconds + (track.frame_count() if count is None else count) / track.fps

@@ -1,0 +1,92 @@
+"""Which shared settings exclude, need or replace each other."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ..errors import SettingsError
+from ..messages import Hint, Message, Setting
+from .shared import is_set
+
+STEPS = ("every", "steps")
+
+
+@dataclass(frozen=True)
+class Rule:
+    """Applies if one of `names` is set."""
+
+    names: tuple[str, ...]
+    others: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Excludes(Rule):
+    """None of `others` may be set."""
+
+    both_choose: str
+    only_for_clips: bool = False
+
+
+@dataclass(frozen=True)
+class Needs(Rule):
+    """One of `others` must be set."""
+
+    cause: str
+    hint: Hint
+
+
+class Replaces(Rule):
+    """`others` have no effect. Their defaults and a recipe's values yield, but the user may not give them."""
+
+
+CONFLICTS = (
+    Excludes(("every",), ("steps",), "the time steps"),
+    Excludes(STEPS, ("keyframes", "min_change"), "the time steps"),
+    Excludes(STEPS, ("first_clip",), "the clips"),
+    Excludes(STEPS, ("extraction_total",), "the frames of a clip", only_for_clips=True),
+    Excludes(("extraction_fps", "frame_step", "keyframes"), ("extraction_total",), "the frames"),
+    Excludes(("frame_step", "sampling"), ("keyframes",), "the frames"),
+    Needs(("window", "anchor"), STEPS, "needs time steps", Hint("give {every} or {steps}")),
+    Needs(
+        ("min_gap_seconds", "max_gap_seconds"),
+        ("keyframes",),
+        "applies only to keyframes",
+        Hint("add {keyframes}, or remove it", keyframes=True),
+    ),
+    Replaces(STEPS, ("step_size", "tail", "hop_seconds")),
+    Replaces(("frame_step",), ("extraction_fps",)),
+)
+
+
+def check_conflicts(settings: object, *, has_clips: bool = False) -> None:
+    """Raise SettingsError for a combination that `CONFLICTS` rules out. `has_clips` is known once a model is built."""
+    for rule in CONFLICTS:
+        name = _find_set(settings, rule.names)
+        if name is None:
+            continue
+        if isinstance(rule, Needs) and _find_set(settings, rule.others) is None:
+            raise SettingsError(Message("{} {}", name, rule.cause), hints=[rule.hint])
+        if isinstance(rule, Excludes) and (has_clips or not rule.only_for_clips):
+            other = _find_set(settings, rule.others)
+            if other is not None:
+                cause = Message("{} and {} are mutually exclusive: both choose {}", name, other, rule.both_choose)
+                raise SettingsError(cause, hints=["give only one of them"])
+
+
+def list_replaced(name: str) -> list[str]:
+    """Return the settings that have no effect beside this one."""
+    return [other for rule in CONFLICTS if isinstance(rule, Replaces) and name in rule.names for other in rule.others]
+
+
+def find_replacements(settings: object) -> dict[str, Setting]:
+    """Return {replaced setting: the setting that replaces it}."""
+    replacements: dict[str, Setting] = {}
+    for rule in CONFLICTS:
+        name = _find_set(settings, rule.names)
+        if isinstance(rule, Replaces) and name is not None:
+            replacements |= dict.fromkeys(rule.others, name)
+    return replacements
+
+
+def _find_set(settings: object, names: tuple[str, ...]) -> Setting | None:
+    return next((Setting(name) for name in names if is_set(settings, name)), None)
