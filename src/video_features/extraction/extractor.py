@@ -427,7 +427,9 @@ class Extractor:
             compared = self.segmenter.provenance(get_weights).get_compared_settings()
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
-        return Provenance(self.feature, settings, weights, get_library_versions(), fast)
+        slots = {stream.key: stream.vf_model_slot for stream in self.streams}
+        signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
+        return Provenance(self.feature, settings, weights, get_library_versions(), fast, signatures)
 
     def describe_weights(self) -> dict[str, WeightsMetadata]:
         """Return the checkpoint of each stream, by key."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import torch
 from torch import Tensor, nn
 
 
@@ -27,6 +28,10 @@ class WithHead(nn.Module):
         return {"": self.trunk}
 
     def forward(self, batch: Tensor) -> tuple[Tensor, Tensor | None]:
+        if isinstance(batch, Tensor) and batch.dtype == torch.float64:  # as from `frame / 255` in NumPy
+            dtypes = {tensor.dtype for tensor in self.state_dict().values()}
+            if torch.float32 in dtypes and torch.float64 not in dtypes:
+                batch = batch.float()
         features = self.trunk(batch)
         return features, None if self.head is None else self.head(features)
 

@@ -255,8 +255,16 @@ class FeaturePipeline:
 
     def _store(self, key: str, embedding: TimedEmbedding) -> None:
         self._fit_shapes(key, embedding)
-        if self._checks[key].is_finite(len(self._spans[key]), embedding):
-            for name, value in split_outputs(self._streams_by_key[key], embedding.value).items():
+        stream = self._streams_by_key[key]
+        arrays = split_outputs(stream, embedding.value)
+        floats = [array for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
+        checked = (
+            replace(embedding, value=np.concatenate([[], *floats], axis=None))
+            if stream.vf_integer_dtypes
+            else embedding
+        )
+        if self._checks[key].is_finite(len(self._spans[key]), checked):
+            for name, value in arrays.items():
                 self._buffers[name].append(value)
         self._spans[key].append(embedding.span)
 
@@ -400,6 +408,7 @@ class FiniteCheck:
 
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:
     """Return the buffer for a stream's embeddings: on disk if they may be large, or else in memory."""
+    quantize = quantize and stream.key not in stream.vf_integer_dtypes
     dtype = np.int8 if quantize else stream.dtype
     buffer = staging.rows(stream.key, dtype) if stream.has_large_output else MemoryBuffer(dtype)
     return QuantizingBuffer(buffer) if quantize else buffer

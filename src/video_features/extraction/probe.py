@@ -11,6 +11,9 @@ If the settings select submodules, up to three passes before these locate them: 
 from __future__ import annotations
 
 import logging
+import math
+import pickle
+import random
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass
@@ -20,7 +23,8 @@ import numpy as np
 
 from ..errors import SettingsError, VideoFeaturesError, format_exception
 from ..media import RGB
-from ..messages import Hint
+from ..messages import Hint, to_message
+from ..outputs.model_signature import ModelSignature
 from ..runtimes.base import Array, building_models, iter_leaves, stack_inputs
 from ..runtimes.devices import CPU, Device, choose_device
 from ..runtimes.forward_lock import exclusive_forward
@@ -28,6 +32,7 @@ from ..storage.disk_cache import disk_cached
 from .batching import collate_crop
 from .device_check import FRAME_HEIGHT, FRAME_WIDTH, TOLERANCE, make_test_item, measure_difference
 from .extractor import Extractor, count_test_samples, model_cache_key
+from .preprocessing.image_transform import ImageTransform
 from .stream import Stream
 
 if TYPE_CHECKING:
@@ -43,6 +48,8 @@ TEST_FRAME_SIZES = ((FRAME_HEIGHT, FRAME_WIDTH), (360, 640), (224, 224))
 NUM_INPUTS = 2
 ITEMS_PER_INPUT = 3  # a longer clip repeats them
 NUM_SAMPLED_VALUES = 16
+TRANSFORM_REPEATS = 16
+TRANSFORM_REPEATS_IF_DRAWING = 256  # it draws random numbers, but an augmentation may apply to few inputs
 
 
 @dataclass(frozen=True)
@@ -51,10 +58,11 @@ class ProbeResult:
 
     Attributes:
         shape: The shape of its features for one input.
-        samples: Evenly spaced values of the features of each test input.
+        samples: For each output, a few random projections of the features of the test inputs.
         is_deterministic: Whether an input gives the same features again after another input.
         is_batch_independent: Whether a batch gives the features of its inputs alone. False if a batch fails.
         details: What `ModelProbe.prepare_model` has found.
+        hardware: The kind of CPU or GPU.
     """
 
     shape: Sequence[int]
@@ -62,6 +70,7 @@ class ProbeResult:
     is_deterministic: bool
     is_batch_independent: bool
     details: dict[str, Any]
+    hardware: str
 
 
 class ModelProbe:
@@ -69,16 +78,15 @@ class ModelProbe:
 
     Args:
         device: The setting `device`. Once the model is loaded, its own device applies.
-        uses_cache: Whether results are kept on disk, which is safe if the model's cache key covers all of its code.
     """
 
-    def __init__(self, extractor: Extractor, stream: Stream, device: str | None, *, uses_cache: bool = True) -> None:
+    def __init__(self, extractor: Extractor, stream: Stream, device: str | None) -> None:
         self.stream = stream
         self._extractor = extractor
         self._runner = extractor.get_runner(stream)
         self._model_key = self._runner.describe_model(model_cache_key(extractor.settings)).key
         self._device_name = device
-        self._uses_cache = uses_cache
+        self._has_random_transform = False
         self._test_items: list[Array] = []
         self._results: dict[Shape, ProbeResult] = {}
         self._warnings: set[str] = set()
@@ -97,6 +105,8 @@ class ModelProbe:
                 errors[shape] = error
             else:
                 self.stream.vf_model_slot.probe = self
+                if self.stream.vf_model_slot.is_custom and not isinstance(self.stream.preprocess, ImageTransform):
+                    self._check_transform(size)
                 return stream
         raise next(iter(errors.values()))
 
@@ -104,6 +114,19 @@ class ModelProbe:
     def test_result(self) -> ProbeResult:
         """The result at the test size, which does not depend on any video."""
         return self._results[self._test_items[0].shape]
+
+    @property
+    def needs_plain_pytorch(self) -> bool:
+        """Whether a conversion or a CUDA graph would freeze the model's state, or round its integers."""
+        return not self.test_result.is_deterministic or bool(self.test_result.details.get("integers"))
+
+    def create_signature(self) -> ModelSignature:
+        result = self.test_result
+        if self._has_random_transform:
+            return ModelSignature([], [], result.hardware)
+        shapes = [list(self._test_items[0].shape), list(result.shape)]
+        samples = result.samples if result.is_deterministic else []
+        return ModelSignature(shapes, samples, result.hardware, has_integers=bool(result.details.get("integers")))
 
     def run(self, item_shape: Shape) -> ProbeResult:
         """Return the result for preprocessed items of this shape. Raises SettingsError if the model fails."""
@@ -135,11 +158,35 @@ class ModelProbe:
     def report(self, result: ProbeResult) -> None:
         """Warn about what a new result shows."""
         log.debug("The probe of %s found %s", self.stream.model, result)
+        name = self.stream.model
+        if not result.is_deterministic:
+            cause = f"{name} samples or keeps a state, so the features of a video depend on chance or on earlier inputs"
+            hint = "turn off its sampling, or reset its state in `forward`; a VideoModel gets a whole video at once"
+            self.warn_once(to_message(cause, hints=[hint]))
+        elif not result.is_batch_independent and (self._extractor.settings.batch_size or 1) > 1:
+            self.warn_once(f"{name} runs with batches of one, because it mixes or rejects several inputs")
 
     def warn_once(self, message: str) -> None:
         if message not in self._warnings:
             self._warnings.add(message)
             log.warning(message)
+
+    def _check_transform(self, frame_size: tuple[int, int]) -> None:
+        """Warn if the transform gives other results for the same input."""
+        import torch
+
+        def pickle_random_states() -> bytes:
+            return pickle.dumps([random.getstate(), np.random.get_state(), torch.get_rng_state().numpy()])
+
+        before = pickle_random_states()
+        for repeat in range(TRANSFORM_REPEATS_IF_DRAWING):
+            if repeat == TRANSFORM_REPEATS and pickle_random_states() == before:
+                return
+            if not _agree(self._make_item(0, frame_size), self._test_items[0]):
+                self._has_random_transform = True
+                cause = "the transform is random or keeps a state, so features differ between runs"
+                self.warn_once(to_message(cause, hints=["pass the one for evaluation"]))
+                return
 
     def _make_item(self, index: int, frame_size: tuple[int, int]) -> Array:
         """Return a preprocessed frame, audio excerpt or embedding."""
@@ -167,9 +214,15 @@ class ModelProbe:
     def _load_or_measure(self, item_shape: Shape) -> ProbeResult:
         device = self._choose_device()
 
-        @disk_cached("torch", unless=lambda *arguments: not self._uses_cache)
+        # No key covers all that a user's code reads, such as config files.
+        @disk_cached("torch", unless=lambda *arguments: self.stream.vf_model_slot.is_custom)
         def probe_model(model_key: str, input_shape: list[int], device_type: str) -> dict[str, Any]:
-            return asdict(self._measure(self._make_inputs(item_shape), device))
+            result = self._measure(self._make_inputs(item_shape), device)
+            if device.type == "cuda":
+                import torch
+
+                torch.cuda.empty_cache()  # worker processes need the memory
+            return asdict(result)
 
         return ProbeResult(**probe_model(self._model_key, [self.stream.window.size, *item_shape], device.type))
 
@@ -205,7 +258,9 @@ class ModelProbe:
 
         configure_allocator(device)
         with building_models(fixes_cores=False), torch.inference_mode(False), torch.no_grad(), ExitStack() as stack:
+            hardware = torch.backends.cpu.get_cpu_capability() if device.type == "cpu" else device.type
             if device.type == "cuda":
+                hardware = torch.cuda.get_device_name(device.index)
                 stack.enter_context(torch.cuda.device(device.index))
                 stack.enter_context(allow_tf32(False))
             with self._runner.load_options.apply():
@@ -213,16 +268,24 @@ class ModelProbe:
             torch.default_generator.manual_seed(0)
             try:
                 model, details = self.prepare_model(model.eval().to(str(device)), make_batch)
-                return self._compare_passes(model, make_batch, details)
+                return self._compare_passes(model, make_batch, details, hardware)
             except VideoFeaturesError:
                 raise
             except Exception as error:  # raised by the user's model
                 shapes = " and ".join(str((1, *leaf.shape)) for leaf in iter_leaves(inputs[0]))
                 cause = f"{self.stream.model} fails on a batch of shape {shapes} ({format_exception(error)})"
                 other_inputs = Hint("a module gets clips with {stack_size}, and audio with {sample_rate}")
-                raise SettingsError(cause, hints=["check its transform", other_inputs]) from error
+                hint = "check its transform, and that it accepts float32"
+                raise SettingsError(cause, hints=[hint, other_inputs]) from error
 
-    def _compare_passes(self, model: nn.Module, make_batch: BatchFactory, details: dict[str, Any]) -> ProbeResult:
+    def _compare_passes(
+        self, model: nn.Module, make_batch: BatchFactory, details: dict[str, Any], hardware: str
+    ) -> ProbeResult:
+        def split(features: Array) -> list[Array]:
+            """Outputs are compared separately, because their scales may differ."""
+            sizes = [math.prod(shape) for shape in details.get("parts", {}).values()]
+            return np.split(features, np.cumsum(sizes)[:-1], axis=1) if sizes else [features]
+
         first, second, first_again = (self._compute_features(model, make_batch(index)) for index in (0, 1, 0))
         if first.ndim < 2 or len(first) != 1:
             raise SettingsError(
@@ -231,26 +294,28 @@ class ModelProbe:
             )
         try:
             together = self._compute_features(model, make_batch(0, 1))
-            is_batch_independent = _agree(together, np.concatenate([first, second]))
+            is_batch_independent = all(map(_agree, split(together), split(np.concatenate([first, second]))))
         except Exception as error:  # raised by the user's model
             log.debug("%s fails on a batch of two inputs: %s", self.stream.model, format_exception(error))
             is_batch_independent = False
-        samples = [_resize_nearest(features.ravel(), (NUM_SAMPLED_VALUES,)).tolist() for features in (first, second)]
-        return ProbeResult(first.shape[1:], samples, _agree(first_again, first), is_batch_independent, details)
+        samples = [_project(np.append(*pair)) for pair in zip(split(first), split(second), strict=True)]
+        is_deterministic = all(map(_agree, split(first_again), split(first)))
+        return ProbeResult(first.shape[1:], samples, is_deterministic, is_batch_independent, details, hardware)
 
     def _compute_features(self, model: nn.Module, batch: Any) -> Array:
-        import torch
-
         features, _ = model(batch)
-        if not isinstance(features, torch.Tensor):
-            cause = f"{self.stream.model} returns {type(features).__name__}, and not a tensor"
-            raise SettingsError(cause, hints=["wrap it in a module whose `forward` returns the tensor to save"])
-        return features.float().numpy(force=True).copy()  # the model may write to it again
+        return np.array(features.float().numpy(force=True))  # a copy: the model may write to it again
 
 
 def _agree(actual: Array, expected: Array) -> bool:
     """NaN is no difference here: the run reports it, if a video gives it too."""
     return measure_difference(np.nan_to_num(actual), np.nan_to_num(expected)) <= TOLERANCE
+
+
+def _project(values: Array) -> list[float]:
+    """Return a few sums with fixed random weights, so that each value affects one of them."""
+    weighted = np.nan_to_num(values) * np.random.RandomState(0).standard_normal(len(values))
+    return [float(f"{block.sum():.6g}") for block in np.array_split(weighted, NUM_SAMPLED_VALUES)]
 
 
 def _make_frame(index: int, height: int, width: int) -> RGB:

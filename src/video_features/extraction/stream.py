@@ -18,6 +18,7 @@ from ..media import Frame
 from ..media.timeline.segments import Segment
 from ..media.timeline.windows import Window
 from ..messages import Hint, Message, Setting, either
+from ..outputs.model_signature import ModelSignature
 from ..runtimes.base import Array, Session
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..weights import Weights
@@ -77,6 +78,8 @@ class ModelSlot:
 
     runner: Any = None
     probe: Any = None  # the `ModelProbe`, if the model needs one
+    is_custom = False  # the model comes from the user's file, class or module
+    signature: ModelSignature | None = None  # of such a model, once it is probed
 
 
 class _Inferred(int):
@@ -95,6 +98,7 @@ class StreamFields(TypedDict, total=False):
     vf_structure: ModelStructure
     embedding_shape: EmbeddingShape
     vf_parts: Mapping[str, tuple[int, ...]]
+    vf_integer_dtypes: Mapping[str, str]
     preprocess: Callable[[Any], Array]
     crops: int
     encodes: bool
@@ -139,6 +143,7 @@ class Stream:
             of the video's height and width, which raises MediaError for an unsupported size.
         vf_parts: If one forward pass computes several arrays, the key and embedding shape of each. Until they are
             stored, they travel as one vector: flattened and concatenated.
+        vf_integer_dtypes: The dtype of each array that has integers, by key. They travel as float64.
         preprocess: Maps one item to an array, whose shape must not change within a video. It gets a frame (uint8
             (H, W, 3) RGB), an audio excerpt (float32 (n,)), a pair of both, or an embedding. Must be thread-safe.
         crops: Crops per frame. With several, `preprocess` returns (crops, …), each crop is a separate model input,
@@ -177,6 +182,7 @@ class Stream:
     vf_structure: ModelStructure = field(default_factory=ModelStructure)
     embedding_shape: EmbeddingShape
     vf_parts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    vf_integer_dtypes: Mapping[str, str] = field(default_factory=dict)
     preprocess: Callable[[Any], Array]
     crops: int = 1
     encodes: bool = False
@@ -364,8 +370,15 @@ def list_outputs(streams: Iterable[Stream]) -> list[Stream]:
     outputs = []
     for stream in streams:
         parts = [stream.changed(key=key, embedding_shape=shape, vf_parts={}) for key, shape in stream.vf_parts.items()]
-        outputs += parts or [stream]
+        for output in parts or [stream]:
+            dtype = stream.vf_integer_dtypes.get(output.key)
+            outputs.append(output if dtype is None else output.changed(dtype=np.dtype(dtype).type))
     return outputs
+
+
+def is_unit_length(stream: Stream, key: str) -> bool:
+    """Return whether one of a stream's arrays is normalized. Integers and single numbers never are."""
+    return bool(stream.is_normalized) and key not in stream.vf_integer_dtypes and stream.vf_parts.get(key) != ()
 
 
 def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
@@ -376,8 +389,8 @@ def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
     start = 0
     for key, shape in stream.vf_parts.items():
         stop = start + math.prod(shape)
-        part = values[..., start:stop].reshape(*values.shape[:-1], *shape)
-        arrays[key] = to_unit_length(part) if stream.is_normalized else part.copy()  # a view would keep all parts
+        part = values[..., start:stop].reshape((*values.shape[:-1], *shape))
+        arrays[key] = to_unit_length(part) if is_unit_length(stream, key) else part.copy()  # a view keeps all parts
         start = stop
     return arrays
 

@@ -6,6 +6,7 @@ import logging
 import math
 import os
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -77,20 +78,33 @@ class StreamModel:
         stream = self.stream
         classes = "zero-shot" if stream.prompts else stream.labels
         key = f"{stream.key} {stream.model} {self.local_weights.sha256}{stream.configuration} {classes} {cache_key}"
+        if stream.vf_model_slot.signature is not None:
+            key += stream.vf_model_slot.signature.cache_key
         has_windows = stream.window != Window()  # the default window is a single frame or excerpt
         has_steps_per_window = stream.steps is not None
         passes_are_long = has_windows or has_steps_per_window or stream.is_autoregressive
         first_run_inputs = FIRST_RUN_WINDOWS if passes_are_long else FIRST_RUN_FRAMES
         if stream.encodes:  # windows hold outputs of the model's `encode`, which the next runtime could not use
             first_run_inputs = 0  # convert at once
+        if self._needs_plain_pytorch:
+            first_run_inputs = 0  # it is never converted
         usual_length = stream.get_usual_length()
         return ModelSpec(stream.model, self.build_model, key, passes_are_long, usual_length, first_run_inputs)
+
+    @property
+    def _needs_plain_pytorch(self) -> bool:
+        probe = self.stream.vf_model_slot.probe
+        return probe is not None and probe.needs_plain_pytorch
 
     def load(self, placement: Placement, cache_key: str) -> None:
         """Load the model. See `describe_model` for `cache_key`."""
         stream = self.stream
         spec = self.describe_model(cache_key)
         head = None if stream.prompts is None else stream.prompts.load_head(self.local_weights.path, spec.key)
+        if self._needs_plain_pytorch:
+            if placement.runtime not in ("auto", "torch"):
+                log.warning("%s runs in plain PyTorch, as it returns integers or is not deterministic", stream.model)
+            placement = replace(placement, runtime="torch")
         self.model = ModelRunner(spec, placement, head)
         device = getattr(self.model.runtime, "preprocessing_device", None)
         if device is not None:

@@ -19,7 +19,6 @@ from ..errors import OutputError, SettingsError
 from ..extraction.extractor import Extractor, Loader
 from ..extraction.layers.selected_streams import select_outputs
 from ..extraction.shape_inference import infer_shapes
-from ..extraction.stream import Stream
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, join_messages
@@ -37,7 +36,9 @@ from ..settings.visual_settings import VisualSettings
 from ..storage.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
 from . import registry
+from .custom.added_settings import apply_added_settings
 from .custom.base import CustomFeature
+from .custom.identity import tie_to_code, tie_to_results
 from .lookup import suggesting_feature
 
 log = logging.getLogger(__name__)
@@ -55,17 +56,26 @@ def build_extractors(
     source_fps: float | None = None,
     feature_by_name: Mapping[str, str] | None = None,
     device: str | None = None,
+    is_dry_run: bool = False,
 ) -> list[Extractor]:
     """Build the extractor of each name, without weights. Raises SettingsError if a table cannot be read."""
     requested = add_segmenting_features(features, None, feature_by_name)
+
+    def find_outputs(extractor: Extractor) -> Extractor:
+        return infer_shapes(select_outputs(extractor), device, is_dry_run=is_dry_run)
+
     built = {}
     for name, settings in requested.items():
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
             extractor = registry.family(feature).build(settings, predict=predict)
             if isinstance(feature, CustomFeature):
-                extractor = _tie_to_code(extractor, feature)
-            built[name] = infer_shapes(select_outputs(extractor), device)
+                with feature.ignoring_own_changes():
+                    extractor = find_outputs(tie_to_code(extractor, feature))
+                tie_to_results(extractor, feature)
+                built[name] = apply_added_settings(extractor)
+            else:
+                built[name] = find_outputs(extractor)
 
     @cache  # a segmenter is the same object for the run and for all extractors that use it
     def complete(name: str) -> Extractor:
@@ -79,17 +89,6 @@ def build_extractors(
         return extractor.changed(segmenter=complete(segmenter))
 
     return [complete(name) for name in features]
-
-
-def _tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
-    """Make outputs and converted models depend on the code of a model that has no package version."""
-
-    @cache  # several streams may share their input
-    def tie(stream: Stream) -> Stream:
-        over = None if stream.over is None else tie(stream.over)
-        return stream.changed(configuration=stream.configuration + feature.digest, over=over)
-
-    return extractor.changed(streams=[tie(stream) for stream in extractor.streams], vf_model_file=feature.file)
 
 
 def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:

@@ -24,6 +24,7 @@ from ..storage.atomic_write import short_hash
 from ..storage.file_versions import is_unchanged
 from ..storage.locations import is_absolute_anywhere
 from ..weights import LocalWeights
+from .model_signature import ModelSignature
 
 T = TypeVar("T")
 JSON_TYPES = {"str": str, "int": int, "float": int | float, "list": list, "dict": dict, "None": type(None)}
@@ -85,6 +86,7 @@ class Provenance:
         versions: The versions of Python and the relevant libraries, the REVISION and the CPU architecture.
         fast: With the setting `fast`, the defaults that it replaced in `settings` (None for one that is not recorded).
             Its choices depend on the machine and hardly change the values, so outputs are compared without them.
+        signatures: For a user's own model, what each stream computes for fixed inputs, by key.
     """
 
     feature: str
@@ -92,6 +94,7 @@ class Provenance:
     weights: dict[str, WeightsMetadata]
     versions: dict[str, str]
     fast: dict[str, Any] | None = None
+    signatures: dict[str, ModelSignature] = field(default_factory=dict)
 
     @property
     def revision(self) -> int:
@@ -140,6 +143,8 @@ class Provenance:
         data["versions"] = dict(self.versions)
         if self.fast is not None:
             data["fast"] = dict(self.fast)
+        if self.signatures:
+            data["signatures"] = {key: signature.as_json() for key, signature in self.signatures.items()}
         return data
 
     @classmethod
@@ -147,7 +152,8 @@ class Provenance:
         """Raises KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
         weights = {key: _from_known_keys(WeightsMetadata, item) for key, item in data["weights"].items()}
         fast = dict(data["fast"]) if "fast" in data else None
-        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})), fast)
+        signatures = {key: _from_known_keys(ModelSignature, item) for key, item in data.get("signatures", {}).items()}
+        return cls(data["feature"], dict(data["settings"]), weights, dict(data.get("versions", {})), fast, signatures)
 
 
 @dataclass(frozen=True)

@@ -200,7 +200,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
     features = request.features
     for name, settings in features.items():
         try:
-            (extractor,) = replace(request, features={name: settings}).build_extractors()
+            (extractor,) = replace(request, features={name: settings}).build_extractors(is_dry_run=True)
             extractor.check_files()
             extractors.append(extractor)
         except WeightsError as error:

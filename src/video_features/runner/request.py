@@ -106,7 +106,7 @@ class Request:
         features = add_segmenting_features(self.features, self.run.output_path, self.feature_by_name)
         return replace(self, features=features)
 
-    def build_extractors(self) -> list[Extractor]:
+    def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
         """Build the extractors, without weights. Probes the models whose metadata is not cached yet."""
         from ..models.loading import build_extractors  # keeps --help fast
 
@@ -117,6 +117,7 @@ class Request:
             source_fps=run.source_fps,
             feature_by_name=self.feature_by_name,
             device=run.device_names[0],
+            is_dry_run=is_dry_run,
         )
 
     def _check_distinct_models(self) -> None:

@@ -69,7 +69,9 @@ class TorchRuntime:
         with self._device_lock():
             features, logits = self._run("forward", rows)
             with timed("network"):  # a GPU computes asynchronously: the copy waits for the result
-                return _as_array(features), None if logits is None else _as_array(logits)
+                keeps_float64 = getattr(self.model, "keeps_float64", False)  # see `PackedOutputs`
+                values = copy_to_host(features) if keeps_float64 else _as_array(features)
+                return values, None if logits is None else _as_array(logits)
 
     def encode(self, items: Sequence[Array]) -> tuple[list[Any], int]:
         with self._device_lock():

@@ -6,7 +6,8 @@ import pickle
 import site
 import sysconfig
 from collections.abc import Callable
-from dataclasses import dataclass, fields
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field, fields
 from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,9 +17,25 @@ from ...messages import Hint
 from ...settings import FeatureSettings
 
 if TYPE_CHECKING:
+    from ...outputs.model_signature import ModelSignature
     from ..base import ModelFamily
 
 FamilyLoader = Callable[[], "type[ModelFamily]"]
+
+
+@dataclass
+class ModelIdentity:
+    """What identifies a user's model besides its digest. Workers get it too.
+
+    Attributes:
+        parts: For a model in memory, the digest of each tensor and attribute, by name.
+        constants: See `ModelSignature`.
+        signatures: What the first process that probed the model has found, by stream and settings.
+    """
+
+    parts: dict[str, str] = field(default_factory=dict)
+    constants: str = ""
+    signatures: dict[str, ModelSignature] = field(default_factory=dict)
 
 
 class CustomFeature(str):
@@ -28,22 +45,29 @@ class CustomFeature(str):
         load_family: Returns the family. A worker calls it on first use, when it can report an error.
         digest: Changes with the model's code. It is saved with the outputs, and identifies converted models.
         file: The argument that named the model's file, such as `models.py:Small`, or "" for a model in memory.
+        ignoring_own_changes: What running the model within this context leaves in globals is no change of the model.
     """
 
     load_family: FamilyLoader
     digest: str
     file: str
+    identity: ModelIdentity
+    ignoring_own_changes: Callable[[], AbstractContextManager[None]]
 
     def __new__(cls, name: str, load_family: FamilyLoader, digest: str, file: str = "") -> CustomFeature:
         feature = super().__new__(cls, name)
         feature.load_family = load_family
         feature.digest = digest
         feature.file = file
+        feature.identity = ModelIdentity()
+        feature.ignoring_own_changes = nullcontext
         return feature
 
     @cached_property
     def family(self) -> type[ModelFamily]:
-        return self.load_family()
+        from .added_settings import add_settings  # keeps --help fast
+
+        return add_settings(self.load_family())
 
     def __reduce__(self) -> tuple[Any, ...]:
         from .pickling import pickle_model  # keeps --help fast
@@ -55,7 +79,8 @@ class CustomFeature(str):
                 f"{self} cannot be sent to another process ({format_exception(error)})",
                 hints=[Hint("define it in a file and pass that path, or do not use {devices} and {isolate}")],
             ) from error
-        return CustomFeature, (str(self), partial(_unpickle_family, pickled), self.digest, self.file)
+        arguments = str(self), partial(_unpickle_family, pickled), self.digest, self.file
+        return CustomFeature, arguments, {"identity": self.identity}
 
 
 def _unpickle_family(pickled_loader: bytes) -> type[ModelFamily]:

@@ -9,12 +9,14 @@ whatever its own held at the time:
 from __future__ import annotations
 
 import copy
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from types import CellType, FunctionType, MethodType
 from typing import Any
 
 from torch import Tensor, nn
+from torch.utils.hooks import RemovableHandle
 
 from .base import is_library_path
 from .object_digest import iter_instructions
@@ -40,6 +42,16 @@ def copy_module(module: nn.Module, copy_tensor: Callable[[Tensor], Tensor]) -> n
                 if isinstance(value, FunctionType | MethodType | partial):
                     table[key] = _rebind(value, copies)
     return copied
+
+
+def register_in_process(module: nn.Module) -> None:
+    """Restore what building a module leaves in its process, and unpickling does not."""
+    pretrained = getattr(sys.modules.get("transformers.modeling_utils"), "PreTrainedModel", None)
+    for submodule in module.modules():
+        for hook_id in (*submodule._forward_hooks, *submodule._forward_pre_hooks):
+            RemovableHandle.next_id = max(RemovableHandle.next_id, hook_id + 1)  # or a new hook would replace this one
+        if pretrained is not None and isinstance(submodule, pretrained):  # registers where its hidden states are
+            pretrained.__init__(object.__new__(type(submodule)), copy.deepcopy(submodule.config))
 
 
 def _iter_tensors(values: Iterable[object]) -> Iterator[Tensor]:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import io
+import pkgutil
+import sys
 from dataclasses import Field
+from types import FunctionType, ModuleType
 from typing import Any
 
 import cloudpickle
 
 from ...settings import FeatureSettings
+from .base import is_library_path
 
 
 def pickle_model(model: object) -> bytes:
@@ -18,13 +22,31 @@ def pickle_model(model: object) -> bytes:
 
 
 class _ModelPickler(cloudpickle.Pickler):  # type: ignore[misc]
+    def __init__(self, file: io.BytesIO) -> None:
+        super().__init__(file)
+        self._library_globals: dict[int, str] = {}  # `module:name`, by the id of the value
+
     def reducer_override(self, value: object) -> Any:
         """Pickle our own settings by reference. A copy would count as redeclared by the plug-in, and have no effect."""
         if isinstance(value, Field):
             owner = _find_owner(value)
             if owner is not None:
                 return _get_field, (owner, value.name)
+        if id(value) in self._library_globals:
+            return pkgutil.resolve_name, (self._library_globals[id(value)],)
+        if isinstance(value, FunctionType) and value.__closure__ and is_library_path(value.__code__.co_filename):
+            self._note_globals(value)
         return super().reducer_override(value)
+
+    def _note_globals(self, function: FunctionType) -> None:
+        """A library's closure, such as a hook of transformers, has to use the library's own objects, and no copies."""
+        module = function.__globals__.get("__name__", "")
+        if module == "__main__" or module not in sys.modules:
+            return
+        for name in function.__globals__.keys() & function.__code__.co_names:
+            value = function.__globals__[name]
+            if not callable(value) and not isinstance(value, ModuleType):
+                self._library_globals[id(value)] = f"{module}:{name}"
 
 
 def _find_owner(field: Field[Any]) -> type[FeatureSettings] | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -16,28 +16,64 @@ from torch import Tensor, nn
 
 from ...errors import SettingsError, format_exception, short_repr
 from ...extraction import ImageTransform, unit_range
-from ...extraction.device_check import make_test_frame
+from ...extraction.device_check import TOLERANCE, make_test_frame, measure_difference
 from ...extraction.stream_model import WeightsInMemory
 from ...media import RGB
-from ...messages import Hint, Message
+from ...messages import Hint, Message, to_message
 from ...runtimes.base import Array, building_models
 from ...settings import AudioSettings, Bounds, setting
 from ...weights import Weights
 from ..base import AudioModel, ClipModel, FrameModel, ModelFamily
 from .base import CustomFeature
-from .module_copy import copy_module
+from .module_copy import copy_module, register_in_process
 from .object_digest import hash_object
 
 log = logging.getLogger(__name__)
 
-Transform = Callable[[Any], Any]
+Transform = Callable[..., Any]
 
+PROCESSOR_OUTPUTS = ("pixel_values", "input_values", "input_features")
 SAMPLE_RATES = Bounds(1000, 768_000, "it is in Hz")
 DURATIONS = Bounds(0.001, 3600, "it is in seconds")
 
 
+@dataclass(frozen=True)
+class _Snapshot:
+    """A copy of a module for inference: on the CPU, in float32, and without the wrappers of training.
+
+    Attributes:
+        half_layers: The submodules that had weights in half precision. The user's code may cast their inputs to it.
+        gpu_attributes: The tensors that were on a GPU, and that `Module.to` would not move back.
+    """
+
+    module: nn.Module
+    half_layers: Sequence[str]
+    gpu_attributes: Sequence[tuple[str, str]]
+
+    def build_model(self) -> nn.Module:
+        """Return a copy that shares only the parameters: a model with a state writes to its other tensors."""
+        register_in_process(self.module)
+        model = copy_module(self.module, lambda one: one.detach() if isinstance(one, nn.Parameter) else one.clone())
+        for name in self.half_layers:
+            model.get_submodule(name).register_forward_pre_hook(_cast_half_inputs)
+        for name, attribute in self.gpu_attributes:
+            layer = model.get_submodule(name)
+            layer.register_buffer(attribute, vars(layer).pop(attribute), persistent=False)
+        return model
+
+
+def _cast_half_inputs(layer: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
+    return tuple(
+        one.float() if _is_half(one) and not torch.is_autocast_enabled(one.device.type) else one for one in inputs
+    )
+
+
+def _is_half(value: object) -> bool:
+    return isinstance(value, Tensor) and value.dtype in (torch.float16, torch.bfloat16)
+
+
 class _ModuleFamily(ModelFamily):
-    module: ClassVar[nn.Module]
+    snapshot: ClassVar[_Snapshot]
 
     def select_checkpoint(self) -> Weights:
         if self.settings.weights is not None or self.settings.weights_key is not None:
@@ -46,7 +82,7 @@ class _ModuleFamily(ModelFamily):
         return super().select_checkpoint()
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        return copy_module(self.module, Tensor.detach)  # runtimes move it and add hooks, but do not write to tensors
+        return self.snapshot.build_model()
 
 
 class _FrameModule(FrameModel, _ModuleFamily):
@@ -72,6 +108,7 @@ class _AudioModule(AudioModel, _ModuleFamily):
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)
         self.sample_rate = settings.sample_rate
+        self.transform = partial(self.transform, self.sample_rate)
         self.window_seconds = settings.window_seconds
         self.hop_seconds = settings.hop_seconds
 
@@ -86,29 +123,31 @@ def wrap_module(
     if transform is not None and not callable(transform):
         raise SettingsError(Message("{transform} must be callable, got {}", short_repr(transform)))
     with building_models(fixes_cores=False):
-        module = _take_snapshot(module)
+        snapshot = _take_snapshot(module)
+        module = snapshot.module
         if isinstance(transform, nn.Module):
-            transform = _take_snapshot(transform)
+            transform = _take_snapshot(transform).module
         digest = hash_object([module, transform])[:16]
         preprocess = partial(_transform_audio, transform) if takes_audio else _adapt_frame_transform(transform)
+        if takes_clips and transform is not None:
+            _warn_if_temporal(transform)
     base: type[ModelFamily] = _FrameModule
     if takes_clips:
         base = _ClipModule
     elif takes_audio:
         base = _AudioModule
     weights = WeightsInMemory(sha256=hash_object(module.state_dict()))
-    return CustomFeature(name, partial(_create_family, base, name, module, preprocess, weights), digest)
+    return CustomFeature(name, partial(_create_family, base, name, snapshot, preprocess, weights), digest)
 
 
 def _create_family(
-    base: type[ModelFamily], name: str, module: nn.Module, preprocess: Transform, weights: Weights
+    base: type[ModelFamily], name: str, snapshot: _Snapshot, preprocess: Transform, weights: Weights
 ) -> type[ModelFamily]:
-    attributes = {"name": name, "module": module, "transform": staticmethod(preprocess), "weights": weights}
+    attributes = {"name": name, "snapshot": snapshot, "transform": staticmethod(preprocess), "weights": weights}
     return type(base.__name__, (base,), {"__module__": __name__, **attributes})
 
 
-def _take_snapshot(module: nn.Module) -> nn.Module:
-    """Return a copy for inference: on the CPU, in float32, and without the wrappers of training."""
+def _take_snapshot(module: nn.Module) -> _Snapshot:
     if isinstance(module, nn.DataParallel | nn.parallel.DistributedDataParallel):
         return _take_snapshot(module.module)
     if hasattr(module, "_orig_mod"):  # from torch.compile
@@ -121,7 +160,16 @@ def _take_snapshot(module: nn.Module) -> nn.Module:
             hints=["build it in `build_model` of a FrameModel, ClipModel or AudioModel, and pass that class"],
         ) from error
     snapshot.cpu().float().eval()
-    return snapshot
+    half_layers = []
+    gpu_attributes = []
+    for name, layer in module.named_modules():
+        is_scripted = hasattr(layer, "_c")  # TorchScript has no hooks
+        if not is_scripted and any(map(_is_half, layer.parameters(recurse=False))):
+            half_layers.append(name)
+        gpu_attributes += [
+            (name, key) for key, one in vars(layer).items() if isinstance(one, Tensor) and not one.is_cpu
+        ]
+    return _Snapshot(snapshot, half_layers, gpu_attributes)
 
 
 def _adapt_frame_transform(transform: Transform | None) -> Transform:
@@ -137,17 +185,31 @@ def _adapt_frame_transform(transform: Transform | None) -> Transform:
     errors = []
     for adapter in adapters:
         try:
-            first, second = adapter(transform, frame), adapter(transform, frame)
+            adapter(transform, frame)
         except Exception as error:  # raised by the user's transform
             errors.append(error)
             continue
-        if not np.array_equal(first, second, equal_nan=True):
-            log.warning("the transform is random, so features differ between runs; pass the one for evaluation")
         return partial(adapter, transform)
     raise SettingsError(
         Message("{transform} fails on a Pillow image ({})", format_exception(errors[0])),
         hints=[Hint("if it takes float tensors, put torchvision's ToTensor() before it")],
     ) from errors[0]
+
+
+def _warn_if_temporal(transform: Transform) -> None:
+    """Warn if a transform treats a clip, (T, 3, H, W), differently from its frames, which are all that it gets."""
+    clip = torch.from_numpy(np.stack([make_test_frame(8 * index) for index in range(5)])).permute(0, 3, 1, 2)
+    try:
+        whole, again = (_to_array(transform(clip.clone())) for _ in range(2))
+        frames = [_to_array(transform(frame[None].clone())) for frame in clip]
+    except Exception as error:  # raised by the user's transform
+        log.debug("The transform does not take clips: %s", format_exception(error))
+        return
+    if whole.ndim != clip.ndim or not whole.size or not np.array_equal(whole, again):  # the probe reports randomness
+        return
+    if all(measure_difference(np.concatenate(frames, time_axis), whole) > TOLERANCE for time_axis in (0, 1)):
+        cause = "the transform gets single frames, so what it does across the frames of a clip has no effect"
+        log.warning(to_message(cause, hints=[Hint("move that into the module, or choose frames with {frame_step}")]))
 
 
 def _transform_image(transform: Transform, frame: RGB) -> Array:
@@ -166,11 +228,22 @@ def _transform_as_clip(transform: Transform, frame: RGB) -> Array:
     return _transform_tensor(lambda image: transform(image[None]), frame).squeeze(1)
 
 
-def _transform_audio(transform: Transform | None, samples: Array) -> Array:
-    return samples if transform is None else _to_array(transform(torch.tensor(samples)))
+def _transform_audio(transform: Transform | None, sample_rate: int, samples: Array) -> Array:
+    if transform is None:
+        return samples
+    if type(transform).__module__.startswith("transformers."):  # it raises an error for another rate than its own
+        return _to_array(transform(samples, sampling_rate=sample_rate))
+    return _to_array(transform(torch.tensor(samples)))
 
 
 def _to_array(result: object) -> Array:
+    if isinstance(result, Mapping):  # a processor of transformers returns a batch of one
+        names = [name for name in result if name in PROCESSOR_OUTPUTS]
+        if len(names) != 1 or len(result[names[0]]) != 1:
+            raise TypeError(f"it returns {', '.join(map(str, result))}: take one tensor, as in `.pixel_values[0]`")
+        result = result[names[0]][0]
+    if isinstance(result, Tensor) and _is_half(result):
+        result = result.float()  # NumPy has no bfloat16
     if not isinstance(result, Tensor | np.ndarray):
         raise TypeError(f"the transform must return a tensor or an array, but returns {type(result).__name__}")
     array = result.numpy(force=True) if isinstance(result, Tensor) else result

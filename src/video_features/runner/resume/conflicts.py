@@ -122,8 +122,12 @@ def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, s
                 )
             ],
         )
+    parts = _describe_changed_parts(stored.provenance, provenance)
     if old == new:
-        return None
+        if _signatures_agree(stored.provenance, provenance):
+            return None
+        cause = parts or "it may read other files or variables, or have random weights"
+        return Message("was extracted with a model that gives other results ({})", cause, hints=[CONFLICT_HINTS])
     changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
     # With other segments, the settings of the feature that finds them, such as `shots.threshold`, follow suit.
     if "segments" in changed:
@@ -131,7 +135,28 @@ def describe_settings_conflict(stored: OutputMetadata, provenance: Provenance, s
     changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in changed))
     if len(changes) > MAX_NAMED_SETTINGS:
         changes = [*changes[:MAX_NAMED_SETTINGS], "…"]
+    if parts:
+        changes.append(parts)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=[CONFLICT_HINTS])
+
+
+def _signatures_agree(stored: Provenance, current: Provenance) -> bool:
+    """Legacy outputs have no signature. The probe ignores `precision`, but not the other choices of `fast`."""
+    replaced_in_one = set(stored.fast or ()) ^ set(current.fast or ())
+    if replaced_in_one - {"precision"}:
+        return True
+    keys = stored.signatures.keys() & current.signatures.keys()
+    return all(current.signatures[key].agrees_with(stored.signatures[key]) for key in keys)
+
+
+def _describe_changed_parts(stored: Provenance, current: Provenance) -> str:
+    """Name the tensors and attributes in which a user's model differs from the stored one, if they are known."""
+    for key in stored.signatures.keys() & current.signatures.keys():
+        names = current.signatures[key].list_changed_parts(stored.signatures[key])
+        if names:
+            more = " and more" if len(names) > MAX_NAMED_SETTINGS else ""
+            return f"changed: {', '.join(names[:MAX_NAMED_SETTINGS])}{more}"
+    return ""
 
 
 def _describe_change(key: str, old: Any, new: Any) -> str:

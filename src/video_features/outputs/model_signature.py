@@ -1,0 +1,80 @@
+"""`ModelSignature`: what a user's model computes for fixed inputs. It is saved with the outputs.
+
+The digests of code and weights miss whatever a model reads from elsewhere, such as a config file. Its results do not.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+import numpy as np
+
+from ..storage.atomic_write import short_hash
+
+# Relative to the largest value. The probe runs in fp32, but a model may use half precision inside.
+SAME_HARDWARE_TOLERANCE = 1e-3
+OTHER_HARDWARE_TOLERANCE = 2e-2
+PART_HASH_LENGTH = 4  # short, because every sidecar file has them, and they only improve a message
+
+
+@dataclass(frozen=True)
+class ModelSignature:
+    """The fields are JSON keys in saved files, except for `part_names`.
+
+    Attributes:
+        shapes: Of the test input and of the features.
+        samples: `ProbeResult.samples`. Empty if the model or its transform is random.
+        hardware: The kind of CPU or GPU that computed them.
+        has_integers: Whether an output has integers, such as token IDs, which rounding may change by any amount.
+        constants: A digest of the tensors inside TorchScript graphs, which no state dict has.
+        part_hashes: The joined hashes of the model's tensors and attributes, each of a name and a value.
+        part_names: Their names. Only the running model has them.
+    """
+
+    shapes: list[list[int]]
+    samples: list[list[float]]
+    hardware: str
+    has_integers: bool = False
+    constants: str = ""
+    part_hashes: str = ""
+    part_names: tuple[str, ...] = field(default=(), compare=False, repr=False)
+
+    @property
+    def cache_key(self) -> str:
+        """Changes with the slightest difference: converting a model again only takes time."""
+        return short_hash(json.dumps([self.shapes, self.samples, self.constants]), 16)
+
+    def agrees_with(self, other: ModelSignature) -> bool:
+        if self.shapes != other.shapes or self.constants != other.constants:
+            return False
+        if np.shape(self.samples) != np.shape(other.samples):
+            return False
+        is_same_hardware = self.hardware == other.hardware
+        if not self.samples or (self.has_integers and not is_same_hardware):
+            return True
+        tolerance = SAME_HARDWARE_TOLERANCE if is_same_hardware else OTHER_HARDWARE_TOLERANCE
+        differences = np.abs(np.subtract(self.samples, other.samples)).max(axis=1)
+        return bool((differences <= tolerance * np.abs(other.samples).max(axis=1)).all())
+
+    def list_changed_parts(self, stored: ModelSignature) -> list[str]:
+        """Return the names of the tensors and attributes that the stored model lacks, or has with other values."""
+        known = set(_split_hashes(stored.part_hashes))
+        if not known:
+            return []
+        pairs = zip(self.part_names, _split_hashes(self.part_hashes), strict=False)
+        return [name for name, part_hash in pairs if part_hash not in known]
+
+    def as_json(self) -> dict[str, Any]:
+        return {name: value for name, value in asdict(self).items() if name != "part_names"}
+
+
+def hash_parts(digests: Mapping[str, str]) -> str:
+    """Return `ModelSignature.part_hashes` for the digests of a model's parts, by name."""
+    return "".join(short_hash(name + digest, PART_HASH_LENGTH) for name, digest in digests.items())
+
+
+def _split_hashes(text: str) -> list[str]:
+    return [text[start : start + PART_HASH_LENGTH] for start in range(0, len(text), PART_HASH_LENGTH)]
