@@ -31,6 +31,7 @@ nav:
       - Add a model: plugins.md
   - Features: features/index.md # docs/generator/site_hook.py lists the features here
   - Reference:
+      - Commands and options: cli.md
       - Inputs: inputs.md
       - Unusual files: media.md
       - Outputs: outputs.md

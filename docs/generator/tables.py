@@ -1,4 +1,4 @@
-"""Regenerates the manual's tables of models, settings and API names from the code.
+"""Regenerates the manual's tables of models, commands and API names from the code.
 
     python docs/generator/tables.py
 
@@ -17,22 +17,13 @@ from pathlib import Path
 from typing import Any
 
 import griffe
-from family_info import FamilyInfo, describe_setting, format_table
+from command_reference import render_commands
+from family_info import FamilyInfo, format_table
 
 import video_features
 from video_features._utils.model_catalog import ENTRIES
 from video_features._utils.option_names import preferred_option
 from video_features.models import registry
-from video_features.settings import (
-    AudioSettings,
-    ClipSettings,
-    FeatureSettings,
-    FrameSettings,
-    ResizeSettings,
-    RunSettings,
-)
-from video_features.settings.feature_settings import OutputSettings
-from video_features.settings.visual_settings import CropSettings, SizeSettings, VisualSettings
 
 DOCS = Path(__file__).parents[1]
 TABLE = re.compile(r"(<!-- table: (\w+) -->\n).*?(<!-- end of table -->)", flags=re.DOTALL)
@@ -66,18 +57,6 @@ CHOICES = (
     Choice("[speech to text](../speech.md)", "speech", {}, 967),
     Choice("optical flow", "raft", {"extraction_fps": 5, "side_size": 256}, 21),
 )
-# The features to which each class's settings apply.
-SHARED = {
-    FeatureSettings: "All features",
-    OutputSettings: "Frame, clip and audio models",
-    VisualSettings: "Visual features",
-    CropSettings: "Models that crop",
-    SizeSettings: "Models that crop",
-    ResizeSettings: "Models that crop",
-    FrameSettings: "Per-frame models",
-    ClipSettings: "Clip models",
-    AudioSettings: "Audio models",
-}
 
 
 def render_choices() -> str:
@@ -120,26 +99,6 @@ def render_features() -> str:
     return format_table(["feature", "models", "output per window", "default shape"], rows)
 
 
-def render_shared_settings() -> str:
-    """Return the shared feature settings, under a heading for each kind of feature."""
-    sections: dict[str, list[str]] = {}
-    for declared_in, heading in SHARED.items():
-        fields = [field for field in dataclasses.fields(declared_in) if field.name in declared_in.__annotations__]
-        sections.setdefault(heading, []).extend(map(_format_setting, fields))
-    return _format_sections(sections)
-
-
-def render_run_settings() -> str:
-    """Return the list of run settings."""
-    return "\n".join(map(_format_setting, dataclasses.fields(RunSettings)))
-
-
-def _format_setting(field: dataclasses.Field[Any]) -> str:
-    setting = describe_setting(field)
-    default = "" if setting.default in ("–", "`false`") else f" Default: {setting.default}."
-    return _format_item(setting.name, setting.help + default)
-
-
 def _format_item(name: str, description: str) -> str:
     return f"- `{name}`: {' '.join(description.split())}"
 
@@ -160,7 +119,7 @@ def render_api() -> str:
 def render_fields() -> str:
     """Return the attributes of the result classes, from their docstrings. docs/commands.md has those of `Pair`."""
     sections = {}
-    for name in ("Outcome", "Features", "Plan", "Comparison", "Score", "Duplicates"):
+    for name in ("Outcome", "RunSummary", "Features", "Plan", "Comparison", "Score", "Duplicates"):
         docstring = griffe.Docstring(inspect.getdoc(getattr(video_features, name)) or "")
         for section in docstring.parse("google", warnings=False):
             if section.kind is griffe.DocstringSectionKind.attributes:
@@ -176,8 +135,7 @@ TABLES: dict[str, Callable[[], str]] = {
     "choices": render_choices,
     "gated": render_gated,
     "features": render_features,
-    "shared_settings": render_shared_settings,
-    "run_settings": render_run_settings,
+    "commands": render_commands,
     "api": render_api,
     "fields": render_fields,
 }

@@ -21,6 +21,8 @@ from doc_examples import (
     workdir,
 )
 
+from video_features.cli.config import CLI_DEFAULTS
+
 __all__ = ["fake_models", "videos", "workdir"]
 
 ROOT = Path(__file__).parents[2]
@@ -85,7 +87,8 @@ def test_as_of_join_pairs_each_frame_with_the_latest_audio(workdir: Path, fake_m
 @pytest.mark.parametrize(
     "page", [page for page in PAGES if TABLE.search(page.read_text(encoding="utf-8"))], ids=get_page_id
 )
-def test_generated_tables_are_up_to_date(page: Path) -> None:
+def test_generated_tables_are_up_to_date(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(CLI_DEFAULTS, "isolate", True)  # as for users; conftest.py turns it off
     text = page.read_text(encoding="utf-8")
     assert refresh_tables(text) == text, "regenerate them: python docs/generator/tables.py"
 

@@ -1,0 +1,136 @@
+"""Generates the reference of all commands and options from their `--help`, with one option per line."""
+
+from __future__ import annotations
+
+import inspect
+import re
+import textwrap
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import click
+from family_info import format_table
+
+from video_features.cli.extract import extract
+from video_features.cli.main import PROGRAM, cli
+from video_features.cli.option_groups import GROUPS
+from video_features.models import registry
+
+UNIVERSAL_OPTIONS = ("-h", "--help", "-h, --help", "-v, --verbose")  # the page's introduction has them
+DEFAULT = re.compile(r"\s*\[default: (.*)\]$")
+
+
+class Option(NamedTuple):
+    group: str
+    usage: str  # `-o, --output DIR`
+    help: str
+
+
+class OptionCollector(click.HelpFormatter):
+    """Collects the options that a command lists in its help, each with its default or ""."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.defaults: dict[Option, str] = {}
+        self._group = ""
+
+    def write_heading(self, heading: str) -> None:
+        self._group = heading
+
+    def write_dl(self, rows: Iterable[tuple[str, str]], *arguments: Any, **options: Any) -> None:
+        for usage, text in rows:
+            if usage.startswith("-") and usage not in UNIVERSAL_OPTIONS:
+                default = DEFAULT.search(text)
+                self.defaults[Option(self._group, usage, DEFAULT.sub("", text))] = default[1] if default else ""
+
+
+def render_commands() -> str:
+    """Return a table of the commands, and a section for each."""
+    rows = [[f"[`{name}`](#{name})", command.get_short_help_str(100)] for name, command in cli.commands.items()]
+    root = click.Context(cli, info_name=PROGRAM, **cli.context_settings)
+    return "\n\n".join([format_table(["command", "purpose"], rows), *_iter_blocks(cli, root, level=2)])
+
+
+def _iter_blocks(group: click.Group, parent: click.Context, level: int) -> Iterator[str]:
+    for name, command in group.commands.items():
+        if command.hidden:
+            continue
+        context = click.Context(command, parent, info_name=name)
+        yield f"{'#' * level} {context.command_path.removeprefix(PROGRAM).strip()}"
+        if command is extract or not isinstance(command, click.Group):  # a group's commands have their own usage
+            yield _format_verbatim(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
+        yield from map(_format_paragraph, inspect.cleandoc(command.help or "").split("\n\n"))
+        defaults = _collect_options(context)
+        if defaults:
+            yield "\n".join(_format_option(option, default) for option, default in defaults.items())
+        if command is extract:
+            yield from _iter_extract_blocks(context)
+        elif isinstance(command, click.Group):
+            yield from _iter_blocks(command, context, level + 1)
+
+
+def _iter_extract_blocks(parent: click.Context) -> Iterator[str]:
+    """Yield the options of all features by group. One that means something else in some features is listed again."""
+    features = registry.installed()
+    yield f"[Features](features/index.md): {', '.join(features)}."
+    defaults: dict[Option, dict[str, str]] = defaultdict(dict)  # by feature
+    for feature in features:
+        _, command, _ = extract.resolve_command(parent, [feature])
+        for option, default in _collect_options(click.Context(command, parent)).items():
+            defaults[option][feature] = default
+    for group in GROUPS:
+        lines = []
+        for option in sorted(defaults, key=lambda option: option.usage.partition("--")[2]):
+            if option.group == group:
+                scope = _describe_scope(list(defaults[option]), features)
+                lines.append(_format_option(option, _describe_defaults(defaults[option]), scope))
+        yield f"### {group}"
+        yield "\n".join(lines)
+
+
+def _collect_options(context: click.Context) -> dict[Option, str]:
+    collector = OptionCollector()
+    context.command.format_options(context, collector)
+    return collector.defaults
+
+
+def _describe_scope(features: Sequence[str], all_features: Sequence[str]) -> str:
+    others = [feature for feature in all_features if feature not in features]
+    if not others:
+        return ""
+    return f"*Not for {', '.join(others)}.*" if len(others) < len(features) else f"*For {', '.join(features)}.*"
+
+
+def _describe_defaults(by_feature: Mapping[str, str]) -> str:
+    """Return the most common default, followed by the exceptions: `16 (for i3d, s3d: 64)`."""
+    features_by_default = defaultdict(list)
+    for feature, default in by_feature.items():
+        features_by_default[default].append(feature)
+    usual, *others = sorted(features_by_default, key=lambda default: -len(features_by_default[default]))
+    if not others:
+        return usual
+    exceptions = [f"for {', '.join(features_by_default[default])}: {default or 'unset'}" for default in others]
+    return f"{usual or 'unset'} ({'; '.join(exceptions)})"
+
+
+def _format_option(option: Option, default: str, scope: str = "") -> str:
+    text = f"{option.help} Default: {default}." if default else option.help
+    return f"- `{option.usage}`: {_to_markdown(text)} {scope}".rstrip()
+
+
+def _format_paragraph(text: str) -> str:
+    if text.startswith("\b"):  # click's marker for lines that are not rewrapped
+        return _format_verbatim(textwrap.dedent(text.removeprefix("\b\n")))
+    return _to_markdown(text)
+
+
+def _format_verbatim(text: str) -> str:
+    return f"```text\n{text}\n```"
+
+
+def _to_markdown(text: str) -> str:
+    """Join the lines, and escape the asterisks outside code spans."""
+    parts = " ".join(text.split()).split("`")
+    parts[::2] = [part.replace("*", r"\*") for part in parts[::2]]
+    return "`".join(parts)
